@@ -95,7 +95,7 @@ def test_suggestions() -> None:
 
 @pytest.mark.parametrize(
     ("size", "advice"),
-    [(8, "7 or 11"), (1, "take 2"), (0, "take 2"), (-7, "take 2"), (65_536, "65521 or 65537")],
+    [(8, "7 or 11"), (1, "use 2"), (0, "use 2"), (-7, "use 2"), (65_536, "65521 or 65537")],
 )
 def test_sizes_that_are_no_primes(size: int, advice: str) -> None:
     with pytest.raises(errors.SettingError, match=advice):
