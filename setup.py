@@ -76,6 +76,7 @@ macros: list[tuple[str, str | None]] = [("NPY_NO_DEPRECATED_API", "NPY_2_0_API_V
 macros += [("NPY_TARGET_VERSION", "NPY_2_0_API_VERSION")]
 c_args: list[str] = []
 #: Generated C calls the interpreter most of the time: more optimization only takes longer.
+#: Less (-Og, -Os) builds sooner and smaller, but slows a proposal by 10 to 25 %.
 glue_args: list[str] = []
 link_args: list[str] = []
 
@@ -88,7 +89,8 @@ else:
     if not is_checked:
         glue_args += ["-O1"]
 if BUILD == "sanitize":
-    c_args += ["-O1", "-fsanitize=address,undefined"]
+    c_args += ["-O1", "-g1", "-fsanitize=address,undefined"]
+    glue_args += ["-O0"]
     c_args += ["-fno-sanitize-recover=undefined", "-fno-omit-frame-pointer"]
     link_args += ["-fsanitize=address,undefined"]
 if BUILD == "trace":
@@ -96,7 +98,10 @@ if BUILD == "trace":
     macros += [("CYTHON_TRACE", "1"), ("CYTHON_TRACE_NOGIL", "1")]
     macros += [("CYTHON_USE_SYS_MONITORING", "0")]
 if sys.platform == "linux" and not is_checked:
-    link_args += ["-s"]
+    # A kernel keeps only those functions of csrc/ that it calls.
+    c_args += ["-ffunction-sections", "-fdata-sections"]
+    link_args += ["-s", "-Wl,--gc-sections"]
+    glue_args += ["-fno-function-sections", "-fno-data-sections"]
 
 
 # --- compiling what changed ----------------------------------------------------------------------
