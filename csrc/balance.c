@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #define MASK (RL_BALANCE_CIRCLE - 1)
+#define SHIFT (64 - RL_BALANCE_BITS)
 #define NONE RL_BALANCE_NONE
 
 typedef rl_balance_point point;
@@ -189,46 +190,45 @@ void rl_balance_free(rl_balance *balance) {
 
 int rl_balance_load(rl_balance *balance, const uint64_t *tokens, const uint32_t *owners,
                     size_t count) {
-    uint32_t last = NONE;
     if (reserve_points(balance, (uint64_t)count + count / 64 + 64) != 0) return -1;
     for (size_t i = 0; i < count; i++) balance->nodes[owners[i]].room++;
     for (size_t i = 0; i < balance->node_count; i++) {
         node *own = balance->nodes + i;
         if (grow_room((void **)&own->points, sizeof *own->points, own->room) != 0) return -1;
     }
-    for (size_t i = 0; i < count; i++) {
-        assert(i == 0 || tokens[i - 1] < tokens[i]);
-        last = insert(balance, last, tokens[i], owners[i]);
-        if (last == NONE) return -1;
+    for (uint32_t i = 0, prev = (uint32_t)count - 1; i < count; prev = i++) {
+        node *own = balance->nodes + owners[i];
+        const uint64_t token = tokens[i] >> SHIFT, size = distance(tokens[prev] >> SHIFT, token);
+        const uint32_t next = i + 1 < count ? i + 1 : 0;
+        balance->points[i] = (point){token, size, owners[i], prev, next, own->have, 0, 0};
+        own->points[own->have++] = i;
+        own->load += size;
     }
-    for (size_t i = 0; i < count; i++) {
-        measure(balance, (uint32_t)i);
-        balance->nodes[owners[i]].load += size_of(balance, (uint32_t)i);
-    }
+    balance->point_count = balance->point_end = (uint32_t)count;
     return 0;
 }
 
 void rl_balance_ask(rl_balance *balance, uint32_t at, uint64_t weight, uint32_t count) {
     assert((weight == 0) == (count == 0));
+    balance->weight += weight - balance->nodes[at].weight;
+    if (at >= balance->asked_end) balance->asked_end = (size_t)at + 1;
     balance->nodes[at].weight = weight;
     balance->nodes[at].count = count;
 }
 
 void rl_balance_store(const rl_balance *balance, uint64_t *tokens, uint32_t *haves) {
     const point *points = balance->points;
-    uint32_t first = NONE, at;
+    uint32_t at = NONE;
     size_t end = 0;
     for (size_t i = 0; i < balance->node_count; i++) {
         const node *own = balance->nodes + i;
-        for (uint32_t j = 0; j < own->have; j++)
-            if (first == NONE || points[own->points[j]].token < points[first].token)
-                first = own->points[j];
+        if (own->have > 0 && own->points[0] < at) at = own->points[0];
         haves[i] = (uint32_t)end; /* for now, where its next token goes */
         end += own->have;
     }
-    at = first;
+    while (at != NONE && points[points[at].prev].token < points[at].token) at = points[at].prev;
     for (uint32_t i = 0; i < balance->point_count; i++, at = points[at].next)
-        tokens[haves[points[at].owner]++] = points[at].token;
+        tokens[haves[points[at].owner]++] = points[at].token << SHIFT;
     for (size_t i = 0; i < balance->node_count; i++) haves[i] = balance->nodes[i].have;
 }
 
@@ -236,7 +236,7 @@ void rl_balance_store(const rl_balance *balance, uint64_t *tokens, uint32_t *hav
 
 /* Whether range a stands before range b: larger, then of the smaller token. */
 static int before(const range *a, const range *b) {
-    return a->size != b->size ? a->size > b->size : a->token < b->token;
+    return a->size + (a->token < b->token) > b->size; /* no branch; sizes are at most 2**62 */
 }
 
 static void sift(range *heap, uint32_t count, uint32_t at) {
@@ -244,7 +244,7 @@ static void sift(range *heap, uint32_t count, uint32_t at) {
     for (;;) {
         uint32_t child = 2 * at + 1;
         if (child >= count) break;
-        if (child + 1 < count && before(heap + child + 1, heap + child)) child++;
+        if (child + 1 < count) child += (uint32_t)before(heap + child + 1, heap + child);
         if (!before(heap + child, &moved)) break;
         heap[at] = heap[child];
         at = child;
@@ -262,17 +262,15 @@ static void fill_window(rl_balance *balance, node *own, range **free_ranges) {
         own->heap_count = own->have;
         *free_ranges += own->have;
         own->largest = 0;
-        for (uint32_t i = 0; i < own->have; i++) {
-            uint32_t at = own->points[i];
-            own->heap[i] = (range){points[at].size, points[at].token, at};
-            if (points[at].size > own->largest) own->largest = points[at].size;
-        }
+        for (uint32_t i = 0; i < own->have; i++) rl_prefetch(points + own->points[i]);
+        for (uint32_t i = 0; i < own->have; i++)
+            own->largest += less(points[own->points[i]].size, own->largest);
         uint32_t large = 0;
-        for (uint32_t i = 0; i < own->have; i++) {
-            if (2 * own->heap[i].size < own->largest) continue;
-            range here = own->heap[i];
-            own->heap[i] = own->heap[large];
-            own->heap[large++] = here;
+        for (uint32_t i = 0; i < own->have; i++) { /* large ones from the front, others from behind */
+            const point *at = points + own->points[i];
+            const range here = {at->size, at->token, own->points[i]};
+            own->heap[large] = own->heap[own->have - 1 - (i - large)] = here;
+            large += 2 * here.size >= own->largest;
         }
         own->rest_count = own->have - large;
         own->rest = own->heap + large;
@@ -325,7 +323,7 @@ static size_t choose(rl_balance *balance, uint32_t changed, uint64_t amount, uin
     range *free_ranges = balance->ranges;
     for (size_t i = 0; i < leaves; i++) {
         tree[leaves + i] = NONE;
-        if (i >= balance->node_count || nodes[i].have == 0) continue;
+        if (i >= balance->asked_end || nodes[i].have == 0) continue;
         nodes[i].guess = nodes[i].load;
         nodes[i].level = level_of(nodes[i].load, nodes[i].due);
         if (i != changed) tree[leaves + i] = (uint32_t)i;
@@ -577,7 +575,7 @@ static int grow(rl_balance *balance, uint32_t changed) {
     uint64_t left = own->due - own->load, now = 0, taken = 0;
     size_t leaves = 1, new_count = 0, old_count;
     int result = -1;
-    while (leaves < balance->node_count) leaves *= 2;
+    while (leaves < balance->asked_end) leaves *= 2;
     uint32_t *tree = (uint32_t *)malloc(2 * leaves * sizeof *tree);
     site *sites = (site *)malloc(((size_t)extra + had + 1) * sizeof *sites);
     if (tree == NULL || sites == NULL) goto done;
@@ -847,12 +845,14 @@ static int lay_out(rl_balance *balance, uint32_t changed, uint64_t offset) {
 
 int rl_balance_change(rl_balance *balance, uint32_t changed, uint64_t offset) {
     node *nodes = balance->nodes, *own = nodes + changed;
-    uint64_t total = 0;
     balance->round++;
-    for (size_t i = 0; i < balance->node_count; i++) total += nodes[i].weight;
-    for (size_t i = 0; i < balance->node_count; i++) {
-        nodes[i].due = nodes[i].weight ? mul_div(nodes[i].weight, RL_BALANCE_CIRCLE, total) : 0;
-        if (nodes[i].weight && nodes[i].due == 0) nodes[i].due = 1;
+    uint64_t weight = 0, due = 0; /* most nodes weigh what the one before does: divide once */
+    for (size_t i = 0; i < balance->asked_end; i++) {
+        if (nodes[i].weight != weight) {
+            weight = nodes[i].weight;
+            due = weight ? mul_div(weight, RL_BALANCE_CIRCLE, balance->weight) : 0;
+        }
+        nodes[i].due = due + (weight && due == 0);
     }
     if (own->have == balance->point_count) return lay_out(balance, changed, offset);
     if (balance->range_room < balance->point_count) {

@@ -67,6 +67,8 @@ typedef struct rl_balance_node {
 typedef struct rl_balance {
     rl_balance_node *nodes;
     size_t node_count;
+    size_t asked_end; /* Invariant, during a change: nodes from here on have no weight or points */
+    uint64_t weight;  /* of all nodes */
     rl_balance_point *points;
     uint32_t point_count; /* Invariant: those in the circle, the sum of all `have` */
     uint32_t point_end;   /* places in points[] that were ever used */
@@ -82,7 +84,7 @@ typedef struct rl_balance {
  * the same). */
 int rl_balance_init(rl_balance *balance, size_t node_count, uint64_t points_max);
 
-/* Put points there, which ascend strictly (as numbers of the circle); all nodes have none yet. */
+/* Fill an empty circle.  The tokens have 64 bits, and their upper 62 bits ascend strictly. */
 int rl_balance_load(rl_balance *balance, const uint64_t *tokens, const uint32_t *owners,
                     size_t count);
 
@@ -93,7 +95,7 @@ void rl_balance_ask(rl_balance *balance, uint32_t node, uint64_t weight, uint32_
  * of the circle).  0, or -1 without memory: the circle is then of no more use. */
 int rl_balance_change(rl_balance *balance, uint32_t node, uint64_t offset);
 
-/* The points: those of node 0 first, and so on, each node's ascending; haves[i] of node i. */
+/* The tokens, with 64 bits: those of node 0 first, each node's ascending; haves[i] of node i. */
 void rl_balance_store(const rl_balance *balance, uint64_t *tokens, uint32_t *haves);
 
 void rl_balance_free(rl_balance *balance);

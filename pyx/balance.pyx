@@ -47,7 +47,6 @@ cdef class _Circle:
                     &self.balance, &token_cells[0] if token_cells.shape[0] else &none,
                     &have_cells[0],
                 )
-        np.left_shift(tokens, _SHIFT, out=tokens)
         return tokens, haves
 
 
@@ -67,7 +66,7 @@ def change(
         The tokens by node, each node's ascending, and how many each node has.
     """
     cdef _Circle circle = _Circle(weights, counts, points_max)
-    cdef uint64_t[::1] token_cells = np.array(tokens, dtype=np.uint64) >> _SHIFT
+    cdef const uint64_t[::1] token_cells = np.ascontiguousarray(tokens, dtype=np.uint64)
     cdef const uint32_t[::1] owner_cells = np.ascontiguousarray(owners, dtype=np.uint32)
     cdef Py_ssize_t i, node_count = circle.weights.shape[0], count = token_cells.shape[0]
     cdef int failed = 0
@@ -83,7 +82,7 @@ def change(
             ):
                 weightless = True
                 break
-            if i > 0 and token_cells[i - 1] >= token_cells[i]:
+            if i > 0 and token_cells[i - 1] >> _SHIFT >= token_cells[i] >> _SHIFT:
                 descends = True
     if weightless:
         raise ValueError("a point belongs to a node without weight")

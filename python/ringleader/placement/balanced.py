@@ -146,6 +146,10 @@ def changed(
         nodes, asked: after the change; a node that goes is still there, with weight 0.
         position: of the node that changes.
     """
+    if policy is None and (tokens[1:] != tokens[:-1]).all():  # one circle: nothing to select
+        units, offset = [units_of(node) for node in nodes], _offset(nodes[position])
+        change = kernels.balance.change
+        return Points(*change(tokens, owners, units, asked, position, offset, limits.POINTS_MAX))
     keys = circles(nodes, policy)
     mine = np.array([key == keys[position] for key in keys], dtype=bool)
     units = [units_of(node) if own else 0 for node, own in zip(nodes, mine.tolist(), strict=True)]

@@ -20,7 +20,7 @@ from __future__ import annotations
 import math
 import operator
 import threading
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, ClassVar, TypeVar
 
 import numpy as np
@@ -67,6 +67,11 @@ def points_of(node: Node, vnodes: int) -> int:
     return max(1, math.floor(exact))
 
 
+def _counts_of(nodes: Sequence[Node], vnodes: int) -> list[int]:
+    """Number of points of each node."""
+    return [vnodes if node.weight == 1.0 else points_of(node, vnodes) for node in nodes]
+
+
 def _checked_points(total: int) -> None:
     if total > limits.POINTS_MAX:
         raise LimitError(
@@ -88,13 +93,6 @@ def _check_placement(placement: object, replicas: object) -> None:
         raise SettingError(
             'replicas requires placement="balanced"; hashed points do not depend on a policy'
         )
-
-
-def _circle(points: balanced.Points) -> tuple[NDArray[np.uint64], NDArray[np.uint32]]:
-    """The tokens in ascending order, and their owners."""
-    owners = np.repeat(np.arange(len(points.counts), dtype=np.uint32), points.counts)
-    order = np.argsort(points.tokens, kind="stable")
-    return points.tokens[order], owners[order]
 
 
 class HashRing(PointRing):
@@ -174,7 +172,7 @@ class HashRing(PointRing):
         self._placement, self._policy = placement, replicas
         self._changing = threading.Lock()
         members = sorted_nodes(nodes)
-        counts = [points_of(node, vnodes) for node in members]
+        counts = _counts_of(members, vnodes)
         _checked_points(sum(counts))
         if placement == "hashed":
             self._build(kind, seed_lo, seed_hi, members, counts)
@@ -265,7 +263,7 @@ class HashRing(PointRing):
                 self._add(position, added, count)
             else:
                 owners = table.owners()
-                owners[owners >= position] += np.uint32(1)
+                owners += owners >= position
                 self._put(nodes, self._balanced(table.tokens(), owners, nodes, position))
 
     def add_nodes(self, nodes: Iterable[str | Node] | Mapping[str, float]) -> None:
@@ -284,7 +282,7 @@ class HashRing(PointRing):
         with self._changing:
             table = self.table
             together = joined(table.nodes, added)
-            counts = [points_of(node, self.vnodes) for node in together]
+            counts = _counts_of(together, self.vnodes)
             _checked_points(sum(counts))
             if self._placement == "hashed":
                 self._build(*resolve_hash(self.hash, self.seed), together, counts)
@@ -294,9 +292,9 @@ class HashRing(PointRing):
             for node in added:
                 position = position_of(members, node.name)[0]
                 members = (*members[:position], node, *members[position:])
-                owners[owners >= position] += np.uint32(1)
+                owners += owners >= position
                 points = self._balanced(tokens, owners, members, position)
-                tokens, owners = _circle(points)
+                tokens, owners = balanced.in_order(points)
             self._put(members, points)
 
     def remove_node(self, name: str) -> None:
@@ -336,7 +334,7 @@ class HashRing(PointRing):
                 return
             if self._placement == "hashed":
                 staying = tuple(node for node in nodes if node.name not in going)
-                counts = [points_of(node, self.vnodes) for node in staying]
+                counts = _counts_of(staying, self.vnodes)
                 self._build(*resolve_hash(self.hash, self.seed), staying, counts)
                 return
             tokens, owners = table.tokens(), table.owners()
@@ -346,7 +344,7 @@ class HashRing(PointRing):
                 members = (*nodes[:position], drained, *nodes[position + 1 :])
                 points = self._balanced(tokens, owners, members, position)
                 points = points._replace(counts=np.delete(points.counts, position))
-                tokens, owners = _circle(points)
+                tokens, owners = balanced.in_order(points)
                 nodes = (*nodes[:position], *nodes[position + 1 :])
             self._put(nodes, points)
 
@@ -377,7 +375,7 @@ class HashRing(PointRing):
         nodes: tuple[Any, ...],
         position: int,
     ) -> balanced.Points:
-        asked = [points_of(node, self.vnodes) for node in nodes]
+        asked = _counts_of(nodes, self.vnodes)
         return balanced.changed(tokens, owners, nodes, asked, self._policy, position)
 
     def _put(self, nodes: tuple[Any, ...], points: balanced.Points) -> None:
