@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from operator import index
+from operator import add, index
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -55,8 +55,8 @@ def exact_sums(
         part, rows = index[at : at + _EXACT_ROWS], lengths[at : at + _EXACT_ROWS]
         high = np.bincount(part, (rows >> np.uint64(32)).astype(np.float64), size)
         low = np.bincount(part, (rows & np.uint64(0xFFFFFFFF)).astype(np.float64), size)
-        for number in np.flatnonzero((high > 0) | (low > 0)).tolist():
-            sums[number] += (int(high[number]) << 32) + int(low[number])
+        halves = zip(sums, high.tolist(), low.tolist(), strict=True)
+        sums = [before + (int(upper) << 32) + int(lower) for before, upper, lower in halves]
     for number in index[whole].tolist():
         sums[number] += CIRCLE
     return sums
@@ -64,10 +64,12 @@ def exact_sums(
 
 def held_by(ranges: Ranges, ids: NDArray[np.uint32], size: int) -> list[int]:
     """How much of the circle each node holds, all its replicas together."""
-    width = ranges.owners.shape[1]
-    lengths = np.repeat(ranges.widths, width)
-    whole = np.repeat(ranges.widths == 0, width)
-    return exact_sums(ids[ranges.owners.ravel()], lengths, whole, size)
+    ends, held = ranges.ends, [0] * size
+    for at in range(0, len(ends), _EXACT_ROWS):  # in parts: a ring can have 2**26 ranges
+        lengths = np.diff(ends[at : at + _EXACT_ROWS], prepend=ends[at - 1])
+        for owners in ranges.owners[at : at + _EXACT_ROWS].T:
+            held = list(map(add, held, exact_sums(ids[owners], lengths, lengths == 0, size)))
+    return held
 
 
 def due_shares(nodes: Sequence[Node], policy: Replicas | None) -> dict[str, float]:

@@ -378,16 +378,18 @@ def make_plan(
     drops = _drops(movement, transfer_of, steps)
     names = movement.names
     rows: list[list[Transfer]] = [[] for _ in range(max(step_count, len(drops)))]
-    for at in np.lexsort((targets, sources, steps)).tolist():
+    order = np.lexsort((targets, sources, steps))
+    columns = (column[order].tolist() for column in (steps, sources, targets, seconds))
+    for at, step, source, target, took in zip(order.tolist(), *columns, strict=True):
         transfer = Transfer(
-            names[sources[at]],
-            names[targets[at]],
-            *ranges[at, 0],
+            names[source],
+            names[target],
+            *ranges[at],
             lengths[at],
             None if sizes is None else sizes[at],
-            float(seconds[at]) if timed else None,
+            took if timed else None,
         )
-        rows[steps[at]].append(transfer)
+        rows[step].append(transfer)
     made = []
     for number, row in enumerate(rows):
         made.append(
@@ -453,8 +455,8 @@ Group = tuple[NDArray[np.uint64], NDArray[np.uint64]]
 
 def _ranges_by(
     movement: Movement, pieces: NDArray[np.uint32], first: NDArray[Any], second: NDArray[Any]
-) -> dict[tuple[int, int], Group]:
-    """The ranges (starts, ends) of the pieces with each pair of numbers, joined."""
+) -> list[Group]:
+    """The joined ranges (starts, ends) of the pieces with each pair of numbers, sorted by pair."""
     starts, ends, first, second = joined(
         movement.piece_starts[pieces],
         movement.piece_ends[pieces],
@@ -469,10 +471,7 @@ def _ranges_by(
         else np.empty(0, np.int64)
     )
     bounds = [*heads.tolist(), len(first)]
-    return {
-        (int(first[at]), int(second[at])): (starts[at:end], ends[at:end])
-        for at, end in pairwise(bounds)
-    }
+    return [(starts[at:end], ends[at:end]) for at, end in pairwise(bounds)]
 
 
 def _drops(
@@ -489,9 +488,9 @@ def _drops(
     lengths = _lengths(movement, index, movement.drop_pieces, len(keys))
     ranges = _ranges_by(movement, movement.drop_pieces, when, movement.drop_nodes)
     drops: list[list[Drop]] = [[] for _ in range(int(when.max()) + 1)]
-    for key, length in zip(keys.tolist(), lengths, strict=True):
+    for key, group, length in zip(keys.tolist(), ranges, lengths, strict=True):
         step, node = divmod(key, size)
-        drops[step].append(Drop(movement.names[node], *ranges[step, node], length))
+        drops[step].append(Drop(movement.names[node], *group, length))
     return drops
 
 
