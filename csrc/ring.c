@@ -3,6 +3,7 @@
 #include <assert.h>
 
 #include "simd.h"
+#include "xxh3.h"
 
 #if RL_X86_64
 #include <immintrin.h>
@@ -74,7 +75,8 @@ void rl_ring_node_tokens(const rl_hasher *hasher, uint64_t node_hash, uint64_t f
     rl_store64(cell, node_hash);
     for (size_t i = 0; i < count; i++) {
         rl_store64(cell + 8, first + i);
-        tokens[i] = rl_hash_bytes(hasher, cell, sizeof cell);
+        tokens[i] = hasher->kind == RL_HASH_XXH3 ? rl_xxh3_9to16(cell, sizeof cell, hasher->seed)
+                                                 : rl_hash_bytes(hasher, cell, sizeof cell);
     }
 }
 
@@ -91,14 +93,15 @@ static void fill_slices(rl_ring *ring, size_t lo, size_t hi) {
         size_t first = starts[slice << wider], end = starts[(slice + 1) << wider];
         const uint64_t *tokens = ring->tokens + first;
         const uint32_t *owners = ring->owners + first;
-        uint32_t *words = ring->slices[slice].words;
+        rl_slice made; /* a local: it overlaps nothing, so the loop becomes vector code */
         const uint32_t after = LAST_FRACTION | ring->owners[end];
         const uint32_t count = (uint32_t)(end - first);
         for (uint32_t i = 0; i < RL_SLICE_WORDS; i++) {
             uint32_t word = fraction_of(tokens[i], bits) | owners[i];
-            words[i] = i < count ? word : after;
+            made.words[i] = after ^ ((word ^ after) & -(uint32_t)(i < count));
         }
-        if (RL_UNLIKELY(count >= RL_SLICE_WORDS)) words[RL_SLICE_WORDS - 1] = CROWDED;
+        if (RL_UNLIKELY(count >= RL_SLICE_WORDS)) made.words[RL_SLICE_WORDS - 1] = CROWDED;
+        ring->slices[slice] = made;
     }
 }
 

@@ -19,8 +19,9 @@ from csrc.replicas cimport (
     rl_successors_plan, rl_successors_row, rl_successors_rows, rl_successors_unpack,
     rl_successors_word_rows,
 )
-from csrc.ring cimport RL_RING_CAPSULE, RL_TOKENS_PAD, rl_ring, rl_ring_view
+from csrc.ring cimport RL_RING_CAPSULE, RL_TOKENS_PAD, rl_ring_view
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
+from csrc.tablecell cimport rl_names_at
 
 import threading
 
@@ -185,23 +186,26 @@ cdef class RingReplicas:
     cdef object _building
     cdef list _cell
     cdef size_t _walked
-    # Which ring this is for.
-    cdef const rl_ring *_ring
+    # Of the table that this is for. The view is valid only while that table lives.
+    cdef object _capsule
+    cdef const rl_ring_view *_table_view
+    cdef tuple _names
 
     def __init__(self, table, Rule rule not None, Py_ssize_t bytes_max):
         if self.rule is not None:
             raise TypeError("made once: readers may hold it")
-        self._ring = _ring_view(table, rule).ring
+        self._table_view = _ring_view(table, rule)
+        self._capsule = table.capsule
+        self._names = table.names
         self.rule = rule
         self.bytes_max = bytes_max
         self._building = threading.Lock()
         self._cell = [None]
 
     cdef const rl_ring_view *_view(self, object table) except NULL:
-        cdef const rl_ring_view *view = _ring_view(table, self.rule)
-        if view.ring != self._ring:
+        if table.capsule is not self._capsule:
             raise ValueError("this is another table's")
-        return view
+        return self._table_view
 
     @property
     def nbytes(self):
@@ -240,10 +244,8 @@ cdef class RingReplicas:
     def names(self, table, key):
         """The names of the replicas of one key, as a list."""
         cdef uint32_t row[RL_REPLICAS_MAX]
-        cdef size_t i
-        cdef tuple names = table.names
         self._row(table, key, row)
-        return [<str>names[row[i]] for i in range(self.rule._rule.total)]
+        return rl_names_at(self._names, row, <Py_ssize_t>self.rule._rule.total)
 
     cdef int _row(self, table, key, uint32_t *row) except -1:
         cdef const rl_ring_view *view = self._view(table)

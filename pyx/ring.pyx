@@ -19,7 +19,7 @@ from csrc.ring cimport (
     rl_ring_walk, rl_ring_walks, rl_ring_word_owners, rl_slice,
 )
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
-from csrc.tablecell cimport rl_cell_take, rl_sole_owner
+from csrc.tablecell cimport rl_cell_take, rl_names_at, rl_sole_owner
 
 from itertools import count as _counter
 
@@ -112,11 +112,14 @@ cdef class Table:
     # Policy -> what places by it on this table (placement/located.py); refers to no table, so that
     # who holds the table decides how long it lives.
     cdef readonly dict policies
+    # A cell with the last policy of `get_nodes` and its `names`: a policy hashes in Python.
+    cdef list _recent
     cdef rl_ring_view _view
     cdef object _capsule
 
     def __cinit__(self, *args, **kwargs):
         self.policies = {}
+        self._recent = [None]
         self._capsule = PyCapsule_New(&self._view, RL_RING_CAPSULE, NULL)
 
     def __init__(
@@ -165,7 +168,11 @@ cdef class Table:
             with nogil:
                 rl_ring_build(&self._ring, &given[0], &self._counts[0])
             return 0
-        tokens = np.empty(total, dtype=np.uint64)
+        # The slices are filled last. Until then their memory serves: new pages are expensive.
+        if self._ring.slice_bits and <size_t>self._slices.shape[0] >= total:
+            tokens = self._slices
+        else:
+            tokens = np.empty(total, dtype=np.uint64)
         for position in range(node_count):
             count = self._counts[position]
             if count == 0:
@@ -530,14 +537,14 @@ cdef class Table:
         cdef uint32_t[::1] many
         cdef uint64_t[::1] seen
         cdef uint64_t value = _hash(&self._hasher, key)
-        cdef Py_ssize_t wanted = self._check_wanted(n), i
+        cdef Py_ssize_t wanted = self._check_wanted(n)
         if wanted <= RL_WALK_LINEAR:
             rl_ring_walk(&self._ring, value, <size_t>wanted, few, NULL)
-            return [<str>self._names_by_id[few[i]] for i in range(wanted)]
+            return rl_names_at(self._names_by_id, few, wanted)
         many = np.empty(wanted, dtype=np.uint32)
         seen = np.zeros(self._ranks.shape[0] // 64 + 1, dtype=np.uint64)
         rl_ring_walk(&self._ring, value, <size_t>wanted, &many[0], &seen[0])
-        return [self._names_by_id[many[i]] for i in range(wanted)]
+        return rl_names_at(self._names_by_id, &many[0], wanted)
 
 
 # Small arrays, rewritten by plain loops: NumPy's calls would cost more than the ring's own work.
@@ -703,10 +710,13 @@ cdef class RingBase:
         cdef Table table = self._table()
         if PyIndex_Check(n):
             return table._walk(key, n)
-        try:
-            replicas = table.policies.get(n)
-        except TypeError:  # not hashable, and so no policy
-            replicas = None
-        if replicas is None:
-            replicas = self._replicas(table, n)
-        return replicas.names(table, key)
+        cdef tuple recent = <tuple>rl_cell_take(table._recent)
+        if recent is None or recent[0] is not n:
+            try:
+                replicas = table.policies.get(n)
+            except TypeError:  # not hashable, and so no policy
+                replicas = None
+            if replicas is None:
+                replicas = self._replicas(table, n)
+            table._recent[0] = recent = (n, replicas.names)
+        return recent[1](table, key)

@@ -15,6 +15,14 @@ static inline PyObject *rl_cell_take(PyObject *cell) {
 #endif
 }
 
+/* A new list of names[at[0]], ..., names[at[count - 1]], from a table's tuple of names. */
+static inline PyObject *rl_names_at(PyObject *names, const uint32_t *at, Py_ssize_t count) {
+    PyObject *list = PyList_New(count);
+    for (Py_ssize_t i = 0; list != NULL && i < count; i++)
+        PyList_SET_ITEM(list, i, Py_NewRef(PyTuple_GET_ITEM(names, at[i])));
+    return list;
+}
+
 /* Does the caller hold the only reference?  Without a GIL nobody can tell cheaply: say no. */
 static inline int rl_sole_owner(PyObject *object) {
 #ifdef Py_GIL_DISABLED

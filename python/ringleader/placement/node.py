@@ -97,9 +97,8 @@ class Node:
     def __post_init__(self) -> None:
         for field_name, bytes_max in _TEXTS:
             given = getattr(self, field_name)
-            text = _checked_text(given, field_name, bytes_max)
-            if text is not given:
-                object.__setattr__(self, field_name, text)
+            if type(given) is not str or not given.isascii() or len(given) > bytes_max:
+                object.__setattr__(self, field_name, _checked_text(given, field_name, bytes_max))
         if not self.name:
             raise NodeError("a node's name is empty; give it one that no other node has")
         object.__setattr__(self, "weight", checked_weight(self.weight, self.name))
