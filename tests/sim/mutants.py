@@ -27,6 +27,7 @@ from sim.mutation import (
     DRIFTING,
     DRIVER,
     FORGETFUL,
+    GROUP_LOG,
     KNOWN,
     LOG_TWIN,
     OWN,
@@ -880,7 +881,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "a snapshot's file gets its name before its bytes are durable",
         OWN,
         _in(
-            WAL,
+            GROUP_LOG,
             (
                 "wal.disk.sync(part, self._install_synced)",
                 "self._install_synced(None)",

@@ -36,6 +36,7 @@ CONFIG = "consensus/config.py"
 CORE_BASE = "consensus/core.py"
 DRIVER = "consensus/driver.py"
 WAL = "storage/wal.py"
+GROUP_LOG = "storage/group_log.py"
 RECORD = "storage/record.py"
 RECOVERY = "storage/recovery.py"
 

@@ -1,0 +1,511 @@
+"""One group's part of a write-ahead log: its queue, its records and its snapshot files.
+
+`ringleader.storage.wal` collects the records of all groups into batches and segments.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import Protocol
+
+from ringleader.consensus.driver import Recovered
+from ringleader.consensus.founding import Founding
+from ringleader.consensus.log import Block
+from ringleader.consensus.ready import HardState, Ready, Snapshot, SnapshotChunk, SnapshotSource
+from ringleader.errors import MisuseError, StorageError
+from ringleader.limits import (
+    SNAPSHOT_PIECE_BYTES,
+    SNAPSHOTS_SAVED_MAX,
+)
+from ringleader.storage import layout, record
+from ringleader.storage.files import Bytes, Disk
+from ringleader.storage.layout import ChunkRecord, SnapshotRecord
+from ringleader.storage.record import LogIdentity
+from ringleader.storage.recovery import GroupState
+from ringleader.storage.snapshot import Received, SnapshotFile
+
+_NO_STATE = HardState()
+
+
+class _Wal(Protocol):
+    """The members of `wal.Wal` that its groups use. They are described there."""
+
+    disk: Disk
+    identity: LogIdentity
+    failed: StorageError | None
+    _shared: bool
+    _segments: list[int]
+    _waiting: dict[GroupLog, None]
+    _installing: int
+    _saving: int
+    _garbage: list[str]
+    _untidy: bool
+
+    def mark(self) -> None: ...
+    def _check_usable(self) -> None: ...
+    def _wake(self, group: GroupLog) -> None: ...
+    def _pump(self) -> None: ...
+    def _encode(self, parts: list[Bytes], kind: int, group: int, payload: Bytes) -> None: ...
+    def _is_old(self, segment: int) -> bool: ...
+    def _take_file(self) -> int: ...
+    def _then(self, error: StorageError | None, step: Callable[[], None]) -> None: ...
+    def _save(self, saving: _Saving) -> None: ...
+    def _saved(self) -> None: ...
+
+
+class _Item:
+    """One thing in a group's queue: a `Ready`, or an own snapshot whose file is there."""
+
+    __slots__ = ("chunks", "done", "ready", "saved", "snapshot")
+
+    def __init__(
+        self,
+        ready: Ready | None,
+        done: Callable[[Ready], None] | None,
+        snapshot: SnapshotRecord | None = None,
+        saved: Callable[[], None] | None = None,
+    ) -> None:
+        self.ready = ready
+        self.done = done
+        #: Of `ready`, those that are not in their file yet.
+        self.chunks = ready.chunks or [] if ready is not None else []
+        #: To be written into the log, and in force when that is durable.
+        self.snapshot = snapshot
+        self.saved = saved
+
+
+class GroupLog:
+    """One group's part of a `Wal`: its `consensus.driver.Storage`."""
+
+    def __init__(self, wal: _Wal, number: int) -> None:
+        self.wal = wal
+        self.number = number
+        #: What it held when the log was loaded, until it is asked for.
+        self._found: GroupState | None = None
+        self._given = False
+
+        # What is in force after all that was encoded.
+        self._live: list[tuple[int, int]] = []
+        self._hard_state = HardState()
+        self._founding: Founding | None = None
+        self._last_index = 0
+        self._last_term = 0
+        self._snapshot: SnapshotRecord | None = None
+        self._chunk: ChunkRecord | None = None
+        self._received: Received | None = None
+        self._aside: dict[int, Block] = {}
+        self._next_aside = 1
+
+        # What is durable of it.
+        self._snapshot_file: SnapshotFile | None = None
+
+        #: Own snapshots that are on their way to the log.
+        self._saving = 0
+
+        self._queue: deque[_Item] = deque()
+        #: What is in the queue, or in a batch whose callbacks have not been called.
+        self._pending = 0
+        #: The first in the queue installs a snapshot, and: None: is not being prepared yet; False:
+        #: is being; True: its file is durable.
+        self._prepared: bool | None = None
+
+    # --- the interface of the driver ---------------------------------------------------------
+
+    @property
+    def failed(self) -> StorageError | None:
+        return self.wal.failed
+
+    def load(self) -> Recovered:
+        """What was durable of this group when the log was loaded: once, before anything is
+        written."""
+        self.wal._check_usable()
+        if self._given or self._pending:
+            raise MisuseError("load() was called already: make a new log for a new life")
+        self._given = True
+        found, self._found = self._found, None
+        return found.recovered() if found is not None else Recovered()
+
+    def write(self, ready: Ready, done: Callable[[Ready], None]) -> None:
+        """See `consensus.driver.Storage`."""
+        self.wal._check_usable()
+        if self.wal.failed is None:
+            if not self._pending and not ready.writes:
+                done(ready)
+            else:
+                self._enqueue(_Item(ready, done))
+
+    @property
+    def takes_snapshots(self) -> bool:
+        """See `consensus.driver.Storage`."""
+        return self.wal._saving < SNAPSHOTS_SAVED_MAX
+
+    def save_snapshot(self, snapshot: Snapshot, keep_from: int, done: Callable[[], None]) -> None:
+        """See `consensus.driver.Storage`.  The file is written while other writes go on.
+
+        More entries than those below `keep_from` are forgotten, up to the snapshot's own, when
+        they keep old segments alive.
+        """
+        if not 0 < keep_from <= snapshot.index + 1:
+            raise MisuseError(
+                f"keep_from {keep_from}: a snapshot at {snapshot.index} covers no more than itself"
+            )
+        self.wal._check_usable()
+        if self.wal.failed is None:
+            self._saving += 1
+            self.wal._save(_Saving(self, snapshot, keep_from, done))
+
+    def open_snapshot(self) -> SnapshotSource:
+        """See `consensus.driver.Storage`."""
+        if self._snapshot_file is None:
+            raise StorageError("there is no snapshot yet")
+        return self._snapshot_file
+
+    def mark(self) -> None:
+        """See `Wal.mark`."""
+        self.wal.mark()
+
+    @property
+    def idle(self) -> bool:
+        """Whether all that was handed over is durable."""
+        return not self._pending
+
+    # --- the queue ---------------------------------------------------------------------------
+
+    def _adopt(self, found: GroupState) -> None:
+        self._found = found
+        self._live = found.live
+        recovered = found.recovered()
+        self._hard_state = recovered.hard_state
+        self._founding = found.founding
+        self._last_index = recovered.log.last
+        self._last_term = recovered.log.last_term
+        self._snapshot = found.snapshot
+        self._snapshot_file = found.snapshot_file
+        self._chunk = found.chunk
+        self._received = found.received
+        self._aside = dict(found.aside)
+        self._next_aside = found.next_aside
+
+    def _enqueue(self, item: _Item) -> None:
+        self._queue.append(item)
+        self._pending += 1
+        if self._prepared is None:
+            self.wal._wake(self)
+
+    def _take(self, batch: list[tuple[GroupLog, _Item]]) -> None:
+        """Add to the batch what may go into it: a `Ready` that installs a snapshot stands alone."""
+        queue = self._queue
+        if _installs(queue[0]):
+            if self._prepared is None:
+                self._prepared = False
+                self.wal._installing += 1
+                self._install(queue[0])
+                return
+            self._prepared = None
+            batch.append((self, queue.popleft()))
+        else:
+            while queue and not _installs(queue[0]):
+                batch.append((self, queue.popleft()))
+        if queue:
+            self.wal._waiting[self] = None
+
+    # --- records -----------------------------------------------------------------------------
+
+    def _encode_all(self, parts: list[Bytes]) -> None:
+        """All that is in force."""
+        wal = self.wal
+        number = self.number
+        if wal._shared:
+            payload = layout.pack_group(self._last_index, self._last_term)
+            wal._encode(parts, record.GROUP, number, payload)
+        if self._founding is not None:
+            payload = layout.pack_founding(self._founding)
+            wal._encode(parts, record.MARK, number, payload)
+        if self._hard_state != _NO_STATE:
+            payload = layout.pack_hard_state(self._hard_state)
+            wal._encode(parts, record.HARD_STATE, number, payload)
+        if self._snapshot is not None:
+            self._snapshot = self._snapshot._replace(installed=False)
+            wal._encode(parts, record.SNAPSHOT, number, self._snapshot.to_bytes())
+        for aside, block in self._aside.items():
+            wal._encode(parts, record.ASIDE, number, layout.pack_aside(aside, block))
+        if self._chunk is not None:
+            wal._encode(parts, record.CHUNK, number, self._chunk.to_bytes())
+
+    def _encode_item(self, parts: list[Bytes], item: _Item, received: dict[str, bool]) -> None:
+        """One item's records.  To `received` is added the file that its chunks went to, and whether
+        that is new."""
+        ready = item.ready
+        if ready is None:
+            self._saving -= 1
+            if item.snapshot is not None and not self._encode_own(parts, item.snapshot):
+                item.snapshot = None
+            return
+        if not ready.writes:
+            return
+        if ready.hard_state is not None:
+            self._encode_hard_state(parts, ready.hard_state)
+        forgets = self._next_aside if ready.clears_aside else 0
+        for block in ready.aside or ():
+            self._encode_aside(parts, block)
+        if item.snapshot is not None:
+            self._encode_installed(parts, item.snapshot)
+        if item.chunks:
+            before = self._chunk
+            self._receive(item.chunks)
+            assert self._chunk is not None
+            if before is not None and before.file != self._chunk.file:
+                received.pop(layout.part_name(before.file), None)
+            name = layout.part_name(self._chunk.file)
+            is_new = any(chunk.offset == 0 for chunk in item.chunks)
+            received[name] = is_new or received.get(name, False)
+            self.wal._encode(parts, record.CHUNK, self.number, self._chunk.to_bytes())
+        if ready.block is not None:
+            self._encode_block(parts, ready.block)
+        if forgets:
+            self._encode_forget(parts, forgets)
+
+    def _encode_hard_state(self, parts: list[Bytes], state: HardState) -> None:
+        if state.term < self._hard_state.term:
+            raise MisuseError(f"term {state.term} goes back from {self._hard_state.term}")
+        founding = getattr(state, "founding", None)
+        if founding is not None and founding != self._founding:
+            self._founding = founding
+            payload = layout.pack_founding(founding)
+            self.wal._encode(parts, record.MARK, self.number, payload)
+        self._hard_state = state
+        self.wal._encode(parts, record.HARD_STATE, self.number, layout.pack_hard_state(state))
+
+    def _encode_block(self, parts: list[Bytes], block: Block) -> None:
+        first = block.first
+        covered = self._snapshot.of_index if self._snapshot is not None else 0
+        if not covered < first <= self._last_index + 1:
+            raise MisuseError(
+                f"a block from {first} on: the log ends with {self._last_index}, and a snapshot "
+                f"covers {covered}"
+            )
+        wal = self.wal
+        if first <= self._last_index:
+            wal._untidy = True
+        self._last_index = block.last
+        self._last_term = block.last_term
+        layout.live_after(self._live, wal._segments[-1], first)
+        wal._encode(parts, record.BLOCK, self.number, bytes(block))
+
+    def _encode_aside(self, parts: list[Bytes], block: Block) -> None:
+        if self._snapshot is not None and block.last <= self._snapshot.of_index:
+            return
+        number, self._next_aside = self._next_aside, self._next_aside + 1
+        self._aside[number] = block
+        self.wal._encode(parts, record.ASIDE, self.number, layout.pack_aside(number, block))
+
+    def _encode_forget(self, parts: list[Bytes], below: int) -> None:
+        """What stands aside under numbers below this one is in the log now, or not needed."""
+        forgotten = [number for number in self._aside if number < below]
+        if forgotten:
+            for number in forgotten:
+                del self._aside[number]
+            self.wal._encode(parts, record.FORGET, self.number, layout.pack_number(below))
+
+    def _encode_own(self, parts: list[Bytes], snapshot: SnapshotRecord) -> bool:
+        """False: a newer one is in force already, and this one's file is not needed."""
+        wal = self.wal
+        if self._snapshot is not None and snapshot.of_index <= self._snapshot.of_index:
+            wal.disk.delete(layout.snapshot_name(snapshot.file))
+            return False
+        if snapshot.of_index > self._last_index:
+            raise MisuseError(f"snapshot {snapshot.of_index} is ahead of the log")
+        if wal._shared and self._live and wal._is_old(self._live[0][0]):
+            snapshot = snapshot._replace(keep_from=snapshot.of_index + 1)
+        self._replace_snapshot(snapshot)
+        self._encode_kept(parts, snapshot)
+        return True
+
+    def _encode_forgotten(self, parts: list[Bytes]) -> None:
+        """Forget all that the snapshot covers, if that frees an old segment."""
+        snapshot = self._snapshot
+        if snapshot is None or snapshot.keep_from == snapshot.of_index + 1:
+            return
+        snapshot = snapshot._replace(keep_from=snapshot.of_index + 1, installed=False)
+        left = [*self._live]
+        layout.live_from(left, snapshot.keep_from)
+        if snapshot.keep_from > self._last_index or left[0][0] > self._live[0][0]:
+            self._snapshot = snapshot
+            self._encode_kept(parts, snapshot)
+
+    def _encode_kept(self, parts: list[Bytes], snapshot: SnapshotRecord) -> None:
+        """The own snapshot's record: what is kept behind it."""
+        wal = self.wal
+        wal._untidy = True
+        layout.live_from(self._live, snapshot.keep_from)
+        if wal._shared and snapshot.keep_from > self._last_index:
+            self._live.clear()
+        wal._encode(parts, record.SNAPSHOT, self.number, snapshot.to_bytes())
+
+    def _encode_installed(self, parts: list[Bytes], snapshot: SnapshotRecord) -> None:
+        self.wal._untidy = True
+        self._replace_snapshot(snapshot)
+        self._live.clear()
+        self._last_index = snapshot.of_index
+        self._last_term = snapshot.of_term
+        self.wal._encode(parts, record.SNAPSHOT, self.number, snapshot.to_bytes())
+
+    def _replace_snapshot(self, snapshot: SnapshotRecord) -> None:
+        if self._snapshot is not None:
+            self.wal._garbage.append(layout.snapshot_name(self._snapshot.file))
+        self._snapshot = snapshot
+        layout.aside_after(self._aside, snapshot.of_index)
+
+    # --- snapshots that arrive ---------------------------------------------------------------
+
+    def _receive(self, chunks: list[SnapshotChunk]) -> None:
+        """Add chunks to the file that they belong to."""
+        wal = self.wal
+        for chunk in chunks:
+            name = (chunk.index, chunk.term, chunk.total_bytes, chunk.checksum)
+            if chunk.offset == 0:
+                if self._chunk is not None:
+                    wal._untidy = True
+                    wal._garbage.append(layout.part_name(self._chunk.file))
+                self._chunk = ChunkRecord(*name, wal._take_file(), 0, 0)
+                self._received = Received()
+                wal.disk.create(layout.part_name(self._chunk.file))
+            so_far = self._chunk
+            received = self._received
+            if so_far is None or received is None or so_far[:4] != name:
+                raise MisuseError(f"{chunk!r}: its snapshot was not begun")
+            if chunk.offset != so_far.received:
+                raise MisuseError(f"{chunk!r} does not follow byte {so_far.received}")
+            received.add(chunk.data)
+            wal.disk.append(layout.part_name(so_far.file), chunk.data)
+            self._chunk = so_far._replace(received=received.total_bytes, crc=received.checksum)
+
+    def _install(self, item: _Item) -> None:
+        """First the file, under its own name and durable; then the records."""
+        ready = item.ready
+        assert ready is not None
+        assert ready.snapshot is not None
+        snapshot = ready.snapshot
+        mine = (snapshot.index, snapshot.term, snapshot.checksum)
+        chunks = item.chunks
+        self._receive([it for it in chunks if (it.index, it.term, it.checksum) == mine])
+        item.chunks = [it for it in chunks if (it.index, it.term, it.checksum) != mine]
+        chunk, received = self._chunk, self._received
+        if chunk is None or received is None or chunk[:2] != (snapshot.index, snapshot.term):
+            raise MisuseError(f"{snapshot!r} is to be installed, but was not received")
+        if received.total_bytes != chunk.total_bytes or received.checksum != snapshot.checksum:
+            raise StorageError(
+                f"{snapshot!r} is to be installed, but {received.total_bytes} of "
+                f"{chunk.total_bytes} bytes with checksum {received.checksum:#x} were received"
+            )
+        item.snapshot = SnapshotRecord(
+            chunk.of_index,
+            chunk.of_term,
+            chunk.total_bytes,
+            chunk.checksum,
+            chunk.file,
+            chunk.of_index + 1,
+            True,
+            snapshot.membership,
+        )
+        part = layout.part_name(chunk.file)
+        wal = self.wal
+        wal.disk.append(part, received.footer(wal.identity.tag, chunk.of_index, chunk.of_term))
+        wal.disk.sync(part, self._install_synced)
+
+    def _install_synced(self, error: StorageError | None) -> None:
+        self.wal._then(error, self._install_rename)
+
+    def _install_rename(self) -> None:
+        assert self._chunk is not None
+        file = self._chunk.file
+        disk = self.wal.disk
+        disk.rename(layout.part_name(file), layout.snapshot_name(file))
+        self._chunk = self._received = None
+        disk.sync_names(self._install_named)
+
+    def _install_named(self, error: StorageError | None) -> None:
+        self.wal._then(error, self._install_whole)
+
+    def _install_whole(self) -> None:
+        wal = self.wal
+        self._prepared = True
+        wal._installing -= 1
+        wal._waiting[self] = None
+        wal._pump()
+
+
+class _Saving:
+    """An own snapshot on its way to the disk: its file is written a piece at a time."""
+
+    __slots__ = ("done", "group", "keep_from", "number", "received", "snapshot", "wal")
+
+    def __init__(
+        self, group: GroupLog, snapshot: Snapshot, keep_from: int, done: Callable[[], None]
+    ) -> None:
+        self.group = group
+        self.wal = group.wal
+        self.snapshot = snapshot
+        self.keep_from = keep_from
+        self.done = done
+        self.number = self.wal._take_file()
+        self.received = Received()
+
+    def begin(self) -> None:
+        self.wal._then(None, self._begin)
+
+    def _begin(self) -> None:
+        self.wal.disk.create(layout.part_name(self.number))
+        self._go_on()
+
+    def _go_on(self) -> None:
+        source, received, disk = self.snapshot.source, self.received, self.wal.disk
+        name = layout.part_name(self.number)
+        if received.total_bytes < source.total_bytes:
+            piece = source.read(received.total_bytes, SNAPSHOT_PIECE_BYTES)
+            if not piece:
+                raise StorageError(f"{self.snapshot!r}: its source ends early")
+            received.add(piece)
+            disk.append(name, piece)
+        if received.total_bytes < source.total_bytes:
+            disk.sync(name, self._synced)
+            return
+        if received.checksum != self.snapshot.checksum:
+            raise StorageError(f"{self.snapshot!r}: its bytes do not have its checksum")
+        tag = self.wal.identity.tag
+        disk.append(name, received.footer(tag, self.snapshot.index, self.snapshot.term))
+        disk.sync(name, self._whole)
+
+    def _synced(self, error: StorageError | None) -> None:
+        self.wal._then(error, self._go_on)
+
+    def _whole(self, error: StorageError | None) -> None:
+        self.wal._then(error, self._rename)
+
+    def _named(self, error: StorageError | None) -> None:
+        self.wal._then(error, self._record)
+
+    def _rename(self) -> None:
+        disk = self.wal.disk
+        disk.rename(layout.part_name(self.number), layout.snapshot_name(self.number))
+        disk.sync_names(self._named)
+
+    def _record(self) -> None:
+        snapshot = self.snapshot
+        entry = SnapshotRecord(
+            snapshot.index,
+            snapshot.term,
+            self.received.total_bytes,
+            snapshot.checksum,
+            self.number,
+            self.keep_from,
+            False,
+            snapshot.membership,
+        )
+        self.group._enqueue(_Item(None, None, entry, self.done))
+        self.wal._saved()
+
+
+def _installs(item: _Item) -> bool:
+    return item.ready is not None and item.ready.snapshot is not None
