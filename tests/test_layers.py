@@ -129,7 +129,6 @@ LONG: dict[str, int] = {
     "python/ringleader/sim/cluster.py": 1120,
     "python/ringleader/sim/invariants.py": 856,
     "python/ringleader/sim/paxos_invariants.py": 977,
-    "python/ringleader/storage/directory.py": 838,
     "pyx/log.pyx": 1338,
 }
 C_MAY_KNOW_PYTHON = re.compile(r"Python\.h|PyObject|numpy/")

@@ -359,7 +359,7 @@ def test_a_segment_loses_its_first_record_after_its_name(tmp_path: Path) -> None
         os.unlink(tmp_path / SPARE_NAME)
         real = disk._writer
         held: Any = Held(real)
-        disk._writer = held
+        disk._writer = disk._spares._writer = held
         for name in names:  # the first of them is the spare, the others wait
             disk.delete(name)
         made = []
@@ -377,9 +377,9 @@ def test_a_segment_loses_its_first_record_after_its_name(tmp_path: Path) -> None
             assert not held.jobs
             made.append(inode)
             os.unlink(tmp_path / SPARE_NAME)
-            disk._want_spare()
+            disk._spares.want()
         assert len({*made}) == 3
-        disk._writer = real
+        disk._writer = disk._spares._writer = real
 
 
 def test_a_name_that_may_come_back_is_a_failure(tmp_path: Path) -> None:
@@ -388,11 +388,11 @@ def test_a_name_that_may_come_back_is_a_failure(tmp_path: Path) -> None:
         os.unlink(tmp_path / SPARE_NAME)
         real = disk._writer
         held: Any = Held(real)
-        disk._writer = held
+        disk._writer = disk._spares._writer = held
         disk.delete(name)
         held.jobs.clear()
         disk._made(errno.EIO)
-        disk._writer = real
+        disk._writer = disk._spares._writer = real
         assert not held.jobs
         assert "its names cannot be made durable" in str(disk.failed)
         assert os.listdir(tmp_path) == [LOCK_NAME]
@@ -630,7 +630,7 @@ def test_a_segment_that_cannot_be_the_next_one_goes(
             with contextlib.suppress(FileNotFoundError):
                 os.unlink(tmp_path / SPARE_NAME)
             (tmp_path / name).write_bytes(bytes(SMALL))
-            disk._recycles = True
+            disk._spares.recycles = True
             with monkeypatch.context() as patch:
                 files = (name,) if function == "rename" else ("spare.part",)
                 assert not disk._jobs
@@ -689,7 +689,7 @@ def test_a_worker_that_takes_nothing_more_is_a_failure(
     done: list[object] = []
     wal.group(1).write(entries(1, b"x"), done.append)
     finish(disk)
-    disk._writer = Refusing(disk._writer, error)  # type: ignore[assignment]
+    disk._writer = disk._spares._writer = Refusing(disk._writer, error)  # type: ignore[assignment]
     wal.group(1).write(entries(2, b"x"), done.append)
     assert failures == [wal.failed]
     assert "cannot be made durable" in str(wal.failed)

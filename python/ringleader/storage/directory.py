@@ -7,12 +7,8 @@ has a lane of its own, so that it does not wait for snapshots, and so have names
 
 What makes a sync fast is that it finds nothing to do but to write the bytes:
 
-    zeros       a segment of the log has its whole length, written with zeros, before its first
-                record: the file system's own records of it (size, extents) never change again.  The
-                next segment is made in the background, as the file `spare`, while this one fills:
-                out of one that is deleted, of which only the first block is wiped, or else anew.
-                So what is deleted is kept, as files `kept.N`, up to a number, and as long as there
-                is room.
+    zeros       a segment has its full length before its first record is written, so the file's
+                metadata (size, extents) never changes again. See `ringleader.storage.spares`.
     direct      where the file system takes such writes, a segment is written past the page cache
                 (O_DIRECT), in whole blocks; the bytes of the last, partial block are kept, and
                 written again with those that follow.
@@ -28,32 +24,25 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-import re
 import select
-from collections import deque
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import TracebackType
 
 from ringleader.errors import MisuseError, StorageError
 from ringleader.kernels import writer
-from ringleader.limits import WAL_FILE_BYTES, WAL_KEPT_MAX, WAL_KEPT_ROOM_SEGMENTS
+from ringleader.limits import WAL_FILE_BYTES
 from ringleader.storage import durable, layout
 from ringleader.storage.files import Bytes, Done
+from ringleader.storage.spares import MAKING_NAME, SPARE_NAME, SPARE_TOKEN, Spares, is_spare
+
+__all__ = ["LOCK_NAME", "SPARE_NAME", "Directory", "FileReader", "failure", "locked"]
 
 LOCK_NAME = "LOCK"
-SPARE_NAME = "spare"
-_MAKING_NAME = "spare.part"
-_KEPT = re.compile(r"kept\.[0-9]+")
-_OWN_NAMES = frozenset((LOCK_NAME, SPARE_NAME, _MAKING_NAME))
 #: The lanes of the worker.
 _LOG, _BESIDE, _NAMES = 0, 1, 2
-#: Zeros are written, and flushed, in such pieces: one flush of all holds up the log's for 10 ms.
-_PIECE_BYTES = 2**20
 #: The next segment is made when one is full to this part: until then one may have been deleted.
 _SPARE_AT = 4
-#: Of the jobs that write them; others count from 1.
-_SPARE_TOKEN = 0
 _BLOCK_BYTES: int = writer.BLOCK_BYTES
 _BINARY = getattr(os, "O_BINARY", 0)
 _DIRECT = getattr(os, "O_DIRECT", 0)
@@ -191,18 +180,6 @@ class Directory:
         #: What is under way, by token.
         self._jobs: dict[int, _Job] = {}
         self._token = 0
-        #: The descriptor of the spare segment that is being made, and how many pieces are missing.
-        self._making: int | None = None
-        self._missing = 0
-        self._spare_failed = False
-        #: It is made of an old one, whose first record is still there.
-        self._unwiped = False
-        #: Segments that nothing needs, and that are made the next ones.
-        self._kept: deque[Path] = deque()
-        self._kept_count = 0
-        #: Segments that go now are behind a log that goes on; what a recovery deletes may have
-        #: records of sequences that come yet.
-        self._recycles = False
         self._closed = False
         try:
             durable.make_directory(self.path)
@@ -216,10 +193,14 @@ class Directory:
                 self._directory_fd = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
             self._direct = _DIRECT if direct and self._takes_direct() else 0
             self._writer = writer.Writer(3)
+            self._spares = Spares(
+                self.path, self._directory_fd, self._segment_bytes, self._writer, _BESIDE
+            )
             try:
                 self._prepare()
             except OSError:
                 self._writer.close()
+                self._spares.close()
                 raise
         except OSError as error:
             self._release()
@@ -241,12 +222,12 @@ class Directory:
     def create(self, name: str) -> None:
         """See `storage.files.Disk`."""
         self._check_usable()
-        self._keep_what_fits()
+        self._spares.keep_what_fits()
         path = self.path / name
         is_log = name.endswith(".log")
         is_made = is_log and self._segment_bytes > 0
         try:
-            if is_made and self._making is None and (self.path / SPARE_NAME).exists():
+            if is_made and self._spares.is_ready():
                 if path.exists():
                     raise FileExistsError
                 os.rename(self.path / SPARE_NAME, path)
@@ -264,7 +245,7 @@ class Directory:
             self._close_logs()
         file = self._files[name] = _File(path, fd, 0, is_made and bool(self._direct), is_log)
         file.wants_spare = is_made
-        self._recycles = self._recycles or is_made
+        self._spares.recycles = self._spares.recycles or is_made
 
     def append(self, name: str, data: Bytes) -> None:
         """See `storage.files.Disk`."""
@@ -276,7 +257,7 @@ class Directory:
         file.end += len(data)
         if file.wants_spare and file.end > self._segment_bytes // _SPARE_AT:
             file.wants_spare = False
-            self._want_spare()
+            self._spares.want()
 
     def sync(self, name: str, done: Done) -> None:
         """See `storage.files.Disk`."""
@@ -297,7 +278,7 @@ class Directory:
         else:
             at, file.written = file.written, file.end
             if not file.is_log:
-                self._keep_what_fits()
+                self._spares.keep_what_fits()
             lane = _LOG if file.is_log else _BESIDE
             self._submit(job, file.fd, at, parts, writer.DATA, lane)
 
@@ -378,7 +359,7 @@ class Directory:
         self._check_usable()
         self._forget(name)
         try:
-            if not (name.endswith(".log") and self._recycle(self.path / name)):
+            if not (name.endswith(".log") and self._spares.recycle(self.path / name)):
                 os.unlink(self.path / name)
         except FileNotFoundError:
             raise StorageError(f"{self.path / name}: there is no such file") from None
@@ -403,7 +384,7 @@ class Directory:
         raised: BaseException | None = None
         for token, number, nanoseconds in finished:
             try:
-                if token == _SPARE_TOKEN:
+                if token == SPARE_TOKEN:
                     self._made(number)
                 else:
                     self._deliver(token, number, nanoseconds)
@@ -427,8 +408,7 @@ class Directory:
         if not self._closed:
             self._closed = True
             self._writer.close()
-            while self._kept:
-                self._drop(self._kept.pop())
+            self._spares.close()
             self._release()
 
     def __enter__(self) -> Directory:
@@ -441,6 +421,13 @@ class Directory:
         traceback: TracebackType | None,
     ) -> None:
         self.close()
+
+    def _made(self, number: int) -> None:
+        """Handle a completed job for the spare. Only a failed sync of the directory is fatal."""
+        if number and self._spares.unwiped:
+            error = OSError(number, os.strerror(number))
+            self._fail(failure(self.path, "its names cannot be made durable", error))
+        self._spares.made(number)
 
     def _deliver(self, token: int, number: int, nanoseconds: int) -> None:
         file, done, count = self._jobs.pop(token)
@@ -482,9 +469,6 @@ class Directory:
             os.close(file.fd)
         self._files.clear()
         self._jobs.clear()
-        if self._making is not None:
-            os.close(self._making)
-            self._making = None
         if self._directory_fd >= 0:
             os.close(self._directory_fd)
             self._directory_fd = -1
@@ -565,143 +549,14 @@ class Directory:
         # One of an earlier life may have been the next segment already, under a name that a crash
         # took back: its records are of no use, and of sequences that come yet.
         for name in os.listdir(self.path):
-            if name != LOCK_NAME and _is_own(name):
+            if is_spare(name):
                 try:
                     os.unlink(self.path / name)
                 except OSError as error:
                     raise failure(self.path / name, "it cannot be deleted", error) from error
-        self._want_spare()
-        while self._making is not None:
+        self._spares.want()
+        while self._spares.busy:
             self.wait()
-
-    def _has_spare(self) -> bool:
-        return self._making is not None or (self.path / SPARE_NAME).exists()
-
-    def _recycle(self, path: Path) -> bool:
-        """Keep a segment that nothing needs for the next ones.  False: the file is still there."""
-        if not self._recycles or self._directory_fd < 0:
-            return False
-        if os.stat(path).st_size != self._segment_bytes:
-            return False
-        self._kept_count += 1
-        kept = self.path / f"kept.{self._kept_count}"
-        try:
-            os.rename(path, kept)
-        except OSError:
-            return False
-        self._kept.append(kept)
-        self._want_spare()
-        self._keep_what_fits()
-        return True
-
-    def _keep_what_fits(self) -> None:
-        """Delete those kept segments that are too many, or for which there is no room any more."""
-        if not self._kept:
-            return
-        try:
-            found = os.statvfs(self._directory_fd)
-            free = found.f_bavail * found.f_frsize // self._segment_bytes
-        except OSError:
-            free = 0
-        most = min(WAL_KEPT_MAX, len(self._kept) + free - WAL_KEPT_ROOM_SEGMENTS)
-        while self._kept and len(self._kept) > most:
-            self._drop(self._kept.pop())
-
-    def _drop(self, path: Path) -> None:
-        """Delete a file that nothing needs; if that fails, the next start does it."""
-        with contextlib.suppress(OSError):
-            os.unlink(path)
-
-    def _reuse(self, kept: Path) -> bool:
-        """Make the spare segment out of one that was kept; False: it went."""
-        making = self.path / _MAKING_NAME
-        try:
-            os.rename(kept, making)
-            fd = os.open(making, os.O_RDWR | _BINARY)
-        except OSError:  # no descriptor is left, perhaps
-            self._drop(kept)
-            self._drop(making)
-            return False
-        # No crash may bring a segment back that has lost its first record: first its name goes.
-        self._making = fd
-        self._unwiped = True
-        self._make([(self._directory_fd, 0, [], writer.FILE)])
-        return True
-
-    def _want_spare(self) -> None:
-        """Have the next segment made in the background.  What fails there is no harm: it is made
-        when it is needed, then."""
-        if not self._segment_bytes or self._has_spare():
-            return
-        while self._kept:
-            if self._reuse(self._kept.popleft()):
-                return
-        making = self.path / _MAKING_NAME
-        flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | _BINARY
-        try:
-            # Never into one that is there: it may be a segment whose name a crash brings back.
-            making.unlink(missing_ok=True)
-            fd = self._making = os.open(making, flags, durable.FILE_MODE)
-        except OSError:
-            return
-        zeros = bytes(min(_PIECE_BYTES, self._segment_bytes))
-        offsets = range(0, self._segment_bytes, len(zeros))
-        self._make(
-            [
-                (
-                    fd,
-                    at,
-                    [memoryview(zeros)[: self._segment_bytes - at]],
-                    writer.FILE if at == offsets[-1] else writer.DATA,
-                )
-                for at in offsets
-            ]
-        )
-
-    def _make(self, steps: list[tuple[int, int, list[Bytes], int]]) -> None:
-        """Hand over what is to be done for the spare segment."""
-        self._missing = 0
-        for step in steps:
-            try:
-                self._writer.submit(_SPARE_TOKEN, *step, _BESIDE)
-            except (OSError, MemoryError):
-                self._spare_failed = True
-                break
-            self._missing += 1
-        if not self._missing:
-            self._give_up_spare()
-
-    def _made(self, number: int) -> None:
-        """A step on the way to the spare segment is done; or it failed, then it is done without."""
-        self._missing -= 1
-        if self._making is None:
-            return
-        if number and self._unwiped:
-            error = OSError(number, os.strerror(number))
-            self._fail(failure(self.path, "its names cannot be made durable", error))
-        self._spare_failed = self._spare_failed or bool(number)
-        if self._missing:
-            return
-        if self._spare_failed:
-            self._give_up_spare()
-        elif self._unwiped:
-            self._unwiped = False
-            # Without its first record it is no segment any more.
-            self._make([(self._making, 0, [bytes(_BLOCK_BYTES)], writer.FILE)])
-        else:
-            os.close(self._making)
-            self._making = None
-            with contextlib.suppress(OSError):
-                os.rename(self.path / _MAKING_NAME, self.path / SPARE_NAME)
-
-    def _give_up_spare(self) -> None:
-        """No spare segment is made this time."""
-        assert self._making is not None
-        os.close(self._making)
-        self._making = None
-        self._unwiped = self._spare_failed = False
-        with contextlib.suppress(OSError):
-            os.unlink(self.path / _MAKING_NAME)
 
     def _takes_direct(self) -> bool:
         """Whether files here can be written past the page cache, as the log is.
@@ -711,7 +566,7 @@ class Directory:
         """
         if not _DIRECT or not self._segment_bytes:
             return False
-        path = self.path / _MAKING_NAME
+        path = self.path / MAKING_NAME
         with contextlib.suppress(OSError):
             os.unlink(path)  # its blocks may be a segment's, which O_TRUNC would free
         try:
@@ -736,7 +591,7 @@ class Directory:
 
 def _is_own(name: str) -> bool:
     """Whether a file is not storage's but the directory's."""
-    return name in _OWN_NAMES or _KEPT.fullmatch(name) is not None
+    return name == LOCK_NAME or is_spare(name)
 
 
 def _is_ours(name: str) -> bool:
