@@ -80,7 +80,7 @@ def test_a_node_keeps_its_data_to_itself(begun: Cluster) -> None:
         begun.start()
         assert open_to_others(node) == []
         begun.stop()
-    assert node.log.read_text().count("other users of this machine had rights") == 1
+    assert node.log.read_text().count("other users of this machine had access") == 1
 
 
 @pytest.mark.parametrize(

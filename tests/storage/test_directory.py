@@ -449,7 +449,7 @@ def test_misuse_and_missing_files(tmp_path: Path) -> None:
     for call in (*calls[:2], disk.fileno, disk.settle):
         with pytest.raises(MisuseError, match="closed"):
             call()  # type: ignore[no-untyped-call]
-    with pytest.raises(StorageError, match="cannot be made"):
+    with pytest.raises(StorageError, match="cannot be created"):
         Directory(tmp_path / "a" / "below a file")
 
 
@@ -529,7 +529,7 @@ def test_a_limit_of_the_system_is_told(tmp_path: Path) -> None:
         resource.setrlimit(resource.RLIMIT_FSIZE, before)
         signal.signal(signal.SIGXFSZ, ignored)
     assert done == []
-    assert "File too large: raise the limit" in str(wal.failed)
+    assert "File too large: raise the file size limit" in str(wal.failed)
     disk.close()
 
 

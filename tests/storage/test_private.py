@@ -81,7 +81,7 @@ def test_it_is_told_what_was_open_and_what_is_still(
     (folder / "log").rename(moved)
     (folder / "log").symlink_to(moved)  # onto another disk
     (words,) = durable.tighten(durable.everything(folder, folder / "log", folder / "none"))
-    assert words.startswith(f"{folder} and 2 more: other users of this machine had rights")
+    assert words.startswith(f"{folder} and 2 more: other users of this machine had access")
     assert folder.stat().st_mode & 0o7777 == 0o2700
     assert (mode(moved), mode(moved / "a"), mode(script)) == (0o700, 0o600, 0o755)
     assert durable.tighten(durable.everything(folder, folder / "log")) == []

@@ -500,7 +500,7 @@ def test_a_log_that_has_begun_is_never_taken_for_a_new_one(loss: str) -> None:
     lost = {} if loss == "no file" else {name: bytes(5000) if loss == "zeros" else b""}
     opened(MemoryDisk(lost))
     disk = MemoryDisk(lost)
-    with pytest.raises(LogDamagedError, match=r"is gone|first record is not whole"):
+    with pytest.raises(LogDamagedError, match=r"is gone|first record is invalid"):
         opened(disk, has_begun=True)
     assert disk.contents == lost, "nothing is changed"
 
@@ -540,11 +540,11 @@ def test_one_groups_log_is_no_shared_one() -> None:
     identity = LogIdentity("orchard", 1)
     disk = MemoryDisk()
     GroupStorage(disk, identity).load()
-    with pytest.raises(StorageError, match="one of one group"):
+    with pytest.raises(StorageError, match="is for one group"):
         Wal(disk, identity).load()
     disk = MemoryDisk()
     Wal(disk, identity).load()
-    with pytest.raises(StorageError, match="one of several groups"):
+    with pytest.raises(StorageError, match="is for several groups"):
         GroupStorage(disk, identity).load()
     with pytest.raises(MisuseError, match="no group"):
         Wal(disk, LogIdentity("orchard", 1, group=3))
@@ -568,7 +568,7 @@ def test_misuse_is_told() -> None:
         with pytest.raises(MisuseError, match="load"):
             call()
     wal.load()
-    with pytest.raises(MisuseError, match="new life"):
+    with pytest.raises(MisuseError, match="called already"):
         wal.load()
     assert wal.group(5) is wal.group(5)
     wal.group(WAL_GROUP_MAX)
@@ -576,7 +576,7 @@ def test_misuse_is_told() -> None:
         with pytest.raises(LimitError, match="group"):
             wal.group(number)
     wal.group(5).load()
-    with pytest.raises(MisuseError, match="new life"):
+    with pytest.raises(MisuseError, match="called already"):
         wal.group(5).load()
 
 

@@ -340,7 +340,7 @@ def test_a_whole_record_that_contradicts_is_refused() -> None:
     def term_back(data: bytearray) -> None:
         data[start + record.HEADER_BYTES] = 0
 
-    with pytest.raises(StorageError, match=f"byte {start} is whole but contradicts"):
+    with pytest.raises(StorageError, match=f"byte {start} is intact but contradicts"):
         recovered({FIRST: resealed(whole, start, term_back)})
 
 
@@ -771,7 +771,7 @@ def test_records_of_what_stands_aside_that_contradict() -> None:
             end, sequence = there.end, there.sequence
         parts: list[bytes | bytearray | memoryview] = []
         record.encode(parts, kind, payload, IDENTITY.tag, sequence + 1, sequence)
-        with pytest.raises(StorageError, match=f"byte {end} is whole but contradicts"):
+        with pytest.raises(StorageError, match=f"byte {end} is intact but contradicts"):
             recovered({**files, newest: bytes(data) + b"".join(parts)})
 
     good = bytes(last.payload)
@@ -907,7 +907,7 @@ def test_misuse_is_told() -> None:
     with pytest.raises(MisuseError, match="load"):
         storage.write(Ready(1), lambda _: None)
     storage.load()
-    with pytest.raises(MisuseError, match="new life"):
+    with pytest.raises(MisuseError, match="called already"):
         storage.load()
     with pytest.raises(StorageError, match="no snapshot"):
         storage.open_snapshot()

@@ -1,6 +1,6 @@
-"""Making a consensus core's state durable.
+"""Durable storage for consensus cores.
 
-`files` is the disk as storage sees it, `directory` a real one; `record` is the framing of records,
-`wal` the log that the groups of a node share, `recovery` what is read of it after a start, `memory`
-the storage that forgets; `examine` looks at a log without touching it.
+`files` is the interface of a disk, and `directory` (with `spares`) a real one. `record` frames
+records. `wal` (with `group_log`) writes the log of a node's groups, and `recovery` reads it at a
+start. `examine` reads a log without changing it. `memory` is storage without a disk.
 """

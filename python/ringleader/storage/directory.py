@@ -1,22 +1,22 @@
-"""A real directory as storage's disk.
+"""A real directory as a `storage.files.Disk`.
 
-Bytes that are appended wait in memory until their file is synced.  A sync hands them to a worker
-thread (`kernels.writer`), which writes and flushes them without Python; its completions are
-delivered by `poll()`, on the thread of whoever calls it: an event loop watches `fileno()`.  The log
-has a lane of its own, so that it does not wait for snapshots, and so have names.
+Appended bytes stay in memory until their file is synced. A worker thread (`kernels.writer`) then
+writes and flushes them without Python. `poll()` runs the callbacks on the caller's thread, and an
+event loop can watch `fileno()`. The log, snapshots and directory syncs each have their own lane, so
+the log never waits for a snapshot.
 
-What makes a sync fast is that it finds nothing to do but to write the bytes:
+A sync is fast because it only has to write the bytes:
 
-    zeros       a segment has its full length before its first record is written, so the file's
+    zeros       a segment is filled with zeros before its first record is written, so the file's
                 metadata (size, extents) never changes again. See `ringleader.storage.spares`.
-    direct      where the file system takes such writes, a segment is written past the page cache
-                (O_DIRECT), in whole blocks; the bytes of the last, partial block are kept, and
-                written again with those that follow.
+    direct      if the file system allows it, a segment bypasses the page cache (O_DIRECT). It is
+                written in whole blocks, and the last, partial block is written again with the next
+                bytes.
 
-So a segment ends with zeros, which are no records, or with old ones, which are not the next.
+So a segment ends with zeros, or with old records that are out of sequence.
 
-One process at a time has the directory: the file `LOCK` is locked while a `Directory` is open.
-Other users of the machine can neither read nor lock what is in it.
+An open `Directory` locks the file `LOCK`, so only one process can use it. Other users of the
+machine can neither read nor lock its files.
 """
 
 from __future__ import annotations
@@ -41,19 +41,19 @@ __all__ = ["LOCK_NAME", "SPARE_NAME", "Directory", "FileReader", "failure", "loc
 LOCK_NAME = "LOCK"
 #: The lanes of the worker.
 _LOG, _BESIDE, _NAMES = 0, 1, 2
-#: The next segment is made when one is full to this part: until then one may have been deleted.
+#: Prepare a spare when the segment is 1/N full. By then an old one may be free for reuse.
 _SPARE_AT = 4
 _BLOCK_BYTES: int = writer.BLOCK_BYTES
 _BINARY = getattr(os, "O_BINARY", 0)
 _DIRECT = getattr(os, "O_DIRECT", 0)
 
-#: What to do, by what went wrong.
+#: Advice for the operator, by errno.
 _ADVICE = {
     errno.ENOSPC: "free some space there, then start the node again",
     errno.EDQUOT: "raise the quota or free some space there, then start the node again",
-    errno.EFBIG: "raise the limit on the size of files, then start the node again",
-    errno.EIO: "the disk may be failing: look at the system's log before the node is started again",
-    errno.EACCES: "give this user the right to it",
+    errno.EFBIG: "raise the file size limit, then start the node again",
+    errno.EIO: "the disk may be failing: check the system log before you start the node again",
+    errno.EACCES: "give this user access to it",
     errno.EROFS: "mount it writable",
     errno.EMFILE: "raise the limit on open files (ulimit -n)",
     errno.ENFILE: "raise the system's limit on open files",
@@ -61,8 +61,7 @@ _ADVICE = {
 
 
 def failure(path: Path, what: str, error: OSError) -> StorageError:
-    """The `StorageError` for an error of the system: which file, what was tried, what to do.  It
-    has the `errno` of that one."""
+    """A `StorageError` with the file, the failed operation, advice, and the errno of `error`."""
     number = error.errno or 0
     reason = error.strerror or os.strerror(number) or str(error)
     advice = _ADVICE.get(number)
@@ -117,10 +116,10 @@ class FileReader:
 class _File:
     """A file that is appended to.
 
-    end         where the next bytes go.
-    parts       those that were appended since the last sync, which ends at `written`.
-    tail        of a direct file, the bytes between the last block's beginning and `written`.
-    syncs       those under way.
+    end         offset of the next append.
+    parts       bytes appended since the last sync, which ends at `written`.
+    tail        with O_DIRECT, the bytes from the start of the last block to `written`.
+    syncs       number of syncs in progress.
     """
 
     __slots__ = (
@@ -137,13 +136,13 @@ class _File:
         self.parts: list[Bytes] = []
         self.tail = b""
         self.syncs = 0
-        #: It is a segment, and has not asked yet for the one after it.
+        #: Whether this is a segment that has not requested a spare yet.
         self.wants_spare = False
-        #: It is closed when the last of them is done.
+        #: Whether to close the file after its last sync.
         self.closes = False
 
 
-#: A sync: the file (None: the directory), whom to tell, its bytes.
+#: A sync: file (None for the directory), callback, number of bytes.
 _Job = tuple[_File | None, Done, int]
 
 
@@ -151,18 +150,17 @@ class Directory:
     """A directory as a `storage.files.Disk`.
 
     Args:
-        path: is made, with the directories above it, when it is not there.
-        segment_bytes: how long a file of the log is made before it is used; 0: none is.
-        direct: write the log past the page cache where that is possible.
+        path: the directory. It is created with its parents if it is missing.
+        segment_bytes: size to which segments are preallocated; 0 turns that off.
+        direct: bypass the page cache for the log, if possible.
 
     Attributes:
-        failed: the error after which nothing is written any more, or None.  What a failed sync
-            leaves is unknown, so only a new `Directory`, and a recovery, can go on.
-        observe: called for each sync of the log with its bytes and the seconds that it took at the
-            disk, when it is delivered.
+        failed: the error that stopped all writes, or None. A failed sync leaves the files in an
+            unknown state. To continue, open a new `Directory` and recover the log.
+        observe: called by `poll()` for each sync of the log, with its bytes and seconds on disk.
 
     Raises:
-        StorageError: the directory cannot be made, is not writable, or another process has it.
+        StorageError: the directory cannot be created or written, or another process uses it.
     """
 
     def __init__(
@@ -177,14 +175,14 @@ class Directory:
         self.observe: Callable[[int, float], None] | None = None
         self._segment_bytes = -(-segment_bytes // _BLOCK_BYTES) * _BLOCK_BYTES
         self._files: dict[str, _File] = {}
-        #: What is under way, by token.
+        #: Syncs in progress, by token.
         self._jobs: dict[int, _Job] = {}
         self._token = 0
         self._closed = False
         try:
             durable.make_directory(self.path)
         except OSError as error:
-            raise failure(self.path, "the directory cannot be made", error) from error
+            raise failure(self.path, "the directory cannot be created", error) from error
         self._lock = _lock(self.path / LOCK_NAME)
         self._directory_fd = -1
         try:
@@ -211,7 +209,7 @@ class Directory:
     # --- the interface of storage ------------------------------------------------------------
 
     def names(self) -> list[str]:
-        """See `storage.files.Disk`; the directory's own files are not among them."""
+        """See `storage.files.Disk`. The lock and the spare segments are not listed."""
         try:
             with os.scandir(self.path) as entries:
                 found = [entry.name for entry in entries if entry.is_file(follow_symlinks=False)]
@@ -285,7 +283,7 @@ class Directory:
     def sync_names(self, done: Done) -> None:
         """See `storage.files.Disk`."""
         self._check_usable()
-        if self._directory_fd < 0:  # there is no such thing here
+        if self._directory_fd < 0:  # this system cannot sync directories
             done(None)
             return
         self._submit((None, done, 0), self._directory_fd, 0, [], writer.FILE, _NAMES)
@@ -324,7 +322,7 @@ class Directory:
             finally:
                 os.close(fd)
         except OSError as error:
-            raise self._fail(failure(path, "it cannot be written again", error)) from error
+            raise self._fail(failure(path, "it cannot be rewritten", error)) from error
 
     def open(self, name: str) -> FileReader:
         """See `storage.files.Disk`."""
@@ -374,9 +372,9 @@ class Directory:
         return self._writer.fileno()
 
     def poll(self) -> int:
-        """Call the `done` of all that is done; returns how many there were.
+        """Run the callbacks of all completed syncs. Returns the number of completed jobs.
 
-        What one of them raises is raised when all have been called.
+        An exception from a callback is raised after all of them have run.
         """
         if self._closed:
             return 0
@@ -395,7 +393,7 @@ class Directory:
         return len(finished)
 
     def wait(self, seconds: float | None = None) -> int:
-        """`poll()` when there is something, or after so many seconds.  For whoever has no loop."""
+        """Wait up to `seconds` for a completion, then `poll()`. For use without an event loop."""
         self._check_open()
         if not self._writer.pending:
             return 0
@@ -403,8 +401,8 @@ class Directory:
         return self.poll() if ready else 0
 
     def close(self) -> None:
-        """Wait for what is under way, deliver none of it, and unlock the directory.  What was
-        appended and not synced is dropped."""
+        """Wait for syncs in progress, skip their callbacks, and unlock the directory. Bytes that
+        were appended but not synced are dropped."""
         if not self._closed:
             self._closed = True
             self._writer.close()
@@ -446,7 +444,7 @@ class Directory:
         finally:
             done(error)
 
-    # --- what they are made of ---------------------------------------------------------------
+    # --- helpers -----------------------------------------------------------------------------
 
     def _check_open(self) -> None:
         if self._closed:
@@ -494,7 +492,7 @@ class Directory:
         self._jobs[self._token] = job
 
     def _open_again(self, name: str) -> _File:
-        """A file of an earlier life goes on."""
+        """Open an existing file for appending."""
         path = self.path / name
         try:
             fd = os.open(path, os.O_RDWR | _BINARY)
@@ -508,7 +506,7 @@ class Directory:
         return file
 
     def _forget(self, name: str) -> None:
-        """Close a file, at once or when what is under way is done."""
+        """Close a file as soon as it has no sync in progress."""
         file = self._files.pop(name, None)
         if file is None:
             return
@@ -520,12 +518,12 @@ class Directory:
             os.close(file.fd)
 
     def _close_logs(self) -> None:
-        """A new segment follows durable ones."""
+        """Close the old segments. They are durable before a new one is created."""
         for name in [name for name in self._files if name.endswith(".log")]:
             self._forget(name)
 
     def _write_out(self, file: _File) -> None:
-        """Write what was appended, here and now."""
+        """Write the appended bytes on this thread."""
         parts, file.parts = file.parts, []
         if not parts:
             return
@@ -542,12 +540,12 @@ class Directory:
         except OSError as error:
             raise self._fail(failure(file.path, "it cannot be written", error)) from error
 
-    # --- segments ahead of time --------------------------------------------------------------
+    # --- startup -----------------------------------------------------------------------------
 
     def _prepare(self) -> None:
-        """There is a spare segment of the right length, or there will be."""
-        # One of an earlier life may have been the next segment already, under a name that a crash
-        # took back: its records are of no use, and of sequences that come yet.
+        """Delete old spares, and wait for a new one."""
+        # An old spare may have been in use as a segment, if a crash undid its rename. Its records
+        # are useless, and have sequences that the log has yet to use.
         for name in os.listdir(self.path):
             if is_spare(name):
                 try:
@@ -559,10 +557,10 @@ class Directory:
             self.wait()
 
     def _takes_direct(self) -> bool:
-        """Whether files here can be written past the page cache, as the log is.
+        """Whether the log can be written with O_DIRECT here.
 
-        Found out by a write: some file systems open a file so and then refuse to write it, or want
-        larger blocks than ours.
+        This takes a trial write. Some file systems accept the flag but refuse the write, or need
+        larger blocks.
         """
         if not _DIRECT or not self._segment_bytes:
             return False
@@ -590,17 +588,17 @@ class Directory:
 
 
 def _is_own(name: str) -> bool:
-    """Whether a file is not storage's but the directory's."""
+    """Whether a file is the lock or a spare, which `names()` hides."""
     return name == LOCK_NAME or is_spare(name)
 
 
 def _is_ours(name: str) -> bool:
-    """Whether storage made a file of this name: a user's own may be beside them."""
+    """Whether storage creates files of this name. The directory may also hold a user's files."""
     return _is_own(name) or layout.parse_name(name) is not None
 
 
 def _last(parts: list[Bytes], count: int) -> bytes:
-    """The last `count` bytes of all."""
+    """The last `count` bytes of the joined parts."""
     if not count:
         return b""
     if len(parts[-1]) >= count:
@@ -609,8 +607,8 @@ def _last(parts: list[Bytes], count: int) -> bytes:
 
 
 def _allocate(fd: int, count: int, path: Path) -> None:
-    """Have the file system find room for so many bytes.  Where it cannot, or has less, the file
-    grows as it is written, as far as it can.  After any other error the file is gone."""
+    """Preallocate `count` bytes. If that is unsupported or space is short, the file grows as it is
+    written. Any other error deletes the file."""
     if not hasattr(os, "posix_fallocate"):
         return
     try:
@@ -643,10 +641,10 @@ def _write_at(fd: int, data: Bytes, offset: int) -> None:
 
 @contextlib.contextmanager
 def locked(path: Path) -> Iterator[None]:
-    """Hold a directory's lock, and touch nothing else of it.
+    """Hold a directory's lock without touching its other files.
 
     Raises:
-        StorageError: another process has it.
+        StorageError: another process holds the lock.
     """
     fd = _lock(path / LOCK_NAME)
     try:
@@ -656,8 +654,7 @@ def locked(path: Path) -> Iterator[None]:
 
 
 def _lock(path: Path) -> int:
-    """Lock the file for this process; returns its descriptor, which holds the lock while it is
-    open."""
+    """Lock the file. Returns a descriptor that holds the lock until it is closed."""
     try:
         fd = os.open(path, os.O_RDWR | os.O_CREAT | _BINARY, durable.FILE_MODE)
     except OSError as error:
@@ -671,10 +668,10 @@ def _lock(path: Path) -> int:
             raise failure(path, "it cannot be locked", error) from error
         by = f" (process {owner})" if owner else ""
         raise _numbered(
-            f"{path}: another process{by} has this directory; two never may: stop that one first",
+            f"{path}: another process{by} is using this directory: stop it first",
             errno.EAGAIN,
         ) from None
-    with contextlib.suppress(OSError):  # a full disk; the number only serves a message
+    with contextlib.suppress(OSError):  # the disk may be full; the pid is only for messages
         os.truncate(fd, 0)
         _write_at(fd, b"%d\n" % os.getpid(), 0)
     return fd
@@ -686,7 +683,7 @@ def _try_lock(fd: int) -> None:
     except ImportError:
         import msvcrt
 
-        # Behind the owner's number, which others read.
+        # Lock a byte after the pid, so that others can still read the pid.
         os.lseek(fd, 2**20, os.SEEK_SET)
         msvcrt.locking(fd, msvcrt.LK_NBLCK, 1)  # type: ignore[attr-defined]
         return

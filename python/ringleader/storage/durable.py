@@ -1,6 +1,6 @@
-"""Small files and directories that are there after a power cut, or are not there at all.
+"""Atomic, durable creation of small files and directories.
 
-What storage makes is for its owner alone, from the first byte on and whatever the umask.
+Only the owner can access them, from the moment they are created and with any umask.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ _OTHERS = 0o077
 
 
 def private(path: str, flags: int) -> int:
-    """An `opener` for `open`: a file that it makes is its owner's alone."""
+    """An `opener` for `open` that creates files for their owner only."""
     return os.open(path, flags, FILE_MODE)
 
 
 def replace(path: Path, data: bytes) -> None:
-    """Write a file whole or not at all; it is durable, name and all, on return.
+    """Replace a file atomically. On return, its content and name are durable.
 
     Raises:
-        OSError: it could not be written.  The file is what it was before, or the new one.
+        OSError: the write failed. The file has either its old or its new content.
     """
     new = path.with_name(f"{path.name}.new")
     with open(new, "wb", opener=private) as file:
@@ -38,11 +38,10 @@ def replace(path: Path, data: bytes) -> None:
 
 
 def make_directory(path: Path) -> None:
-    """Make a directory, and those above it, unless they are there; their names are durable on
-    return.
+    """Create a directory and its parents if missing. On return, their names are durable.
 
     Raises:
-        OSError: that could not be done.
+        OSError: a directory cannot be created or synced.
     """
     path = path.absolute()
     made = []
@@ -55,18 +54,18 @@ def make_directory(path: Path) -> None:
     for each in made:
         sync_names(each.parent)
     if not made:
-        # An earlier life may have made it, and not come to this.  Who may not look at the
-        # directory above has not made it.
+        # An earlier process may have created it and died before the sync. If this user cannot read
+        # the parent, somebody else created it.
         with contextlib.suppress(PermissionError):
             sync_names(path.parent)
 
 
 def sync_names(directory: Path) -> None:
-    """Make durable what was created, renamed and deleted in a directory; nothing where directories
-    cannot be opened.
+    """Make a directory's creations, renames and deletions durable. Does nothing on systems that
+    cannot open directories.
 
     Raises:
-        OSError: that failed.
+        OSError: the sync failed.
     """
     if not hasattr(os, "O_DIRECTORY"):
         return
@@ -78,7 +77,7 @@ def sync_names(directory: Path) -> None:
 
 
 def everything(*directories: Path) -> Iterator[Path]:
-    """Those of these directories that are there, and all that is in them."""
+    """Each of these directories that exists, and all paths below it."""
     for top in directories:
         for folder, _, names in os.walk(top.resolve()):
             yield Path(folder)
@@ -86,10 +85,10 @@ def everything(*directories: Path) -> Iterator[Path]:
 
 
 def tighten(paths: Iterable[Path]) -> list[str]:
-    """Take files and directories away from everybody but their owner: earlier releases made them
-    for everybody to read.  Links are left alone.
+    """Remove all permissions but the owner's. Earlier releases created world-readable files.
+    Symbolic links are skipped.
 
-    Returns what there is to say about it: that some were open to others, and what still is.
+    Returns warnings about paths that were open to other users, and those that still are.
     """
     if os.name != "posix":
         return []
@@ -100,7 +99,7 @@ def tighten(paths: Iterable[Path]) -> list[str]:
             found = path.lstat()
             if stat.S_ISLNK(found.st_mode) or not found.st_mode & _OTHERS:
                 continue
-            if found.st_uid != os.geteuid():  # without its group's rights we may be locked out
+            if found.st_uid != os.geteuid():  # our own access may depend on the group's permissions
                 raise OSError(errno.EPERM, f"it belongs to the user {found.st_uid}")
             path.chmod(stat.S_IMODE(found.st_mode) & ~_OTHERS)
             closed.append(path)
@@ -111,12 +110,12 @@ def tighten(paths: Iterable[Path]) -> list[str]:
     said = []
     if closed:
         said.append(
-            f"{_some(closed)}: other users of this machine had rights to it; only its owner has now"
+            f"{_some(closed)}: other users of this machine had access; now only the owner has"
         )
     if open_still:
         said.append(
-            f"{_some(open_still)}: other users of this machine have rights to it: give it to the "
-            "user that runs this (chown), or take their rights away (chmod go=)"
+            f"{_some(open_still)}: other users of this machine have access: give it to the "
+            "user that runs this (chown), or remove their access (chmod go=)"
         )
     return said
 

@@ -1,8 +1,8 @@
-"""Looking at a log without touching it: for operators, beside a node that runs or in its place.
+"""Read-only inspection of a log, for operators. The node may be running or stopped.
 
-`verify` reads a log as a start would, by the same code, on a disk whose every change is a note.
-`dump` tells each record.  Neither takes the directory's lock: beside a running node, what is being
-written shows as a torn end, and a segment that goes in the middle of it as a file that is missing.
+`verify` runs the recovery code on a disk that only notes changes. `dump` lists each record. Neither
+locks the directory. If the node is running, a write in progress looks like a torn end, and a
+segment that it deletes meanwhile is reported as missing.
 """
 
 from __future__ import annotations
@@ -36,10 +36,10 @@ _OF_NO_GROUP = frozenset(("segment", "mark"))
 
 
 class ExaminedDisk:
-    """A directory as a `storage.files.Disk` that is read, and on which nothing ever changes.
+    """A directory as a read-only `storage.files.Disk`.
 
-    cuts        where a recovery would truncate a file, by its name.
-    deletes     what it would delete.
+    cuts        file name -> length to which recovery would truncate it.
+    deletes     files that recovery would delete.
     """
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
@@ -70,24 +70,24 @@ class ExaminedDisk:
         pass
 
     def create(self, name: str) -> None:
-        raise AssertionError("nothing is written")
+        raise AssertionError("the disk is read-only")
 
     def append(self, name: str, data: Bytes) -> None:
-        raise AssertionError("nothing is written")
+        raise AssertionError("the disk is read-only")
 
     def sync(self, name: str, done: Done) -> None:
-        raise AssertionError("nothing is written")
+        raise AssertionError("the disk is read-only")
 
     def sync_names(self, done: Done) -> None:
-        raise AssertionError("nothing is written")
+        raise AssertionError("the disk is read-only")
 
     def rename(self, old: str, new: str) -> None:
-        raise AssertionError("nothing is written")
+        raise AssertionError("the disk is read-only")
 
 
 class GroupSummary(NamedTuple):
-    """Of one group: its hard state, its entries (`base` is the last one before them), its snapshot
-    (index 0: none), blocks aside, and bytes received of the next snapshot."""
+    """One group's hard state, entries (after index `base`), snapshot (index 0 if there is none),
+    blocks aside, and bytes received of the next snapshot."""
 
     group: int
     term: int
@@ -106,8 +106,8 @@ class GroupSummary(NamedTuple):
 
 
 class Summary(NamedTuple):
-    """What a log holds.  `end_file`, `end_at`: where it ends; `bytes_behind`: how many follow
-    there, up to the last one that is not zero."""
+    """The contents of a log. It ends at byte `end_at` of `end_file`. `bytes_behind` counts the
+    bytes after that, without trailing zeros."""
 
     identity: LogIdentity
     shared: bool
@@ -125,20 +125,20 @@ def segments_of(disk: ExaminedDisk) -> list[int]:
     """The numbers of a directory's segments, ascending.
 
     Raises:
-        StorageError: there is none.
+        StorageError: the directory has no segment.
     """
     parsed = [layout.parse_name(name) for name in disk.names()]
     numbers = sorted(it[0] for it in parsed if it is not None and it[1] == "log")
     if not numbers:
-        raise StorageError(f"{disk.path}: there is no log here: no file is called ….log")
+        raise StorageError(f"{disk.path}: there is no log here: no *.log file was found")
     return numbers
 
 
 def head_of(disk: ExaminedDisk) -> SegmentRecord:
-    """The first record of a segment, the oldest that has a whole one.
+    """The oldest intact segment record.
 
     Raises:
-        StorageError: none has, or it was written by a newer version.
+        StorageError: no segment record with one, or the format is newer.
     """
     numbers = segments_of(disk)
     for number in numbers:
@@ -152,14 +152,14 @@ def head_of(disk: ExaminedDisk) -> SegmentRecord:
             except FormatError as error:
                 raise StorageError(f"{disk.path / name}: {error}") from error
     name = layout.log_name(numbers[0])
-    raise StorageError(f"{disk.path / name}: the log is damaged at byte 0: no segment begins")
+    raise StorageError(f"{disk.path / name}: the log is damaged at byte 0: no segment record")
 
 
 def verify(path: str | os.PathLike[str]) -> Summary:
-    """Read a whole log, its snapshots too, as a start would.
+    """Read a whole log and its snapshots, as a starting node would.
 
     Raises:
-        StorageError: a start would be refused; names file and byte.
+        StorageError: a node would refuse to start. The message names the file and byte.
     """
     disk = ExaminedDisk(path)
     head = head_of(disk)
@@ -219,7 +219,7 @@ class Told(NamedTuple):
 
 
 def dump(path: str | os.PathLike[str], group: int | None = None) -> Iterator[Told]:
-    """Each record of each segment, in the order of the files; of one group, if that is asked for.
+    """All records in file order, or only those of `group`.
 
     Raises:
         StorageError: there is no log, or a file cannot be read.
@@ -233,7 +233,7 @@ def dump(path: str | os.PathLike[str], group: int | None = None) -> Iterator[Tol
         at = last = 0
         while (found := record.parse(data, at)) is not None and found.tag == identity.tag:
             if at and found.sequence != last + 1:
-                break  # of an earlier use of the file
+                break  # left over from an earlier use of the file
             last = found.sequence
             kind = _KINDS[found.kind]
             if found.kind == record.MARK and found.payload:
@@ -250,7 +250,7 @@ def dump(path: str | os.PathLike[str], group: int | None = None) -> Iterator[Tol
 
 
 def _fields(name: str, at: int, found: Record) -> dict[str, Any]:
-    """What a record says, in words of the format's description."""
+    """A record's fields, named as in docs/formats/log.md."""
     try:
         return _parsed(found)
     except FormatError as error:

@@ -1,26 +1,24 @@
 """The small file interface through which storage sees a disk.
 
-Files are append-only and live in one directory.  What a crash (of the machine, not of the process
-alone) leaves of them is the contract; it is what journaling file systems give, and no more:
+Files are append-only and live in one directory. After a crash of the machine, storage relies only
+on these guarantees, which journaling file systems give:
 
-    bytes       that a completed `sync(name)` covered are there.  Of the bytes appended since, any
-                number from the first on is there; the rest of them is gone, or reads as zeros or as
-                garbage; and nothing that was not synced is sure to be what was written.
-    truncate    has happened or not, until the next completed `sync` of the file
-    names       `create`, `rename` and `delete` take effect in the order in which they were called,
-                and any number of them, from the first on, survives; all that came before a
-                completed `sync_names` do.  A rename is atomic: never neither name, never half a
-                file.
-    a failed    `sync` says nothing about what is durable, and a later one that succeeds says
-                nothing about the bytes of the failed one, not even in another life: they may be
-                read, from a cache that takes them for written, and not be on the disk.  Only what
-                is written again, by `rewrite`, is made durable by the next `settle`.
+    bytes       A completed `sync(name)` keeps the bytes that it covered. Any prefix of later bytes
+                may survive. The rest is missing, zeros or garbage. No unsynced byte is sure to be
+                correct.
+    truncate    A truncation may be undone until the file's next `sync` completes.
+    names       `create`, `rename` and `delete` take effect in call order. Any prefix of them may
+                survive, but at least those before a completed `sync_names`. A rename is atomic: the
+                whole file has one of the two names.
+    errors      After a failed `sync` its bytes may not be durable, even if a later sync succeeds or
+                the process restarts. They may be readable from a cache that wrongly treats them as
+                written. Only `rewrite` followed by `settle` makes them durable.
 
-A crash of the process alone leaves everything as it was, synced or not.  What is read after a start
-may therefore not be durable, and must not be acted on before `settle`.
+If only the process crashes, all bytes stay, synced or not. So data read after a start may not be
+durable. Do not act on it before `settle`.
 
-The slow operations call back when they are done, `done(None)`, or `done(error)`: a simulated disk
-lets virtual time pass between, a real one a thread; one in memory may call back at once.
+Slow operations end by calling `done(None)` or `done(error)`. A simulated disk calls it after some
+virtual time, a real one after its thread has finished. A disk in memory may call it at once.
 """
 
 from __future__ import annotations
@@ -35,7 +33,7 @@ Bytes = bytes | bytearray | memoryview
 
 
 class Reader(Protocol):
-    """An open file: readable as long as it is held, even when it was renamed or deleted since."""
+    """An open file. It stays readable even if it is renamed or deleted."""
 
     @property
     def total_bytes(self) -> int: ...
@@ -50,23 +48,23 @@ class Reader(Protocol):
 
 
 class Disk(Protocol):
-    """One directory of append-only files.  A file that is not there: `StorageError`."""
+    """One directory of append-only files. Access to a missing file raises `StorageError`."""
 
     def names(self) -> list[str]:
         """All files, in ascending order."""
         ...
 
     def create(self, name: str) -> None:
-        """A new, empty file.
+        """Create an empty file.
 
         Raises:
-            StorageError: there is one of this name.
+            StorageError: the file already exists.
         """
         ...
 
     def append(self, name: str, data: Bytes) -> None:
-        """Add bytes to the end: into a buffer, at once.  They are copied, or never changed by the
-        caller.
+        """Append bytes to the file's buffer, without waiting. The disk need not copy `data`, so the
+        caller must not change it.
 
         Raises:
             StorageError: the disk is full.  Some of the bytes may have been added.
@@ -74,25 +72,25 @@ class Disk(Protocol):
         ...
 
     def sync(self, name: str, done: Done) -> None:
-        """Make durable what was appended to the file before this call, then call `done`."""
+        """Make all earlier appends to the file durable, then call `done`."""
         ...
 
     def sync_names(self, done: Done) -> None:
-        """Make durable what was created, renamed and deleted before this call, then call `done`."""
+        """Make all earlier creations, renames and deletions durable, then call `done`."""
         ...
 
     def settle(self) -> None:
-        """Make everything durable as it is now, names too, before this returns.  For recovery
-        alone, which must not act on what a crash could still take.
+        """Make all files and names durable before returning. Only recovery uses this, because it
+        must not act on data that a crash could still lose.
 
         Raises:
-            StorageError: that failed.
+            StorageError: a sync failed.
         """
         ...
 
     def rewrite(self, name: str, offset: int, data: Bytes) -> None:
-        """Write again what was read from `offset` on, so that `settle` makes it durable even if a
-        sync of it failed before.  For recovery alone."""
+        """Write back bytes that were read at `offset`, so that `settle` makes them durable even
+        after a failed sync. Only recovery uses this."""
         ...
 
     def open(self, name: str) -> Reader: ...
@@ -102,7 +100,7 @@ class Disk(Protocol):
         ...
 
     def rename(self, old: str, new: str) -> None:
-        """Give a file another name; a file that had it is gone."""
+        """Rename a file, replacing any file called `new`."""
         ...
 
     def delete(self, name: str) -> None: ...

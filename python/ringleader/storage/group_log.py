@@ -55,7 +55,7 @@ class _Wal(Protocol):
 
 
 class _Item:
-    """One thing in a group's queue: a `Ready`, or an own snapshot whose file is there."""
+    """An item in a group's queue: a `Ready`, or a local snapshot whose file is complete."""
 
     __slots__ = ("chunks", "done", "ready", "saved", "snapshot")
 
@@ -68,9 +68,9 @@ class _Item:
     ) -> None:
         self.ready = ready
         self.done = done
-        #: Of `ready`, those that are not in their file yet.
+        #: The chunks of `ready` that are not in their file yet.
         self.chunks = ready.chunks or [] if ready is not None else []
-        #: To be written into the log, and in force when that is durable.
+        #: The record to write. The snapshot takes effect when it is durable.
         self.snapshot = snapshot
         self.saved = saved
 
@@ -81,11 +81,11 @@ class GroupLog:
     def __init__(self, wal: _Wal, number: int) -> None:
         self.wal = wal
         self.number = number
-        #: What it held when the log was loaded, until it is asked for.
+        #: The recovered state, until `load()` returns it.
         self._found: GroupState | None = None
         self._given = False
 
-        # What is in force after all that was encoded.
+        # The state after all records encoded so far.
         self._live: list[tuple[int, int]] = []
         self._hard_state = HardState()
         self._founding: Founding | None = None
@@ -97,17 +97,17 @@ class GroupLog:
         self._aside: dict[int, Block] = {}
         self._next_aside = 1
 
-        # What is durable of it.
+        # The newest durable snapshot.
         self._snapshot_file: SnapshotFile | None = None
 
-        #: Own snapshots that are on their way to the log.
+        #: Number of local snapshots that have no record yet.
         self._saving = 0
 
         self._queue: deque[_Item] = deque()
-        #: What is in the queue, or in a batch whose callbacks have not been called.
+        #: Number of items whose callbacks have not run yet.
         self._pending = 0
-        #: The first in the queue installs a snapshot, and: None: is not being prepared yet; False:
-        #: is being; True: its file is durable.
+        #: State of the snapshot file that the first item installs. None: not started. False: being
+        #: written. True: durable.
         self._prepared: bool | None = None
 
     # --- the interface of the driver ---------------------------------------------------------
@@ -117,11 +117,10 @@ class GroupLog:
         return self.wal.failed
 
     def load(self) -> Recovered:
-        """What was durable of this group when the log was loaded: once, before anything is
-        written."""
+        """The recovered state of this group. Call it once, before any write."""
         self.wal._check_usable()
         if self._given or self._pending:
-            raise MisuseError("load() was called already: make a new log for a new life")
+            raise MisuseError("load() was called already: to restart, create a new log object")
         self._given = True
         found, self._found = self._found, None
         return found.recovered() if found is not None else Recovered()
@@ -143,12 +142,12 @@ class GroupLog:
     def save_snapshot(self, snapshot: Snapshot, keep_from: int, done: Callable[[], None]) -> None:
         """See `consensus.driver.Storage`.  The file is written while other writes go on.
 
-        More entries than those below `keep_from` are forgotten, up to the snapshot's own, when
-        they keep old segments alive.
+        If entries from `keep_from` on pin old segments, they are dropped too, up to the snapshot's
+        index.
         """
         if not 0 < keep_from <= snapshot.index + 1:
             raise MisuseError(
-                f"keep_from {keep_from}: a snapshot at {snapshot.index} covers no more than itself"
+                f"keep_from {keep_from}: not in 1 ... snapshot index {snapshot.index} + 1"
             )
         self.wal._check_usable()
         if self.wal.failed is None:
@@ -167,7 +166,7 @@ class GroupLog:
 
     @property
     def idle(self) -> bool:
-        """Whether all that was handed over is durable."""
+        """Whether all writes are durable."""
         return not self._pending
 
     # --- the queue ---------------------------------------------------------------------------
@@ -194,7 +193,7 @@ class GroupLog:
             self.wal._wake(self)
 
     def _take(self, batch: list[tuple[GroupLog, _Item]]) -> None:
-        """Add to the batch what may go into it: a `Ready` that installs a snapshot stands alone."""
+        """Move queued items to the batch. A `Ready` that installs a snapshot goes alone."""
         queue = self._queue
         if _installs(queue[0]):
             if self._prepared is None:
@@ -213,7 +212,7 @@ class GroupLog:
     # --- records -----------------------------------------------------------------------------
 
     def _encode_all(self, parts: list[Bytes]) -> None:
-        """All that is in force."""
+        """Encode the group's checkpoint."""
         wal = self.wal
         number = self.number
         if wal._shared:
@@ -234,8 +233,7 @@ class GroupLog:
             wal._encode(parts, record.CHUNK, number, self._chunk.to_bytes())
 
     def _encode_item(self, parts: list[Bytes], item: _Item, received: dict[str, bool]) -> None:
-        """One item's records.  To `received` is added the file that its chunks went to, and whether
-        that is new."""
+        """Encode one item. Add the file of its chunks to `received`: name -> whether it is new."""
         ready = item.ready
         if ready is None:
             self._saving -= 1
@@ -282,8 +280,8 @@ class GroupLog:
         covered = self._snapshot.of_index if self._snapshot is not None else 0
         if not covered < first <= self._last_index + 1:
             raise MisuseError(
-                f"a block from {first} on: the log ends with {self._last_index}, and a snapshot "
-                f"covers {covered}"
+                f"cannot write a block at {first}: the log ends with {self._last_index}, "
+                f"and a snapshot covers {covered}"
             )
         wal = self.wal
         if first <= self._last_index:
@@ -301,7 +299,7 @@ class GroupLog:
         self.wal._encode(parts, record.ASIDE, self.number, layout.pack_aside(number, block))
 
     def _encode_forget(self, parts: list[Bytes], below: int) -> None:
-        """What stands aside under numbers below this one is in the log now, or not needed."""
+        """Forget the blocks aside with numbers under `below`: they are in the log, or obsolete."""
         forgotten = [number for number in self._aside if number < below]
         if forgotten:
             for number in forgotten:
@@ -309,7 +307,7 @@ class GroupLog:
             self.wal._encode(parts, record.FORGET, self.number, layout.pack_number(below))
 
     def _encode_own(self, parts: list[Bytes], snapshot: SnapshotRecord) -> bool:
-        """False: a newer one is in force already, and this one's file is not needed."""
+        """Encode a local snapshot. If it is outdated, delete its file and return False."""
         wal = self.wal
         if self._snapshot is not None and snapshot.of_index <= self._snapshot.of_index:
             wal.disk.delete(layout.snapshot_name(snapshot.file))
@@ -323,7 +321,7 @@ class GroupLog:
         return True
 
     def _encode_forgotten(self, parts: list[Bytes]) -> None:
-        """Forget all that the snapshot covers, if that frees an old segment."""
+        """Drop all entries that the snapshot covers, if that frees an old segment."""
         snapshot = self._snapshot
         if snapshot is None or snapshot.keep_from == snapshot.of_index + 1:
             return
@@ -335,7 +333,7 @@ class GroupLog:
             self._encode_kept(parts, snapshot)
 
     def _encode_kept(self, parts: list[Bytes], snapshot: SnapshotRecord) -> None:
-        """The own snapshot's record: what is kept behind it."""
+        """Encode the record of a local snapshot, and drop the entries below its `keep_from`."""
         wal = self.wal
         wal._untidy = True
         layout.live_from(self._live, snapshot.keep_from)
@@ -357,7 +355,7 @@ class GroupLog:
         self._snapshot = snapshot
         layout.aside_after(self._aside, snapshot.of_index)
 
-    # --- snapshots that arrive ---------------------------------------------------------------
+    # --- incoming snapshots ------------------------------------------------------------------
 
     def _receive(self, chunks: list[SnapshotChunk]) -> None:
         """Add chunks to the file that they belong to."""
@@ -374,7 +372,7 @@ class GroupLog:
             so_far = self._chunk
             received = self._received
             if so_far is None or received is None or so_far[:4] != name:
-                raise MisuseError(f"{chunk!r}: its snapshot was not begun")
+                raise MisuseError(f"{chunk!r}: the first chunk of its snapshot is missing")
             if chunk.offset != so_far.received:
                 raise MisuseError(f"{chunk!r} does not follow byte {so_far.received}")
             received.add(chunk.data)
@@ -382,7 +380,7 @@ class GroupLog:
             self._chunk = so_far._replace(received=received.total_bytes, crc=received.checksum)
 
     def _install(self, item: _Item) -> None:
-        """First the file, under its own name and durable; then the records."""
+        """Make the snapshot file durable under its final name. The records follow later."""
         ready = item.ready
         assert ready is not None
         assert ready.snapshot is not None
@@ -393,10 +391,10 @@ class GroupLog:
         item.chunks = [it for it in chunks if (it.index, it.term, it.checksum) != mine]
         chunk, received = self._chunk, self._received
         if chunk is None or received is None or chunk[:2] != (snapshot.index, snapshot.term):
-            raise MisuseError(f"{snapshot!r} is to be installed, but was not received")
+            raise MisuseError(f"cannot install {snapshot!r}: it was not received")
         if received.total_bytes != chunk.total_bytes or received.checksum != snapshot.checksum:
             raise StorageError(
-                f"{snapshot!r} is to be installed, but {received.total_bytes} of "
+                f"cannot install {snapshot!r}: {received.total_bytes} of "
                 f"{chunk.total_bytes} bytes with checksum {received.checksum:#x} were received"
             )
         item.snapshot = SnapshotRecord(
@@ -437,7 +435,7 @@ class GroupLog:
 
 
 class _Saving:
-    """An own snapshot on its way to the disk: its file is written a piece at a time."""
+    """A local snapshot whose file is being written, one piece at a time."""
 
     __slots__ = ("done", "group", "keep_from", "number", "received", "snapshot", "wal")
 
@@ -472,7 +470,7 @@ class _Saving:
             disk.sync(name, self._synced)
             return
         if received.checksum != self.snapshot.checksum:
-            raise StorageError(f"{self.snapshot!r}: its bytes do not have its checksum")
+            raise StorageError(f"{self.snapshot!r}: its bytes do not match its checksum")
         tag = self.wal.identity.tag
         disk.append(name, received.footer(tag, self.snapshot.index, self.snapshot.term))
         disk.sync(name, self._whole)

@@ -1,4 +1,4 @@
-"""What the records of a group's log say, and how its files are called (docs/formats/log.md)."""
+"""Payloads of log records, and names of log files (docs/formats/log.md)."""
 
 from __future__ import annotations
 
@@ -13,10 +13,9 @@ from ringleader.consensus.ready import HardState
 from ringleader.errors import FormatError
 from ringleader.storage.record import LogIdentity, pack_id, unpack_id
 
-#: The first version of segments, the one that has records of blocks set aside, and that of a log
-#: which several groups share.  A segment says that it is of a later one only where such records may
-#: be, so that an older reader, which would take them for a torn write, refuses it instead, and
-#: reads all others.
+#: Segment versions: the first, one with blocks aside, and one that groups share. A segment has a
+#: later version only if it may hold such records. An older reader would mistake them for a torn
+#: write, so it must refuse that segment. It can still read all others.
 VERSION_PLAIN = 1
 VERSION_ASIDE = 2
 VERSION_SHARED = 3
@@ -31,7 +30,7 @@ _NUMBER = struct.Struct("<Q")
 _GROUP = struct.Struct("<QQ")
 
 _INSTALLED = 1
-#: What a mark with a payload tells: how its group was founded.
+#: Prefix of a mark's payload that says how the group was founded.
 _FOUNDING = b"\1\0\0\0"
 
 
@@ -48,7 +47,7 @@ def part_name(number: int) -> str:
 
 
 def parse_name(name: str) -> tuple[int, str] | None:
-    """The number and the kind ("log", "snapshot", "part") of a file; None: it is none of ours."""
+    """The number and kind ("log", "snapshot", "part") of a file, or None for other names."""
     match = _NAME.fullmatch(name)
     return None if match is None else (int(match[1], 16), match[2])
 
@@ -58,8 +57,8 @@ class NewerVersion(FormatError):
 
 
 class SegmentRecord(NamedTuple):
-    """The first record of each segment: whose it is, and where the log stood when it was begun; of
-    a log that several groups share, 0 and 0: each of them has a record of its own that says it.
+    """The first record of each segment: its owner, and the last entry before it. In a shared log
+    that index and term are 0, and each group has its own record for them.
     """
 
     number: int
@@ -92,19 +91,19 @@ class SegmentRecord(NamedTuple):
 
 
 def pack_group(last_index: int, last_term: int) -> bytes:
-    """Where a group's log stood when the segment was begun."""
+    """Encode the index and term of a group's last entry before the segment."""
     return _GROUP.pack(last_index, last_term)
 
 
 def unpack_group(data: bytes) -> tuple[int, int]:
     if len(data) != _GROUP.size:
-        raise FormatError("a group's record of a wrong length")
+        raise FormatError("a group record has the wrong length")
     last_index, last_term = _GROUP.unpack(data)
     return last_index, last_term
 
 
 def pack_founding(founding: Founding) -> bytes:
-    """The payload of a mark.  7056923 passes over it, and so does this one over others."""
+    """The payload of a mark. Readers skip unknown payloads, as the first release skips this one."""
     return _FOUNDING + founding.to_bytes()
 
 
@@ -127,10 +126,10 @@ def unpack_hard_state(data: bytes) -> HardState:
 
 
 class SnapshotRecord(NamedTuple):
-    """From here on the snapshot in file `file` is the group's.
+    """Makes the snapshot in file `file` the group's current one.
 
-    installed   it came from a leader and replaced the log, which now begins after it; otherwise it
-                is the own state, and the log has forgotten the entries below `keep_from`.
+    installed   if true, it came from a leader, and the log now begins after it. Otherwise it is a
+                local snapshot, and the entries below `keep_from` are dropped.
     """
 
     of_index: int
@@ -162,13 +161,13 @@ class SnapshotRecord(NamedTuple):
             raise FormatError("a snapshot record is cut short")
         index, term, total, file, keep_from, checksum, flags = _SNAPSHOT.unpack_from(data)
         if flags & ~_INSTALLED or index < 1 or term < 1 or not 0 < keep_from <= index + 1:
-            raise FormatError("an impossible snapshot record")
+            raise FormatError("invalidsnapshot record")
         membership = Membership.from_bytes(data[_SNAPSHOT.size :])
         return cls(index, term, total, checksum, file, keep_from, bool(flags), membership)
 
 
 class ChunkRecord(NamedTuple):
-    """Of a snapshot that is arriving, `received` bytes are in file `file`; `crc` is their CRC32C.
+    """Progress of an incoming snapshot: `file` has `received` bytes, with the CRC32C `crc`.
 
     `of_index`, `of_term`, `total_bytes` and `checksum` name the snapshot.
     """
@@ -195,16 +194,16 @@ class ChunkRecord(NamedTuple):
     @classmethod
     def from_bytes(cls, data: bytes) -> ChunkRecord:
         if len(data) != _CHUNK.size:
-            raise FormatError("a chunk record of a wrong length")
+            raise FormatError("a chunk record has the wrong length")
         index, term, total, file, received, checksum, crc = _CHUNK.unpack(data)
         if received > total:
-            raise FormatError("an impossible chunk record")
+            raise FormatError("invalidchunk record")
         return cls(index, term, total, checksum, file, received, crc)
 
 
 def pack_aside(number: int, block: Block) -> bytes:
-    """A block that stands aside.  `number` counts these over the log's lives, so that one that a
-    later segment repeats is known to be the same."""
+    """Encode a block aside. `number` keeps counting across restarts, and identifies the block when
+    a later segment repeats it."""
     return _NUMBER.pack(number) + bytes(block)
 
 
@@ -218,15 +217,15 @@ def pack_number(number: int) -> bytes:
 
 def unpack_number(data: bytes) -> int:
     if len(data) != _NUMBER.size:
-        raise FormatError("a number of a wrong length")
+        raise FormatError("a number has the wrong length")
     return int.from_bytes(data, "little")
 
 
 def live_after(live: list[tuple[int, int]], segment: int, first: int) -> None:
-    """Note in `live` that entries from `first` on stand in `segment` now.
+    """Note in `live` that entries from `first` on are now in `segment`.
 
-    `live` says where the log's entries are: (segment, first entry), both ascending; each one's
-    entries end where the next one's begin.
+    `live` locates the log's entries as pairs (segment, first entry), both ascending. The entries of
+    a pair end where those of the next pair begin.
     """
     while live and live[-1][1] >= first:
         live.pop()
@@ -241,7 +240,7 @@ def aside_after(aside: dict[int, Block], index: int) -> None:
 
 
 def live_from(live: list[tuple[int, int]], keep_from: int) -> None:
-    """Note in `live` that entries below `keep_from` are forgotten, but for the last of them: its
-    term is what a reader begins with."""
+    """Note in `live` that entries below `keep_from` are dropped. The last of them stays, because
+    recovery needs its term."""
     while len(live) > 1 and live[1][1] < keep_from:
         del live[0]

@@ -1,4 +1,4 @@
-"""Storage and a disk in memory: for tests, benchmarks, and groups no older than their process."""
+"""Storage and a disk in memory, for tests, benchmarks, and groups that end with their process."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from ringleader.storage.files import Bytes, Done
 
 
 class MemoryStorage:
-    """A `consensus.driver.Storage` in memory: everything is done at once, and "durable" as long as
-    this object lives.  `load()` gives a new life what an earlier one had written.
+    """A `consensus.driver.Storage` in memory. Writes complete at once, and last as long as this
+    object. `load()` returns them to a restarted core.
     """
 
     #: See `consensus.driver.Storage`.
@@ -107,7 +107,7 @@ class MemoryStorage:
         done()
 
     def _drop_aside(self) -> None:
-        """What the snapshot covers needs not stand aside."""
+        """Drop the blocks aside that the snapshot covers."""
         covered = self._snapshot.index if self._snapshot is not None else 0
         self._aside = [block for block in self._aside if block.last > covered]
 
@@ -136,7 +136,7 @@ class MemoryReader:
 class MemoryDisk:
     """A `storage.files.Disk` in memory that never fails and calls back at once.
 
-    `contents` are its files, for whoever wants to look at them or damage them.
+    `contents` holds its files. Tests may inspect or damage them.
     """
 
     def __init__(self, contents: dict[str, bytes] | None = None) -> None:

@@ -1,31 +1,27 @@
-"""Records: how bytes are framed in a log, so that what is read is what was written, or known not
-to be.
+"""The framing of log records, which lets a reader detect damage.
 
 A record is a header of 32 bytes, a payload, and zeros up to a multiple of 8 (docs/formats/log.md,
-"Record log").  What a record that parses guarantees:
+"Record log"). A valid record gives four guarantees:
 
  1. Its CRC32C covers all of it, length, padding and header included.
- 2. It was written by this log: `tag` is the CRC32C of the log's identity.  A record of another
-    node, group, cluster or incarnation does not parse.
- 3. `sequence` counts all records of a log, over all its files and lives.  A reader that wants the
-    next one takes nothing that an earlier use of the same bytes left there.
+ 2. This log wrote it: `tag` is the CRC32C of the log's identity. A record of another node, group,
+    cluster or incarnation is rejected.
+ 3. `sequence` counts all records of a log, across files and restarts. So a reader never accepts a
+    record left over from an earlier use of the file.
  4. `durable` is the last sequence that was durable when the record was written.
 
-`group` says of which consensus group it is, where several share a log; tag and sequence are the
-whole log's.
+In a shared log, `group` is the record's consensus group. Tag and sequence belong to the whole log.
 
-The fourth tells damage from a torn write.  A crash may take, cut or spoil whatever was written
-after the last completed sync, and only that.  So a record that does not parse is the log's end,
-*unless* a record behind it says that it was durable: then the disk lost what it had promised to
-keep.
+`durable` tells damage from a torn write. A crash can lose or corrupt only bytes written after the
+last completed sync. So an invalid record ends the log, unless a later record (a *witness*) says
+that it was durable. In that case the disk has lost durable data.
 
-Its limit: a witness must be left.  If the disk loses the log's end, from some record on, however
-far back that is, and with it all that is behind, recovery cannot tell this from a torn write, and
-takes it for one.  Damage that leaves something behind it is found; but the records of the very last
-sync have nothing behind them until the next batch, the next start, or `Wal.mark` writes it.  That a
-log is gone as a whole is for its owner to know (`Wal`, `has_begun`).
+This works only if a witness survives. If the disk loses the whole end of the log, of any length,
+recovery treats that as a torn write. The records of the last sync have no witness until the next
+batch, the next start, or `Wal.mark`. Only the owner can know that the whole log is gone (`Wal`,
+`has_begun`).
 
-Zeros are no record: kind 0 does not exist, and neither does tag 0.
+Zeros are never a valid record, because neither kind nor tag can be 0.
 """
 
 from __future__ import annotations
@@ -57,16 +53,16 @@ _KINDS = frozenset((SEGMENT, HARD_STATE, BLOCK, SNAPSHOT, CHUNK, MARK, ASIDE, FO
 
 
 class LogIdentity:
-    """Whose log it is: an immutable value.
+    """The owner of a log. Immutable.
 
     Args:
-        cluster: the cluster's name; no NUL is in it.
+        cluster: the cluster's name, without NUL.
         node: the node's id.
-        group: the consensus group's number in the cluster; 0 of a log that all groups share.
-        incarnation: counts the lives of the node under this id: a node that lost its disk and comes
-            back empty must be given a new one, so that no forgotten disk of it is ever believed.
-        layout: what else a node must agree on with its log, in words that an operator understands:
-            by what consensus, and into how many groups, the data is divided.
+        group: the number of the consensus group, or 0 for a shared log.
+        incarnation: counts the disks of this node. If a node lost its disk and returns empty, give
+            it a new incarnation, so that its old disk is never trusted again.
+        layout: other settings that must match between node and log, as text for operators: the
+            consensus algorithm and the number of groups.
     """
 
     __slots__ = ("cluster", "group", "incarnation", "layout", "node", "tag")
@@ -92,12 +88,12 @@ class LogIdentity:
         self.group = group
         self.incarnation = incarnation
         self.layout = layout
-        #: Stands in every record; never 0.
+        #: Stored in every record; never 0.
         self.tag = crc32c(self.to_bytes()) or 1
 
     def to_bytes(self) -> bytes:
-        """Group and incarnation (u64), the node (`pack_id`), the cluster's name in UTF-8, and if
-        there is a layout, a NUL and that."""
+        """Group and incarnation (u64), the node (`pack_id`), and the cluster's name in UTF-8. A
+        layout, if any, follows after a NUL."""
         head = struct.pack("<QQ", self.group, self.incarnation)
         tail = b"\0" + self.layout.encode() if self.layout else b""
         return head + pack_id(self.node) + self.cluster.encode() + tail
@@ -107,7 +103,7 @@ class LogIdentity:
         """The inverse of `to_bytes`.
 
         Raises:
-            FormatError: it is none.
+            FormatError: `data` is not a valid identity.
         """
         if len(data) < 16:
             raise FormatError("an identity is cut short")
@@ -115,11 +111,11 @@ class LogIdentity:
         node, at = unpack_id(data, 16)
         try:
             if node is None:
-                raise FormatError("an identity without a node")
+                raise FormatError("an identity has no node")
             cluster, _, layout = data[at:].decode().partition("\0")
             return cls(cluster, node, group, incarnation, layout)
         except (UnicodeDecodeError, SettingError) as error:
-            raise FormatError(f"an impossible identity: {error}") from error
+            raise FormatError(f"invalid identity: {error}") from error
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, LogIdentity) and self.to_bytes() == other.to_bytes()
@@ -136,7 +132,7 @@ class LogIdentity:
 
 
 def pack_id(node: NodeId | None) -> bytes:
-    """A node id, or none: 0 and a u64; 1, a length and UTF-8; 2."""
+    """Encode a node id: 0 and a u64, or 1, a length and UTF-8, or 2 for None."""
     if node is None:
         return b"\2"
     if isinstance(node, str):
@@ -146,10 +142,10 @@ def pack_id(node: NodeId | None) -> bytes:
 
 
 def unpack_id(data: bytes, at: int) -> tuple[NodeId | None, int]:
-    """The id that stands at byte `at`, and where it ends.
+    """The id at byte `at`, and the offset after it.
 
     Raises:
-        FormatError: there is none.
+        FormatError: the bytes are not a valid id.
     """
     kind = data[at] if at < len(data) else -1
     node: NodeId | None = None
@@ -204,7 +200,7 @@ def encode(
     durable: int,
     group: int = 0,
 ) -> int:
-    """Add a record to `parts`; returns its bytes.
+    """Add a record to `parts`. Returns its size in bytes.
 
     Raises:
         LimitError: the payload is too long.
@@ -212,14 +208,14 @@ def encode(
     assert kind in _KINDS
     assert 0 <= durable < sequence, "a record is not durable before it is written"
     if len(payload) > RECORD_BYTES_MAX:
-        raise LimitError(f"a record of {len(payload)} bytes; limits.RECORD_BYTES_MAX is less")
+        raise LimitError(f"a record of {len(payload)} bytes exceeds limits.RECORD_BYTES_MAX")
     sealed = records.seal(kind | group << _GROUP_SHIFT, payload, tag, sequence, durable)
     parts.append(sealed)
     return len(sealed)
 
 
 def parse(data: memoryview, at: int) -> Record | None:
-    """The record at byte `at`, whoever's it is; None if there is none that is whole."""
+    """The record at byte `at`, with any tag. None if no intact record begins there."""
     found = records.parse(data, at, RECORD_BYTES_MAX)
     if found is None:
         return None
@@ -234,10 +230,9 @@ def parse(data: memoryview, at: int) -> Record | None:
 
 
 def find_witness(data: memoryview, start: int, tag: int, sequence: int) -> Record | None:
-    """The first record from byte `start` on which says that `sequence` was durable, if there is
-    one.
+    """The first record from byte `start` on that says `sequence` was durable, or None.
 
-    Looks at every place where a record can begin, so that damage in between hides nothing.
+    Every possible offset is tried, so damage cannot hide a later witness.
     """
     needle = tag.to_bytes(4, "little")
     raw = data.obj if isinstance(data.obj, bytes) and len(data.obj) == len(data) else bytes(data)

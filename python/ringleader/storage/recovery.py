@@ -1,25 +1,23 @@
-"""Reading a log after a start: what is whole, what a crash tore, what the disk spoiled.
+"""Reading a log at a start, and telling torn writes from disk damage.
 
-Segments are read in order, records in sequence.  The first record that is not there, not whole, or
-not the next one ends its segment:
+Segments are read in order, records in sequence. The first record that is missing, incomplete or out
+of sequence ends its segment. Then:
 
-    the next segment begins with just that sequence     an earlier recovery stopped here, too, and
-                                                        went on in a new segment: so does this one
-    a witness behind it says that it was durable        the disk spoiled it: `LogDamagedError`
-                                                        with file and offset, and the node must not
-                                                        start
-    otherwise                                           a crash tore it: the log ends here, the rest
-                                                        is cut off
+    1. If the next segment begins with the missing sequence, an earlier recovery stopped here too.
+       Reading continues in that segment.
+    2. If a later record says that the missing one was durable, the disk damaged it.
+       `LogDamagedError` names file and offset, and the node must not start.
+    3. Otherwise a crash tore the record. The log ends here, and the rest is cut off.
 
-All this is the log's, whose records are in one sequence, whichever groups they are of; what they
-say is each group's own, a `GroupState`.
+These rules apply to the whole log, because all groups share one sequence. The contents of the
+records are replayed per group, into a `GroupState`.
 
-A new life never appends to a segment of an earlier one, so that a tail which a crash tore is never
-continued, and may come and go without harm.
+A restarted log never appends to an old segment. So a torn tail is never continued, and does no harm
+if it reappears.
 
-What is read need not be on the disk, if a sync of it failed (`storage.files`).  All records but
-those of the last batch were synced without an error, or that batch would not have been begun.  So
-these are written again, and so is what has arrived of a snapshot.
+After a failed sync, data may be readable but not on disk (`storage.files`). This can affect only
+the last batch, because a batch starts only after the previous sync succeeded. So recovery rewrites
+the last batch, and the received part of an incoming snapshot.
 """
 
 from __future__ import annotations
@@ -38,16 +36,16 @@ from ringleader.storage.snapshot import Received, SnapshotFile
 
 
 class GroupState:
-    """What a log holds of one group.
+    """The recovered state of one group.
 
     live        where the group's entries are, see `layout.live_after`.
-    aside       the blocks that stand beside its log, by their numbers, which ascend.
-    next_aside  a number above theirs.
+    aside       the blocks aside, by ascending number.
+    next_aside  a number above all of those.
     """
 
     def __init__(self, number: int, version: int) -> None:
         self.number = number
-        #: Of the segments so far, the newest.
+        #: The highest segment version so far.
         self.version = version
         self.hard_state = HardState()
         self.founding: Founding | None = None
@@ -61,7 +59,7 @@ class GroupState:
         self.next_aside = 1
 
     def recovered(self) -> Recovered:
-        """It in the core's words."""
+        """This state in the form that a core takes."""
         snapshot = None
         if (found := self.snapshot) is not None:
             assert self.snapshot_file is not None
@@ -79,7 +77,7 @@ class GroupState:
                 chunk.crc,
             )
         state = self.hard_state
-        if state.commit > self.log.last:  # it was on its way to the disk with entries that are torn
+        if state.commit > self.log.last:  # the commit index survived, but its entries were torn
             state = HardState(state.term, state.vote, self.log.last)
         if self.founding is not None:
             state = FoundedState(state.term, state.vote, state.commit, self.founding)
@@ -88,10 +86,10 @@ class GroupState:
     # --- records -----------------------------------------------------------------------------
 
     def replay(self, number: int, found: Record) -> None:
-        """Take in a record of segment `number`.
+        """Apply a record of segment `number`.
 
         Raises:
-            FormatError, LogError, LogIndexError: it contradicts those before it.
+            FormatError, LogError, LogIndexError: the record contradicts earlier ones.
         """
         kind = found.kind
         if kind == record.BLOCK:
@@ -116,7 +114,7 @@ class GroupState:
         first = block.first
         if self.snapshot is not None and first <= self.snapshot.of_index:
             raise FormatError(
-                f"entry {first} is written anew, though snapshot {self.snapshot.of_index} covers it"
+                f"entry {first} is overwritten, though snapshot {self.snapshot.of_index} covers it"
             )
         if self.log.base < first <= self.log.last:
             self.log.truncate(first)
@@ -128,7 +126,7 @@ class GroupState:
 
     def _replay_aside(self, number: int, block: Block) -> None:
         if self.version < layout.VERSION_ASIDE:
-            raise FormatError("a block is set aside, but no segment says that there are such")
+            raise FormatError("a block is set aside, but the segment version does not allow that")
         if self.snapshot is not None and block.last <= self.snapshot.of_index:
             raise FormatError(
                 f"entries up to {block.last} are set aside, though snapshot "
@@ -138,17 +136,17 @@ class GroupState:
             self.aside[number] = block
             self.next_aside = number + 1
         elif number not in self.aside or bytes(self.aside[number]) != bytes(block):
-            raise FormatError(f"block {number} that is repeated does not stand aside")
+            raise FormatError(f"repeated block {number} matches no block aside")
 
     def _replay_forget(self, below: int) -> None:
         if self.version < layout.VERSION_ASIDE:
-            raise FormatError("blocks are forgotten, but no segment says that there are such")
+            raise FormatError("blocks are forgotten, but the segment version does not allow that")
         self.aside = {number: block for number, block in self.aside.items() if number >= below}
 
     def _begun_anew(self, block: Block) -> Log:
-        """A log for a block from before the first segment that is left: it overwrites entries which
-        are in segments that are gone.  What precedes it may be unknown; then its first entry is
-        only good for its term, and a later snapshot must cover it."""
+        """A new log for a block that overwrites entries of deleted segments. If the term before the
+        block is unknown, its first entry only supplies a term, and a later snapshot must cover that
+        entry."""
         first = block.first
         if first == 1:
             return Log()
@@ -171,7 +169,7 @@ class GroupState:
             if index > self.log.last or (
                 index >= self.log.base and self.log.term(index) != snapshot.of_term
             ):
-                raise FormatError(f"snapshot {index} of term {snapshot.of_term} is not of this log")
+                raise FormatError(f"snapshot {index} of term {snapshot.of_term} is not in this log")
             if snapshot.keep_from - 1 > self.log.base:
                 self.log.compact(snapshot.keep_from - 1)
             layout.live_from(self.live, snapshot.keep_from)
@@ -180,7 +178,7 @@ class GroupState:
         self.snapshot = snapshot
         layout.aside_after(self.aside, index)
 
-    # --- what the records say together -------------------------------------------------------
+    # --- checks after the last record --------------------------------------------------------
 
     def check_end(self, segments: list[int]) -> None:
         covered = self.snapshot.of_index if self.snapshot is not None else 0
@@ -204,7 +202,7 @@ class GroupState:
         self.snapshot_file = file
 
     def open_partial(self, disk: Disk) -> None:
-        """What has arrived of a snapshot is kept if it is right; else it is asked for again."""
+        """Keep a partly received snapshot if it is intact. Otherwise it is requested again."""
         chunk, self.chunk = self.chunk, None
         if chunk is None or layout.part_name(chunk.file) not in disk.names():
             return
@@ -226,16 +224,16 @@ class GroupState:
 
 
 class Recovery:
-    """What a disk holds of a log.
+    """Reads a log from a disk.
 
     Args:
-        shared: whether it is one that several groups share; otherwise all of it is of group 0.
-        has_begun: whether it is known to have records: then one without any has lost them.
+        shared: whether several groups share the log. Otherwise it has only group 0.
+        has_begun: whether the log is known to have records. If so, an empty log was lost.
 
     segments    the numbers of its segments, ascending and without gaps.
-    sequence    the last record's.
-    version     the newest that a segment says it is of.
-    groups      what it says of each group.
+    sequence    the sequence of the last record.
+    version     the highest segment version.
+    groups      the state of each group.
     next_file   a number that no snapshot file has.
     """
 
@@ -260,12 +258,11 @@ class Recovery:
         self._batch_at = 0
 
     def run(self) -> None:
-        """Read everything, and tidy up.
+        """Read the log, cut off a torn end, and delete obsolete files.
 
         Raises:
-            StorageError: it belongs to another log, was written by a newer version, or cannot be
-                read.
-            LogDamagedError: it is damaged where no crash can have damaged it.
+            StorageError: the log has another identity or a newer format, or cannot be read.
+            LogDamagedError: the log has damage that a crash cannot explain.
         """
         kinds: dict[str, list[int]] = {"log": [], "snapshot": [], "part": []}
         for name in self.disk.names():
@@ -274,7 +271,7 @@ class Recovery:
         self.next_file = max([0, *kinds["snapshot"], *kinds["part"]]) + 1
         numbers = _run_at_end(kinds["log"])
         if self.has_begun and not numbers:
-            raise LogDamagedError("the log is gone: no file is called ….log, and there were such")
+            raise LogDamagedError("the log is gone: all *.log files are missing")
         self._read(numbers)
         if not self.sequence and kinds["snapshot"]:
             name = layout.snapshot_name(kinds["snapshot"][0])
@@ -294,7 +291,7 @@ class Recovery:
         self.disk.settle()
 
     def group(self, number: int) -> GroupState:
-        """What the log says of a group; that may be nothing."""
+        """The state of a group. It is empty if the log has no record of the group."""
         state = self.groups.get(number)
         if state is None:
             state = self.groups[number] = GroupState(number, self.version)
@@ -334,8 +331,8 @@ class Recovery:
             if end == 0:
                 if place == 0 and (number > 1 or self.has_begun):
                     raise LogDamagedError(
-                        f"{name}: the log is damaged at byte 0: its first record is not whole, and "
-                        f"no segment is before it"
+                        f"{name}: the log is damaged at byte 0: its first record is invalid, and "
+                        f"there is no earlier segment"
                     )
                 self.segments.pop()  # not even its first record was written
                 self.disk.delete(name)
@@ -350,7 +347,7 @@ class Recovery:
         return reader.read(0, reader.total_bytes)
 
     def _first_sequence(self, number: int, data: bytes) -> int | None:
-        """The sequence that a segment begins with; None when its first record is not whole."""
+        """The sequence of a segment's first record, or None if that record is not intact."""
         found = record.parse(memoryview(data), 0)
         if found is None or found.kind != record.SEGMENT:
             return None
@@ -358,7 +355,7 @@ class Recovery:
         return found.sequence
 
     def _own(self, number: int, found: Record) -> SegmentRecord:
-        """A segment's first record, after the check that it is ours."""
+        """Parse a segment's first record, and check that it belongs to this log."""
         name = layout.log_name(number)
         try:
             head = SegmentRecord.from_bytes(bytes(found.payload))
@@ -372,7 +369,7 @@ class Recovery:
             )
         if (head.version >= layout.VERSION_SHARED) != self.shared:
             raise StorageError(
-                f"{name}: the log is one of {'one group' if self.shared else 'several groups'}"
+                f"{name}: the log is for {'one group' if self.shared else 'several groups'}"
             )
         if head.number != number or found.tag != self.identity.tag:
             raise LogDamagedError(f"{name}: the file is segment {head.number} under a wrong name")
@@ -402,7 +399,7 @@ class Recovery:
                     of = f" (of group {found.group})" if self.shared else ""
                     raise LogDamagedError(
                         f"{layout.log_name(number)}: record {found.sequence}{of} at byte {at} is "
-                        f"whole but contradicts what is before it: {error}"
+                        f"intact but contradicts earlier records: {error}"
                     ) from error
             if found.durable == found.sequence - 1:
                 self._batch_at = at
@@ -411,8 +408,7 @@ class Recovery:
         return at
 
     def _refuse_damage(self, where: str, number: int, view: memoryview, start: int) -> None:
-        """Raise when a record from byte `start` of a segment on says that the log's next record,
-        which is not there, was durable."""
+        """Raise if a record from byte `start` on says that the missing next record was durable."""
         missing = self.sequence + 1
         witness = record.find_witness(view, start, self.identity.tag, missing)
         if witness is not None:
@@ -430,10 +426,10 @@ class Recovery:
             group.version = self.version
 
     def _begin_group(self, number: int, of: int, index: int, term: int) -> None:
-        """Segment `number` says that it was begun when the log of group `of` ended with this entry.
+        """Handle the last entry of group `of` in the checkpoint of segment `number`.
 
-        Every segment says that of every group that has been heard of; only a crash can have cut off
-        what the first segment that is left said, and then the next one repeats it.
+        Every checkpoint lists every known group. If a crash cut off the checkpoint of the oldest
+        remaining segment, the next segment repeats it.
         """
         if of not in self.groups:
             self.group(of).log = Log(index, term)
@@ -457,18 +453,18 @@ class Recovery:
             index, term = layout.unpack_group(bytes(found.payload))
             self._begin_group(number, found.group, index, term)
         else:
-            raise FormatError("a group's record, though the log is one group's")
+            raise FormatError("a group record in a log that is not shared")
 
 
 def _rewrite(disk: Disk, name: str, offset: int, data: Bytes) -> None:
-    """Disks that others made for the first release have no such method."""
+    """Call `disk.rewrite`. A custom disk written for the first release may lack it."""
     if hasattr(disk, "rewrite"):
         disk.rewrite(name, offset, data)
 
 
 def _run_at_end(numbers: list[int]) -> list[int]:
-    """The longest run without a gap that ends with the last one: what is before a gap was deleted
-    in part when it was not needed any more."""
+    """The last run of consecutive numbers. Segments before a gap are obsolete, and were only partly
+    deleted."""
     numbers = sorted(numbers)
     start = len(numbers) - 1
     while start > 0 and numbers[start - 1] == numbers[start] - 1:

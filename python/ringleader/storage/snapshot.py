@@ -1,11 +1,11 @@
-"""Snapshot files: the bytes of a snapshot, and behind them what proves that they are right.
+"""Snapshot files: the bytes of a snapshot, followed by checksums.
 
     data            the snapshot's bytes, as they are
     page sums       CRC32C of each page of `limits.SNAPSHOT_PAGE_BYTES`, the last one may be shorter
-    trailer         what it is a snapshot of, and the CRC32C of page sums and trailer
+    trailer         the snapshot's log, index and term, and the CRC32C of page sums and trailer
 
-A file is written beside the others under a name of its own, `.part`, then synced, then renamed: a
-file called `.snapshot` is whole, or damaged.  Every read checks the pages that it touches.
+A file is written as `.part`, synced, and then renamed to `.snapshot`. So an incomplete `.snapshot`
+file means damage. Every read checks the pages that it touches.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ TRAILER_BYTES = _TRAILER.size
 
 
 class Received:
-    """A snapshot's bytes as they come: their checksum, and those of their pages."""
+    """Running checksums of a snapshot and of its pages."""
 
     __slots__ = ("_page", "_sums", "checksum", "total_bytes")
 
@@ -35,11 +35,11 @@ class Received:
         #: CRC32C of everything so far.
         self.checksum = 0
         self._sums = array("I")
-        #: That of the page that is not full.
+        #: CRC32C of the last, partial page.
         self._page = 0
 
     def add(self, data: Bytes) -> None:
-        """More bytes, behind those that came."""
+        """Add the next bytes."""
         self.checksum = crc32c(data, self.checksum)
         view = memoryview(data)
         while len(view):
@@ -53,7 +53,7 @@ class Received:
             view = view[room:]
 
     def footer(self, tag: int, index: int, term: int) -> bytes:
-        """What follows the bytes in the file when all of them came."""
+        """The page sums and trailer that end the file."""
         sums = [*self._sums]
         if self.total_bytes % SNAPSHOT_PAGE_BYTES:
             sums.append(self._page)
@@ -77,8 +77,8 @@ class SnapshotFile:
     """A whole snapshot on disk: a `SnapshotSource`.
 
     Raises:
-        StorageError: it is of a newer version, or of another log.
-            LogDamagedError: it is damaged.
+        StorageError: the file has a newer format, or belongs to another log.
+        LogDamagedError: the file is damaged.
     """
 
     __slots__ = (
@@ -147,7 +147,7 @@ class SnapshotFile:
         return data if (start, end) == (offset, until) else data[offset - start : until - start]
 
     def verify(self) -> None:
-        """Read all of it, a piece at a time.
+        """Read and check the whole snapshot, one piece at a time.
 
         Raises:
             LogDamagedError: it is damaged.
@@ -156,4 +156,4 @@ class SnapshotFile:
         for at in range(0, self.total_bytes, self._page_bytes * 16):
             checksum = crc32c(self.read(at, self._page_bytes * 16), checksum)
         if checksum != self.checksum:
-            raise LogDamagedError(f"{self.name}: the snapshot's bytes do not have its checksum")
+            raise LogDamagedError(f"{self.name}: the snapshot's bytes do not match its checksum")

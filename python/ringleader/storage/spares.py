@@ -21,7 +21,7 @@ from ringleader.storage.files import Bytes
 SPARE_NAME = "spare"
 MAKING_NAME = "spare.part"
 _KEPT = re.compile(r"kept\.[0-9]+")
-#: Zeros are written, and flushed, in such pieces: one flush of all holds up the log's for 10 ms.
+#: Zeros are flushed in pieces of this size. One large flush would delay the log's sync by 10 ms.
 _PIECE_BYTES = 2**20
 #: Token of the worker's jobs for the spare. Other tokens count from 1.
 SPARE_TOKEN = 0
@@ -48,17 +48,17 @@ class Spares:
         self._segment_bytes = segment_bytes
         self._writer = worker
         self._lane = lane
-        #: The descriptor of the spare segment that is being made, and how many pieces are missing.
+        #: Descriptor of the unfinished spare, and the number of its jobs in progress.
         self._making: int | None = None
         self._missing = 0
         self._failed = False
-        #: It is made of an old one, whose first record is still there.
+        #: Whether the spare is an old segment that still has its first record.
         self.unwiped = False
-        #: Segments that nothing needs, and that are made the next ones.
+        #: Obsolete segments that wait for reuse.
         self._kept: deque[Path] = deque()
         self._kept_count = 0
-        #: Segments that go now are behind a log that goes on; what a recovery deletes may have
-        #: records of sequences that come yet.
+        #: Whether deleted segments may be reused. False during recovery, which may delete records
+        #: with sequences that the log has yet to use.
         self.recycles = False
 
     @property
@@ -79,7 +79,7 @@ class Spares:
             self._making = None
 
     def recycle(self, path: Path) -> bool:
-        """Keep a segment that nothing needs for the next ones.  False: the file is still there."""
+        """Keep an obsolete segment for reuse. If this returns False, the caller must delete it."""
         if not self.recycles or self._directory_fd < 0:
             return False
         if os.stat(path).st_size != self._segment_bytes:
@@ -96,7 +96,7 @@ class Spares:
         return True
 
     def keep_what_fits(self) -> None:
-        """Delete those kept segments that are too many, or for which there is no room any more."""
+        """Delete kept segments if there are too many, or if disk space is short."""
         if not self._kept:
             return
         try:
@@ -109,29 +109,29 @@ class Spares:
             self._drop(self._kept.pop())
 
     def _drop(self, path: Path) -> None:
-        """Delete a file that nothing needs; if that fails, the next start does it."""
+        """Delete an obsolete file. If that fails, the next start deletes it."""
         with contextlib.suppress(OSError):
             os.unlink(path)
 
     def _reuse(self, kept: Path) -> bool:
-        """Make the spare segment out of one that was kept; False: it went."""
+        """Turn a kept segment into the spare. On failure, delete it and return False."""
         making = self.path / MAKING_NAME
         try:
             os.rename(kept, making)
             fd = os.open(making, os.O_RDWR | _BINARY)
-        except OSError:  # no descriptor is left, perhaps
+        except OSError:  # perhaps out of descriptors
             self._drop(kept)
             self._drop(making)
             return False
-        # No crash may bring a segment back that has lost its first record: first its name goes.
+        # Sync the rename first. A crash must not bring back a segment without its first record.
         self._making = fd
         self.unwiped = True
         self._make([(self._directory_fd, 0, [], writer.FILE)])
         return True
 
     def want(self) -> None:
-        """Have the next segment made in the background.  What fails there is no harm: it is made
-        when it is needed, then."""
+        """Prepare a spare in the background. A failure is harmless: the segment is then created
+        when it is needed."""
         if not self._segment_bytes or self.busy or self.is_ready():
             return
         while self._kept:
@@ -140,7 +140,7 @@ class Spares:
         making = self.path / MAKING_NAME
         flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | _BINARY
         try:
-            # Never into one that is there: it may be a segment whose name a crash brings back.
+            # Never write to an existing file. A crash could give it back a segment's name.
             making.unlink(missing_ok=True)
             fd = self._making = os.open(making, flags, durable.FILE_MODE)
         except OSError:
@@ -160,7 +160,7 @@ class Spares:
         )
 
     def _make(self, steps: list[tuple[int, int, list[Bytes], int]]) -> None:
-        """Hand over what is to be done for the spare segment."""
+        """Submit jobs for the spare to the worker."""
         self._missing = 0
         for step in steps:
             try:
@@ -173,7 +173,7 @@ class Spares:
             self._give_up()
 
     def made(self, number: int) -> None:
-        """A step on the way to the spare segment is done; or it failed, then it is done without."""
+        """Continue after a job that ended with errno `number`. After an error, give up."""
         self._missing -= 1
         if self._making is None:
             return
@@ -184,7 +184,7 @@ class Spares:
             self._give_up()
         elif self.unwiped:
             self.unwiped = False
-            # Without its first record it is no segment any more.
+            # Wipe the first record, so that the file no longer reads as a segment.
             self._make([(self._making, 0, [bytes(writer.BLOCK_BYTES)], writer.FILE)])
         else:
             os.close(self._making)
@@ -193,7 +193,7 @@ class Spares:
                 os.rename(self.path / MAKING_NAME, self.path / SPARE_NAME)
 
     def _give_up(self) -> None:
-        """No spare segment is made this time."""
+        """Close and delete the unfinished spare."""
         assert self._making is not None
         os.close(self._making)
         self._making = None

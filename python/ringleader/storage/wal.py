@@ -1,27 +1,24 @@
-"""A node's durable state: one log of records in segments, which all its groups share, and snapshot
-files beside it.
+"""The write-ahead log: segments of records that all groups of a node share, and snapshot files.
 
-Everything that is handed over goes into its group's queue.  Whatever waits there when the disk is
-free becomes one batch: the groups' records one behind the other, one append to the segment, one
-sync, and then, in the order of the queues, the callbacks (group commit).  A `Ready` that installs a
-snapshot waits until its file is durable under its name, for only then may a record name it; its
-group's queue waits with it, the others go on.
+Each write goes into its group's queue. When the disk is free, all queued writes become one batch
+(group commit): one append to the segment, one sync, and then the callbacks in queue order. A record
+may name a snapshot file only after the file and its name are durable. So a `Ready` that installs a
+snapshot waits for that, and blocks its own group's queue only.
 
-A segment begins with everything that is in force (of each group: where its log ends, hard state,
-snapshot, what stands aside, what has arrived of the next snapshot), so that a segment whose entries
-are all forgotten or overwritten can simply be deleted.  Segments go from the oldest on: a group
-that has been quiet for long holds all that came after its last entries.  Then the log forgets all
-that its snapshot covers, though it was asked to keep some of that; if that is not enough, the group
-is asked for a newer one (`Wal.on_pressure`).
+A segment begins with a checkpoint of each group: last entry, hard state, snapshot, blocks aside,
+and progress of an incoming snapshot. So a segment can be deleted once all its entries are compacted
+or overwritten. Segments are deleted oldest first, so a quiet group pins all segments after its
+entries. The log then drops every entry that the group's snapshot covers, even those it was asked to
+keep. If that is not enough, it asks the group for a new snapshot (`Wal.on_pressure`).
 
-Of a `Ready` the records are written in its order, but for one: what stood aside before is forgotten
-by the last of them.  The entries that are written into the log instead are durable then; a crash
-between the records leaves some of them in both places, and none in neither.
+The records of a `Ready` are written in its order, except that old blocks aside are forgotten last,
+after the entries that replace them. A crash between these records may leave an entry in both
+places, but never in neither.
 
-After an error of the disk nothing is known, so nothing is acknowledged any more, of no group:
-`failed` holds the error, and only a new life, which begins with `load()`, can tell what is durable.
-The same holds for any other exception while a batch is made, since what was half written cannot be
-taken back.  What callbacks raise is not the log's: it is raised to whoever called, at the end.
+After a disk error the state of the files is unknown, so no write of any group is acknowledged.
+`failed` holds the error. Only `load()` of a new `Wal` can tell what is durable. Any other exception
+during a batch has the same effect, because a partial write cannot be undone. An exception from a
+callback does not fail the log: it is raised to the caller at the end.
 """
 
 from __future__ import annotations
@@ -50,24 +47,22 @@ __all__ = ["GroupLog", "GroupStorage", "Wal"]
 
 
 class Wal:
-    """The log that the groups of one node share, on a disk (a directory) of its own.
+    """The log that all groups of a node share, in a directory of its own.
 
     Args:
-        disk: where its files are; nothing else may be there.
-        identity: whose log it is; its group is 0.  A log of another identity is refused by
-            `load()`.
-        segment_bytes: a segment that has grown over this, and over twice what was in force when it
-            was begun, is followed by another.
-        segments_max: groups whose entries stand in older segments than the last so many are
-            reported to `on_pressure`.
-        manual: a batch begins when `flush()` is called; otherwise as soon as something waits.  In
-            either case, what waits when a batch is durable is the next one.
+        disk: holds the log's files, and nothing else.
+        identity: the log's owner, with group 0. `load()` refuses a log of another identity.
+        segment_bytes: a segment is full at this size, or at twice the size of its checkpoint if
+            that is more.
+        segments_max: groups with entries before the last N segments are reported to `on_pressure`.
+        manual: if true, `flush()` starts a batch; otherwise any write does. In both cases the next
+            batch starts as soon as the previous one is durable.
         on_failure: called once when the disk has failed, after `failed` is set.
-        on_pressure: called with the number of a group whose old entries keep old segments alive,
-            at most once for each segment that is begun, and only while fewer than
-            `limits.SNAPSHOTS_SAVED_MAX` snapshots are being saved: have it take one.
-        shared: False: a log of group 0 alone (`GroupStorage`).
-        has_begun: a log without any record is one that was lost, and `load()` refuses it.
+        on_pressure: called with the number of a group that pins old segments and should take a
+            snapshot. It is called at most once per group and new segment, and only while fewer than
+            `limits.SNAPSHOTS_SAVED_MAX` snapshots are being saved.
+        shared: if false, the log has only group 0 (`GroupStorage`).
+        has_begun: if true, a log without records was lost, and `load()` refuses it.
 
     Call `load()` first, once; then `group(number)` for each group.
     """
@@ -86,13 +81,13 @@ class Wal:
         has_begun: bool = False,
     ) -> None:
         if shared and identity.group:
-            raise MisuseError("a log that groups share belongs to no group: leave it out")
+            raise MisuseError("a shared log belongs to no group: omit `group` from its identity")
         self.disk = disk
         self.identity = identity
         self.failed: StorageError | None = None
         self.on_failure = on_failure
         self.on_pressure = on_pressure
-        #: Since the start: batches that were durable, and bytes of their records.
+        #: Durable batches and bytes of records since the start.
         self.batch_count = 0
         self.written_bytes = 0
         self._shared = shared
@@ -102,14 +97,13 @@ class Wal:
         self._segments_max = segments_max
         self._loaded = False
 
-        # The log as it is written.  Invariant: durable <= sequence, and everything after
-        # `durable` is in the batch that is under way.
+        # Invariant: durable <= sequence, and all records after `durable` are in the current batch.
         self._sequence = 0
         self._durable = 0
-        #: Whether nothing on record says yet that the last records are durable.
+        #: Whether the last records still lack a witness (see `storage.record`).
         self._unmarked = False
         self._segments: list[int] = []
-        #: Of this life's segments, the last of the records that each began with.
+        #: Segment -> last sequence of its checkpoint, for segments created since the start.
         self._checkpoints: dict[int, int] = {}
         #: The segment that is written to.
         self._segment_name = ""
@@ -119,42 +113,41 @@ class Wal:
         self._next_file = 1
 
         self._groups: dict[int, GroupLog] = {}
-        #: Those that have something to write, in the order in which they came.
+        #: Groups with something to write, in order of arrival.
         self._waiting: dict[GroupLog, None] = {}
-        #: A batch is at the disk, or its callbacks are being called.
+        #: A batch is being written, or its callbacks are running.
         self._busy = False
         self._batch: list[tuple[GroupLog, _Item]] = []
         self._syncs = 0
-        #: The groups that install a snapshot whose file is not durable yet.
+        #: Number of groups that install a snapshot whose file is not durable yet.
         self._installing = 0
         self._marking = False
-        #: Own snapshots whose files are being written, and those that wait for that.
+        #: Number of local snapshots being written, and the queue of those that wait.
         self._saving = 0
         self._unsaved: deque[_Saving] = deque()
-        #: Files that nothing needs once the batch is durable.
+        #: Files to delete once the batch is durable.
         self._garbage: list[str] = []
-        #: Whether segments may have become needless, or wait for a witness.
+        #: Whether a segment may be obsolete, or waits for a witness.
         self._untidy = True
         #: Groups that were asked for a snapshot since the last segment was begun.
         self._pressed: set[int] = set()
-        #: The first exception of a callback, and how many steps of the log's own are under way: it
-        #: is raised behind them.
+        #: The first exception from a callback. It is raised when `_steps`, the number of active
+        #: `_step` calls, is 0.
         self._raised: BaseException | None = None
         self._steps = 0
 
-    # --- what a node calls -------------------------------------------------------------------
+    # --- public interface --------------------------------------------------------------------
 
     def load(self) -> None:
-        """Read what is durable; see `ringleader.storage.recovery`.  It is settled, then put on
-        record as durable by the first records of a new segment, before this returns.
+        """Recover the log (`ringleader.storage.recovery`). On return, all recovered data is
+        durable, and the first records of a new segment say so.
 
         Raises:
-            StorageError: it belongs to another log, was written by a newer version, or the disk
-                fails.
-            LogDamagedError: it is damaged where no crash can have damaged it.
+            StorageError: the log has another identity or a newer format, or the disk fails.
+            LogDamagedError: the log has damage that a crash cannot explain.
         """
         if self._loaded:
-            raise MisuseError("load() was called already: make a new log for a new life")
+            raise MisuseError("load() was called already: to restart, create a new log object")
         recovery = Recovery(
             self.disk, self.identity, shared=self._shared, has_begun=self._has_begun
         )
@@ -179,8 +172,7 @@ class Wal:
         return sorted(self._groups)
 
     def group(self, number: int) -> GroupLog:
-        """A group's storage, always the same object; of a group that the log does not know yet, an
-        empty one.
+        """A group's storage, always the same object. It is empty if the group is new.
 
         Raises:
             LimitError: the number is not in 0 ... `limits.WAL_GROUP_MAX`.
@@ -189,16 +181,15 @@ class Wal:
         return self._group(number)
 
     def flush(self) -> None:
-        """Begin a batch with all that waits, if the disk is free."""
+        """Start a batch with all queued writes, if the disk is free."""
         self._check_usable()
         self._pump()
 
     def mark(self) -> None:
-        """Put on record that everything written is durable, if that is not on record yet.
+        """Record that all writes so far are durable, unless a record already says so.
 
-        Until then, damage to the very last batch looks like a torn write
-        (`storage.record`).  Whoever has a clock calls this when the log has been quiet for a
-        while.
+        Call this when the log has been quiet for a while. Until then, damage to the last batch
+        looks like a torn write (`storage.record`).
         """
         self._check_usable()
         if self.failed is None and self.idle and self._unmarked:
@@ -207,7 +198,7 @@ class Wal:
 
     @property
     def idle(self) -> bool:
-        """Whether all that was handed over is durable."""
+        """Whether all writes are durable."""
         return not (self._busy or self._waiting or self._installing)
 
     @property
@@ -252,7 +243,7 @@ class Wal:
             self._busy = False
 
     def _step(self, step: Callable[[], None]) -> None:
-        """Do something that the log cannot go on without: any exception is its failure."""
+        """Run `step`. Any exception from it fails the log."""
         self._steps += 1
         try:
             step()
@@ -268,14 +259,14 @@ class Wal:
             self._steps -= 1
 
     def _call(self, call: Callable[..., None], *args: object) -> None:
-        """Call what is not the log's own."""
+        """Run a callback, and keep its exception for `_raise_late`."""
         try:
             call(*args)
         except BaseException as error:
             self._raised = self._raised or error
 
     def _raise_late(self) -> None:
-        """Raise what a callback raised, when nothing is left half done by that."""
+        """Raise a callback's exception, unless that would interrupt a step."""
         if self._raised is not None and not self._steps:
             raised, self._raised = self._raised, None
             raise raised
@@ -303,7 +294,7 @@ class Wal:
             self._pump()
 
     def _finish(self) -> None:
-        """The batch is durable: what it made needless goes, and its callbacks are called."""
+        """Finish a durable batch: delete obsolete files and run the callbacks."""
         witnessed, self._durable = self._durable, self._sequence
         batch, self._batch = self._batch, []
         self.batch_count += 1
@@ -317,7 +308,7 @@ class Wal:
         self._busy = False
 
     def _call_back(self, batch: list[tuple[GroupLog, _Item]]) -> None:
-        """All are called, whatever one of them raises: they are different groups'."""
+        """Run all callbacks even if one raises, because they belong to different groups."""
         for group, item in batch:
             if item.done is not None:
                 self._call(item.done, item.ready)
@@ -331,7 +322,7 @@ class Wal:
             (group._live[0][0] for group in self._groups.values() if group._live),
             default=segments[-1],
         )
-        # A segment goes when the next one's beginning, which repeats what it said, has a witness.
+        # Delete a segment only when the checkpoint of the next one has a witness.
         while segments[0] < needed and self._checkpoints.get(segments[1], 0) <= witnessed:
             self._checkpoints.pop(segments[0], None)
             self.disk.delete(layout.log_name(segments.pop(0)))
@@ -343,7 +334,7 @@ class Wal:
     # --- a batch -----------------------------------------------------------------------------
 
     def _write(self) -> None:
-        """Append the batch's records to the segment, and sync all that it touched."""
+        """Append the batch's records to the segment, and sync every changed file."""
         batch = self._batch
         has_records = self._marking
         has_aside = False
@@ -381,19 +372,18 @@ class Wal:
             self._press()
 
     def _finish_empty(self) -> None:
-        """A batch that writes nothing is durable as all before it are."""
+        """Finish a batch without records. All earlier batches are durable, so it needs no sync."""
         batch, self._batch = self._batch, []
         self._call_back(batch)
         self._busy = False
 
     def _begin_segment(self, parts: list[Bytes], has_aside: bool) -> bool:
-        """A new segment, when this life has none yet or the last one is full.  It begins with all
-        that is in force."""
+        """Begin a segment with a checkpoint, if none is open or the open one is full."""
         if has_aside and self._version < layout.VERSION_ASIDE:
             self._version = layout.VERSION_ASIDE
         elif 0 < self._segment_bytes < self._segment_bytes_full:
             return False
-        assert self._sequence == self._durable, "a segment follows durable ones only"
+        assert self._sequence == self._durable, "earlier segments must be durable"
         number = self._segments[-1] + 1 if self._segments else 1
         name = layout.log_name(number)
         self.disk.create(name)
@@ -435,20 +425,20 @@ class Wal:
         return segment <= self._segments[-1] - self._segments_max
 
     def _holding(self) -> list[GroupLog]:
-        """The groups that keep old segments alive, the oldest segment's first."""
+        """The groups that pin old segments, oldest segment first."""
         if not self._is_old(self._segments[0]):
             return []
         groups = [it for it in self._groups.values() if it._live and self._is_old(it._live[0][0])]
         return sorted(groups, key=lambda group: group._live[0])
 
     def _forget_covered(self, parts: list[Bytes]) -> None:
-        """Where a snapshot covers what keeps old segments alive, no new one is needed."""
+        """Drop the entries that pin old segments, if an existing snapshot covers them."""
         if self._shared:
             for group in self._holding():
                 group._encode_forgotten(parts)
 
     def _press(self) -> None:
-        """Ask those who keep old segments alive for snapshots, a few at a time."""
+        """Ask the groups that pin old segments for snapshots, a few at a time."""
         if self.on_pressure is None:
             return
         for group in self._holding():
@@ -464,7 +454,7 @@ class Wal:
         return number
 
     def _then(self, error: StorageError | None, step: Callable[[], None]) -> None:
-        """What follows a sync beside the log."""
+        """Continue with `step` after the sync of a snapshot file or its name."""
         if self.failed is not None:
             return
         if error is not None:
@@ -473,7 +463,7 @@ class Wal:
         self._step(step)
         self._raise_late()
 
-    # --- own snapshots -----------------------------------------------------------------------
+    # --- local snapshots ---------------------------------------------------------------------
 
     def _save(self, saving: _Saving) -> None:
         if self._saving < SNAPSHOTS_SAVED_MAX:
@@ -483,7 +473,7 @@ class Wal:
             self._unsaved.append(saving)
 
     def _saved(self) -> None:
-        """The file of one is there: the next one's turn."""
+        """Start the next snapshot after one file is complete."""
         self._saving -= 1
         if self._unsaved:
             self._save(self._unsaved.popleft())
@@ -492,13 +482,13 @@ class Wal:
 
 
 class GroupStorage(GroupLog):
-    """The `consensus.driver.Storage` of one group on a disk of its own (or a directory of one).
+    """The `consensus.driver.Storage` of a single group, in a directory of its own.
 
     Args:
-        disk: where its files are; nothing else may be there.
-        identity: whose log it is.  A log of another identity is refused by `load()`.
-        segment_bytes: a segment that has grown over this, and over twice what stood aside when it
-            was begun, is followed by another.
+        disk: holds the log's files, and nothing else.
+        identity: the log's owner. `load()` refuses a log of another identity.
+        segment_bytes: a segment is full at this size, or at twice the size of the blocks aside in
+            its checkpoint if that is more.
         on_failure: called once when the disk has failed, after `failed` is set.
 
     Call `load()` first, once.
@@ -521,6 +511,6 @@ class GroupStorage(GroupLog):
         self.identity = identity
 
     def load(self) -> Recovered:
-        """What is durable; see `Wal.load`."""
+        """Recover the durable state; see `Wal.load`."""
         self.wal.load()
         return super().load()
