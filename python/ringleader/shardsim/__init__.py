@@ -1,11 +1,10 @@
 """The node's own shards under the simulator: `ringleader simulate --machine store`.
 
-    mirror      what commands do, written down a second time, plainly
+    mirror      a second, simple implementation of the commands
     scenario    `Shards`: a `sim.workload.Scenario` with a `node.shards.shard.Shard` on every node
-    clients     what clients ask for, and what is checked of the answers
+    clients     the clients' commands, and the checks of their replies
 
-`ringleader.sim` knows nothing of nodes, and `ringleader.node` nothing of the simulator; here the
-two meet.  Nothing of a shard is copied or replaced: only its driver gives each batch a name before
-it is proposed, which the machine takes off again, so that a batch which was applied twice, or
-after it was refused, is seen.
+This package joins `ringleader.sim` and `ringleader.node`, which do not import each other. The real
+shard code runs unchanged. Its driver adds a name to each batch, and the machine removes it. The
+name reveals a batch that is applied twice, or after it was refused.
 """

@@ -1,4 +1,4 @@
-"""What clients ask of shards, and what must be true of the answers."""
+"""Simulated clients of shards, and the checks of their replies."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ if TYPE_CHECKING:
     from ringleader.consensus.membership import NodeId
     from ringleader.sim.cluster import Cluster, SimNode
 
-#: What became of a command.
+#: States of a command.
 WAITING, DONE, REFUSED, LOST = "waiting", "done", "refused", "lost"
 
-#: Mean time between two jumps of some wall clock, and how far one jumps, in ms.
+#: Mean time between jumps of any wall clock, and the largest usual jump.
 JUMP_EVERY_US: Final = 1_000_000
 JUMP_MS: Final = 5_000
-#: Now and then it jumps further than a key stays watched.
+#: Some jumps are longer than a WATCH lasts.
 FAR_JUMP_MS: Final = 70_000
 FAR_JUMP_RATE: Final = 0.08
 
@@ -40,15 +40,15 @@ COMMANDS_MAX: Final = 6
 
 
 class Record:
-    """One command that was given to a shard; its waiter.
+    """One command sent to a shard. It also serves as the command's waiter.
 
-    call        as histories have it: the name, then all but the key; of an EXEC its commands.
-    state       what became of it, as far as its client was told.
-    position    where it took effect; of a read that was answered from a store, the end of the last
-                batch there.  None: it did not, as far as is known.
-    truth       what the mirror answered.
-    lag_us      how old the state may be, as a node's clock counts; None: not at all.
-    floor       how much was committed when it began.
+    call        its form in a history: name and arguments without the key, or an EXEC's commands.
+    state       the outcome that its client has seen.
+    position    where it took effect, or None if it is not known to have. For a read served directly
+                from a store, the end of that store's last batch.
+    truth       the mirror's reply.
+    lag_us      allowed staleness by the node's clock, or None for a linearizable command.
+    floor       the commit index when it began.
     """
 
     __slots__ = (
@@ -108,7 +108,7 @@ class Record:
         return command.is_write
 
     def watched(self) -> list[tuple[bytes, Position]]:
-        """The keys that an EXEC was told to look at, and since when."""
+        """The keys that an EXEC watches, each with the position of its WATCH."""
         found = []
         for record in self.watches:
             assert record.position is not None
@@ -118,14 +118,14 @@ class Record:
     def violate(self, number: int, text: str) -> None:
         self.shard.violate(number, f"{self} {text}")
 
-    # --- what happens to it --------------------------------------------------------------------
+    # --- outcomes ------------------------------------------------------------------------------
 
     def take_effect(self, position: Position, now_us: int) -> None:
-        """The first node applies it."""
+        """Note that the first node applies the command."""
         if self.position is not None:
-            self.violate(15, f"takes effect at {position}, and did at {self.position}")
+            self.violate(15, f"takes effect at {position}, but already did at {self.position}")
         if self.state == REFUSED:
-            self.violate(15, f"was refused, and takes effect at {position}")
+            self.violate(15, f"was refused, but takes effect at {position}")
         self.position = position
         self.applied_us = now_us
 
@@ -134,7 +134,7 @@ class Record:
         if not shard.lives:
             return False
         if self.state != WAITING:
-            self.violate(15, f"is {state} now, and was {self.state} before")
+            self.violate(15, f"is {state} now, but was {self.state} before")
         self.state = state
         workload = shard.workload
         self.returned_us = workload.cluster.clock.now_us
@@ -142,19 +142,19 @@ class Record:
         return True
 
     def refuse(self) -> None:
-        """It did not take effect, and never will."""
+        """Note that the command did not take effect, and never will."""
         if self._end(REFUSED):
             if self.position is not None:
-                self.violate(15, f"is refused, and took effect at {self.position}")
+                self.violate(15, f"is refused, but took effect at {self.position}")
             self._over()
 
     def lose(self) -> None:
-        """It may have taken effect."""
+        """Note that the outcome is unknown."""
         if self._end(LOST):
             self._over()
 
     def resolve(self, reply: Any) -> None:
-        """It was answered."""
+        """Note the command's reply."""
         shard = self.shard
         if isinstance(reply, ReplyError) and reply.text.startswith(("TRYAGAIN", "STALE")):
             shard.workload.cluster.checker.coverage[f"answers {reply.text.split()[0]}"] += 1
@@ -174,8 +174,8 @@ class Record:
 class Turn:
     """A pipeline that a client sends to a node.
 
-    client, node, settled: as `sim.workload.Pending` has them.
-    missing     commands that were given and not answered.
+    client, node, settled: see `sim.workload.Pending`.
+    missing     number of commands sent but not answered.
     """
 
     __slots__ = (
@@ -233,7 +233,7 @@ class Turn:
         self.look()
 
     def _give(self, shard: WatchedShard, command: Any) -> None:
-        """As `node.shards.router.Router.execute` does."""
+        """Submit one command as `node.shards.router.Router.execute` does."""
         if isinstance(command[0], tuple):  # a transaction
             watches = [(key, it.reply) for it in self.watches for key in it.args[1:]]
             args = exec_args(watches, command)
@@ -269,7 +269,7 @@ class Turn:
             record.resolve(reply)
 
     def look(self) -> None:
-        """Whether all is answered."""
+        """If all commands are answered, check their order and end the turn."""
         if self.settled or self.missing or self.given < len(self.commands):
             return
         self.settled = True
@@ -292,7 +292,7 @@ class ShardClient(Client):
     """Sends one pipeline after the other.
 
     connection  shard -> number of its last command in the shard's queue.
-    plan        what is left of a transaction: commands of coming pipelines.
+    plan        the remaining pipelines of a transaction.
     """
 
     __slots__ = ("connection", "is_stubborn", "plan", "watches")
@@ -355,7 +355,7 @@ class ShardClient(Client):
         self.clock.after(delay_us + self.rng.randrange(delay_us), self.attempt, self.serial)
 
     def turn_over(self, turn: Turn) -> None:
-        """All commands of a pipeline have been answered, or given back."""
+        """Continue after every command of a pipeline was answered or rejected."""
         if turn is not self.waiting:
             return
         done = [record for record in turn.records if record.state == DONE]
@@ -394,7 +394,7 @@ class ShardClient(Client):
         self.next()
 
     def next(self) -> None:
-        # A client in a hurry.
+        # Sometimes skip the think time.
         if self.rng.random() < 0.1 and not self.stopped:
             if self.deadline is not None:
                 self.deadline.cancel()
@@ -415,7 +415,7 @@ _NOBODY: Any = _Nobody()
 
 
 class Stop:
-    """A node that is stopped, and what waits for it."""
+    """A paused node, with the calls and messages that wait for it."""
 
     __slots__ = ("calls", "life", "messages", "node")
 
@@ -427,9 +427,9 @@ class Stop:
 
 
 class ShardWorkload(Workload):
-    """Clients of shards, and all that was asked and answered."""
+    """The clients of shards, with all their commands and replies."""
 
-    #: What the node gives its drivers.
+    #: The same setting as in a real node's drivers.
     forward = False
 
     def __init__(
@@ -448,12 +448,12 @@ class ShardWorkload(Workload):
         self.truth = Truth(cluster)
         self.records: list[Record] = []
         self.batch_count = 0
-        #: Since when all is well: keys that are due have to expire; None: not yet.
+        #: When all faults were healed, or None. From then on, due keys must expire.
         self.quiet_us: int | None = None
-        #: How often shards are attended to.
+        #: Time between calls of `Shard.attend`.
         self.period_us = self.random.choice((2, 10, 25)) * cluster.profile.tick_us
         self.pause_us = max(1, 2 * cluster.profile.tick_us)
-        #: (when, index): all up to the index was acknowledged, by true time.
+        #: (true time, index): all entries up to the index were acknowledged by then.
         self.acknowledged_at: list[tuple[int, int]] = []
         super().__init__(
             cluster, seed, clients=clients, keys=keys, think_us=think_us, timeout_us=timeout_us
@@ -506,7 +506,7 @@ class ShardWorkload(Workload):
         self.cluster.checker.coverage["jumps of wall clocks"] += 1
 
     def do(self, node: SimNode, call: Callable[[Any], object]) -> None:
-        """Let a node do something that a client asks for, now or when it runs again."""
+        """Run a client's call on a node. If the node is paused, queue the call."""
         stop = self.stopped.get(node.id)
         if stop is not None and stop.life == node.life:
             stop.calls.append(call)
@@ -514,8 +514,8 @@ class ShardWorkload(Workload):
             node.run(call, None)
 
     def _stop(self, _: None) -> None:
-        """A process is stopped for a while, most often the leader's: its clocks go on.  Then it
-        reads what clients sent first, then what its peers did; its timer comes last."""
+        """Pause a process, usually the leader, while its clocks keep running. On resuming, it
+        handles clients first, then peers, then its timer."""
         random = self.random
         nodes = [node for node in self.cluster.nodes.values() if node.up]
         node = self.cluster.leader() if random.random() < 0.7 else None
@@ -560,10 +560,10 @@ class ShardWorkload(Workload):
 
         node.run(give, None)
 
-    # --- what is asked -------------------------------------------------------------------------
+    # --- commands ------------------------------------------------------------------------------
 
     def draw_turn(self, client: ShardClient) -> tuple[list[Any], int | None]:
-        """A pipeline, and how old its answers may be (None: not at all)."""
+        """A random pipeline and its allowed staleness (None: linearizable)."""
         rng = client.rng
         kind = rng.random()
         if kind < 0.15:
@@ -587,7 +587,7 @@ class ShardWorkload(Workload):
         return (b"PTTL" if kind < 0.3 else b"GET", rng.choice(self.names))
 
     def _draw(self, client: ShardClient, place: int) -> tuple[bytes, ...]:
-        """A write."""
+        """A random write."""
         rng = client.rng
         key = rng.choice(self.names)
         value = b"%d.%d.%d," % (client.number, client.serial, place)
@@ -623,10 +623,10 @@ class ShardWorkload(Workload):
     def seen_values(self) -> dict[bytes, bytes]:
         return self.truth.mirror.data
 
-    # --- what is answered ----------------------------------------------------------------------
+    # --- replies -------------------------------------------------------------------------------
 
     def answered(self, record: Record) -> None:
-        """A command was answered: is that what it should be?"""
+        """Check the reply to a command."""
         shard = record.shard
         node = shard.node
         checker = self.cluster.checker
@@ -640,7 +640,7 @@ class ShardWorkload(Workload):
             if record.name == b"WATCH":
                 truth = self.truth.opaque.get(record.position)
             if reply != truth:
-                record.violate(15, f"is answered {reply!r}, and gave {truth!r}")
+                record.violate(15, f"is answered {reply!r}, but its result was {truth!r}")
             checker.acknowledge(index)
             self.acknowledged_at.append((self.cluster.clock.now_us, index))
             checker.coverage["writes answered" if record.is_write else "reads in order"] += 1
@@ -649,7 +649,7 @@ class ShardWorkload(Workload):
                 checker.coverage[f"transactions {kind}"] += 1
             return
         if record.is_write:
-            record.violate(15, f"is answered {reply!r}, and has not taken effect")
+            record.violate(15, f"is answered {reply!r}, but has not taken effect")
         record.position = (machine.batch, LAST)
         state = self.truth.states[machine.batch]
         if record.lag_us is None:
@@ -661,7 +661,7 @@ class ShardWorkload(Workload):
                 checker.coverage["reads under a lease"] += 1
             if plain(record.name, reply) != plain(record.name, state.read(record.args)):
                 record.violate(
-                    13, f"is answered {reply!r}, and after {machine.batch} the state is {state}"
+                    13, f"is answered {reply!r}, but after {machine.batch} the state is {state}"
                 )
             return
         checker.coverage["stale reads answered"] += 1
@@ -675,7 +675,7 @@ class ShardWorkload(Workload):
         self._check_age(record, machine.batch)
 
     def _check_age(self, record: Record, index: int) -> None:
-        """Rule 6: everything is there that was acknowledged a while ago."""
+        """Rule 6: a stale read sees every write that was acknowledged before its bound."""
         assert record.lag_us is not None
         drift = self.cluster.faults.clock.drift_ppm_max
         lag_us = record.lag_us * PPM // (PPM - drift) + 2
@@ -685,16 +685,16 @@ class ShardWorkload(Workload):
                 if acknowledged > index:
                     record.violate(
                         16,
-                        f"is answered after entry {index}, and {acknowledged} was acknowledged at "
+                        f"is answered after entry {index}, but {acknowledged} was acknowledged at "
                         f"{at_us / 1e6:.6f} s; its bound is {record.lag_us / 1e6:.6f} s",
                     )
                 return
 
-    # --- in the end ----------------------------------------------------------------------------
+    # --- final checks --------------------------------------------------------------------------
 
     def close(self, applied: Mapping[bytes, tuple[Any, int]]) -> Sequence[Operation]:
         cluster = self.cluster
-        # Whatever is still under way must come to its end.
+        # Let commands in flight finish.
         self.quiet_us = cluster.clock.now_us
         cluster.clock.run(cluster.clock.now_us + 150 * cluster.profile.tick_us)
         for record in self.records:
@@ -709,7 +709,7 @@ class ShardWorkload(Workload):
         return list(self._history())
 
     def _check_order(self) -> None:
-        """What was asked after another was answered took effect after it, on whatever key."""
+        """A command sent after another's reply must take effect after it, on any key."""
         told = [
             (record.returned_us, record)
             for record in self.records

@@ -1,7 +1,7 @@
-"""What commands do, written down a second time: plainly, slowly, one key-value map, no shortcuts.
+"""A second implementation of the commands: simple and slow, on one key-value map.
 
-The simulator compares every store with it after every entry, every reply with its own, and judges
-by it whether a history is linearizable (`KeyModel`).
+The simulator compares every store with it after every entry, and every reply with its reply.
+`KeyModel` uses it to check that a history is linearizable.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ Position = tuple[int, int]
 
 @dataclass(slots=True)
 class State:
-    """What a store holds after an entry."""
+    """The contents of a store after an entry."""
 
     now: int
     data: dict[bytes, bytes]
     expires: dict[bytes, int]
 
     def read(self, args: Sequence[bytes], hidden: Sequence[bytes] = ()) -> Any:
-        """The reply to a command that reads, as if `hidden` keys were not there."""
+        """The reply to a read, as if the `hidden` keys did not exist."""
         view = Mirror()
         view.now = self.now
         view.data = {key: value for key, value in self.data.items() if key not in hidden}
@@ -47,8 +47,8 @@ class Mirror:
 
     modified    where each key was last modified, expiry included.
     armed       watched keys, and until when.
-    disarmed    where each key was last given up as a watched one.
-    expired     keys that the last batch has let expire.
+    disarmed    where the watch on each key last ended.
+    expired     keys that expired in the last batch.
     """
 
     now: int = 0
@@ -61,7 +61,7 @@ class Mirror:
     at: Position = (0, 0)
 
     def begin(self, index: int, now: int) -> None:
-        """A batch begins: time passes."""
+        """Start a batch: advance the time, and expire keys and watches."""
         self.at = (index, FIRST)
         self.now = max(self.now, now)
         self.expired = sorted(key for key, at in self.expires.items() if at <= self.now)
@@ -89,7 +89,7 @@ class Mirror:
         return run(*args[1:])
 
     def exec(self, watched: Sequence[tuple[bytes, Position]], commands: Any) -> Any:
-        """EXEC, of keys and where they were watched."""
+        """Run EXEC. `watched` has each key with the position of its WATCH."""
         if not all(self.watches(key, since) for key, since in watched):
             return NULL_ARRAY
         return [self.run(args) for args in commands]
@@ -167,11 +167,11 @@ class Mirror:
     def _watch(self, *keys: bytes) -> Any:
         for key in keys:
             self.armed[key] = self.now + WATCH_MS
-        return None  # a version, which is the store's own
+        return None  # the real reply is a version that only the store knows
 
 
 def plain(name: bytes, reply: Any) -> Any:
-    """A reply as histories have it: what depends on a clock is left out."""
+    """A reply in the form for histories, without the parts that depend on a clock."""
     if name == b"PTTL" and isinstance(reply, int):
         return min(reply, 0)
     return tuple(reply) if isinstance(reply, list) else reply
@@ -186,7 +186,7 @@ _KEY: Final = b"k"
 class KeyModel(Model):
     """One key, as a client sees it.  An expiry is a call of its own.
 
-    (b"expire",)            True: the key was there, would expire, and has
+    (b"expire",)            True if the key existed with a TTL, and has now expired
     (name, ...)             a command without its key
     (b"EXEC", call, ...)    several of these at once
     """

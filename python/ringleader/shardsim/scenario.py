@@ -1,16 +1,16 @@
 """A `sim.workload.Scenario` whose machine is a `Store`, with a `Shard` above every driver.
 
-What is checked, beside the invariants of the group (by the numbers of `sim.checker`):
+It adds these checks to the group's invariants, numbered as in `sim.checker`:
 
      5  every store equals the mirror after every entry, and gives its replies
-     9  a linearizable read is answered from a state that holds all that was committed when it began
-    12  when all is healed every command is answered, and due keys expire
+     9  a linearizable read is answered from a state that has all entries committed before it began
+    12  after all faults are healed, every command is answered, and due keys expire
     13  each key's history is linearizable, where an expiry is an event of its own
-    14  nothing raises; `inflight`, `settled` and `answering` are what they say
-    15  an answer comes once; what was refused never happens
-    16  the rest of the promises of `node.shards.shard`: commands given in an order take effect in
-        it (rule 4), also across keys; a stale read is as fresh as its bound (rule 6); a transaction
-        takes effect if and only if nothing that it watched was modified
+    14  nothing raises; `inflight`, `settled` and `answering` are correct
+    15  a command is answered once; a refused command never takes effect
+    16  the other guarantees of `node.shards.shard`: commands take effect in the order they were
+        sent (rule 4), also across keys; a stale read is as fresh as its bound (rule 6); an EXEC
+        takes effect if and only if no watched key was modified
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 class Shards:
     """The scenario of `ringleader simulate --machine store`."""
 
-    #: Its groups have no witnesses, and drivers over cores of their own, as in the node.
+    #: As in a real node, groups have no witnesses, and each driver has its own core.
     plain = True
 
     def machine(self, cluster: Cluster, node: NodeId) -> ShardMachine:

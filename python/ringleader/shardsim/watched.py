@@ -1,4 +1,4 @@
-"""A node's shard as the simulator runs it, and what is known for sure: the truth of the log."""
+"""A shard with the simulator's checks, and the expected state from the committed log."""
 
 from __future__ import annotations
 
@@ -21,20 +21,20 @@ if TYPE_CHECKING:
     from ringleader.shardsim.clients import Record, ShardWorkload
     from ringleader.sim.cluster import Cluster, SimNode
 
-#: When wall clocks were set, in ms since 1970.
+#: Start time of the wall clocks, in ms since 1970.
 EPOCH_MS: Final = 1_750_000_000_000
 #: How much time may pass while a batch is made.
 LOOK_MS_MAX: Final = 100
-#: What stands before a store's snapshot: index, chain, bytes of filling.
+#: Header before a store's snapshot: index, chain, bytes of padding.
 _SNAPSHOT: Final = struct.Struct("<QII")
 
 
 class Truth:
-    """What the committed log says, and when: the first node to apply an entry tells.
+    """The expected states and replies. Each entry is added when the first node applies it.
 
     mirror      the state after the last entry.
-    states      of every entry that is a batch: the state after it.
-    index       of the last batch.
+    states      index of a batch -> the state after it.
+    index       the index of the last batch.
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -47,13 +47,13 @@ class Truth:
         self.batches: dict[bytes, tuple[list[Record], int]] = {}
         self.replies: dict[int, list[Any]] = {}
         self.names: dict[int, bytes] = {}
-        #: Of each entry and place with an opaque reply, the reply.
+        #: (index, place) -> a reply that the mirror cannot predict.
         self.opaque: dict[tuple[int, int], Any] = {}
         #: (key, proposed_us, applied_us) of each expiry.
         self.expiries: list[tuple[bytes, int, int]] = []
 
     def learn(self, index: int, name: bytes, payload: bytes) -> None:
-        """A node applies an entry, maybe the first one to do so."""
+        """Apply an entry to the mirror, unless another node applied it first."""
         if index <= self.index:
             return
         mirror = self.mirror
@@ -81,7 +81,7 @@ class Truth:
             self.cluster.checker.coverage["keys expired"] += len(mirror.expired)
 
     def compare(self, node: NodeId, store: Store, index: int) -> None:
-        """A store after a batch, or restored from a snapshot."""
+        """Check a store after a batch, or after it restored a snapshot."""
         state = self.states[index]
         for what, here, there in (
             ("now", store.now, state.now),
@@ -90,11 +90,11 @@ class Truth:
         ):
             if here != there:
                 self.cluster.checker.violate(
-                    5, node, f"after entry {index} its {what} is {here!r}, and should be {there!r}"
+                    5, node, f"after entry {index} its {what} is {here!r}, but should be {there!r}"
                 )
 
     def check_replies(self, node: NodeId, index: int, replies: list[Any]) -> None:
-        """The replies that a node's store gave to a batch."""
+        """Check a store's replies to a batch."""
         for place, (reply, truth) in enumerate(zip(replies, self.replies[index], strict=True)):
             record = self.batches[self.names[index]][0][place]
             if record.args[0] == b"WATCH":
@@ -103,7 +103,7 @@ class Truth:
                 self.cluster.checker.violate(
                     5 if record.args[0] != b"EXEC" else 16,
                     node,
-                    f"entry {index} answers {reply!r} to {record}, and should answer {truth!r}",
+                    f"entry {index} answers {reply!r} to {record}, but should answer {truth!r}",
                 )
 
 
@@ -159,9 +159,9 @@ class ShardMachine:
 
 
 class NodeTime:
-    """`node.shards.shard.Clock` of a simulated node: its monotonic clock drifts and jumps ahead,
-    and its wall clock is off by `offset_ms`, which jumps both ways.  Time passes while a node
-    looks at its clock, too: now and then two looks in a row differ."""
+    """The `node.shards.shard.Clock` of a simulated node. The monotonic clock drifts and jumps
+    ahead. The wall clock is off by `offset_ms`, which jumps both ways. Two readings in a row
+    sometimes differ, as on a real clock."""
 
     __slots__ = ("node", "offset_ms", "random")
 
@@ -190,7 +190,7 @@ class NodeTime:
 
 
 class WatchedDriver:
-    """A shard's driver, which gives batches their names, and remembers what became of them."""
+    """Wraps a shard's driver, to name each batch and track its outcome."""
 
     def __init__(self, watched: WatchedShard, driver: Driver) -> None:
         self.watched = watched
@@ -209,7 +209,7 @@ class WatchedDriver:
         (payload,) = commands
         now, batch = decode_batch(payload)
         if not watched.told_ms - LOOK_MS_MAX <= now <= watched.told_ms:
-            watched.violate(16, f"proposes at {watched.told_ms} by its clock a batch of {now}")
+            watched.violate(16, f"proposes a batch with time {now} at time {watched.told_ms}")
         waiters = done.__self__.waiters if batch else []  # type: ignore[attr-defined]
         records: list[Record] = list(waiters)
         if [record.args for record in records] != batch:
@@ -226,7 +226,9 @@ class WatchedDriver:
             if batch:
                 last = done.__self__.last  # type: ignore[attr-defined]
                 if outcome.kind == "applied" and last <= watched.void_last:
-                    watched.violate(16, f"{batch} takes effect, and is behind what was given back")
+                    watched.violate(
+                        16, f"{batch} takes effect after earlier commands were rejected"
+                    )
                 watched.under_way -= 1
             done(outcome)
             watched.check_counts()
@@ -235,14 +237,14 @@ class WatchedDriver:
 
 
 class WatchedShard(Shard):
-    """A shard in its surroundings; its own code.
+    """The real `Shard`, with checks around it.
 
     under_way   batches with commands whose outcome is not known.
-    overdue_us  since when, by true time, a key is due at this leader; None: there is none.
+    overdue_us  the true time since which a key is overdue at this leader, or None.
     overdue     the leader's term, and the moment at which that key should have expired.
-    told_ms     what it took for the time last.
-    void_last   number of the last command that was there when some were given back: it and those
-                before it have taken effect by then, or do not any more.
+    told_ms     the last result of `time_ms`.
+    void_last   number of the newest command at the last rejection. Commands up to it must not take
+                effect after that rejection.
     """
 
     def __init__(self, workload: ShardWorkload, node: SimNode, time: NodeTime) -> None:
@@ -256,8 +258,8 @@ class WatchedShard(Shard):
         self.overdue = (0, 0)
         self.told_ms = 0
         self.void_last = 0
-        #: What the time is at least, and at most, while the store's is ahead of the wall clock; and
-        #: when that was.
+        #: Lower and upper bound of the time while the store is ahead of the wall clock, and when
+        #: they were computed.
         self._bounds_ms = (0.0, 0.0)
         self._bounds_s = 0.0
         machine: Any = node.machine.inner
@@ -293,12 +295,12 @@ class WatchedShard(Shard):
         raise error
 
     def time_ms(self) -> int:
-        """As a shard's own, which must be the wall clock, or go on from the store's time."""
+        """Check that the shard's time is the wall clock, or continues from the store's time."""
         told_ms = self.told_ms = super().time_ms()
         wall_ms = self.time.last_wall_ms
         now_ms = self.machine.now
         if told_ms < min(wall_ms, now_ms) - LOOK_MS_MAX:
-            self.violate(16, f"takes {told_ms} for the time, with {wall_ms} and {now_ms}")
+            self.violate(16, f"uses time {told_ms}; wall clock {wall_ms}, store {now_ms}")
         if wall_ms < now_ms:
             now_s = self.time.now_s()
             passed_ms = (now_s - self._bounds_s) * 1000
@@ -307,9 +309,9 @@ class WatchedShard(Shard):
             most_ms = max(now_ms, most_ms + passed_ms)
             self._bounds_ms, self._bounds_s = (least_ms, most_ms), now_s
             if not least_ms - LOOK_MS_MAX <= told_ms <= most_ms + 1:
-                self.violate(16, f"takes {told_ms} for the time: not in {least_ms} ... {most_ms}")
+                self.violate(16, f"uses time {told_ms}: not in {least_ms} ... {most_ms}")
         elif told_ms > wall_ms:
-            self.violate(16, f"takes {told_ms} for the time, with {wall_ms} and {now_ms}")
+            self.violate(16, f"uses time {told_ms}; wall clock {wall_ms}, store {now_ms}")
         return told_ms
 
     def _give_back(self, batches: list[Any]) -> None:
@@ -317,7 +319,7 @@ class WatchedShard(Shard):
         self.void_last = self.sequence
         self.workload.cluster.checker.coverage["batches given back"] += len(batches)
 
-    # --- what it calls -------------------------------------------------------------------------
+    # --- callbacks of the shard ----------------------------------------------------------------
 
     @staticmethod
     def _dirty(shard: Any) -> None:
@@ -345,7 +347,7 @@ class WatchedShard(Shard):
         since_s: float,
     ) -> None:
         if not since_s <= shard.time.now_s():
-            shard.violate(14, f"gives back at {shard.time.now_s()} what came at {since_s}")
+            shard.violate(14, f"at {shard.time.now_s()} rejects commands received at {since_s}")
         for args, record, _ in zip(commands, waiters, origins, strict=True):
             assert args is record.args
             record.refuse()
@@ -356,10 +358,10 @@ class WatchedShard(Shard):
             assert args is record.args
             record.lose()
 
-    # --- now and then --------------------------------------------------------------------------
+    # --- periodic work -------------------------------------------------------------------------
 
     def look(self, _: None) -> None:
-        """What a node does every few ticks; and whether it helps."""
+        """Call `attend`, as a node does every few ticks, and check that due keys expire."""
         self.attend()
         if not self.lives:
             return
@@ -372,4 +374,4 @@ class WatchedShard(Shard):
         elif (quiet_us := self.workload.quiet_us) is not None and (
             now_us - max(self.overdue_us, quiet_us) > 4 * self.workload.cluster.election_us
         ):
-            self.violate(12, f"a key is due since {self.overdue_us / 1e6:.6f} s, and is there")
+            self.violate(12, f"a key due since {self.overdue_us / 1e6:.6f} s has not expired")
