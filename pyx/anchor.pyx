@@ -1,4 +1,4 @@
-"""AnchorHash: the state that a placer looks up in."""
+"""AnchorHash: the state for a placer's lookups."""
 
 cimport cython
 from cpython.pycapsule cimport PyCapsule_New
@@ -20,19 +20,19 @@ def simd_supported():
 
 
 def simd():
-    """The level in force in this module."""
+    """The SIMD level that this module uses."""
     return rl_simd()
 
 
 def simd_force(int level):
-    """Make `level` the one in force; the caller has checked that the CPU has it."""
+    """Use SIMD level `level`. The caller has checked that the CPU supports it."""
     if rl_simd_force(level) != 0:
         raise ValueError(f"SIMD level {level} is not supported here")
 
 
 @cython.final
 cdef class State:
-    """Buckets of which some were removed, in that order; `positions` has a node for each other."""
+    """`removed` lists buckets in order of removal. `positions` has the node of all others."""
 
     cdef rl_buckets _buckets
     cdef uint64_t[::1] _entries
@@ -46,7 +46,7 @@ cdef class State:
         if self.capsule is not None:
             raise TypeError("a state is made once: readers may hold it")
         if not 1 <= positions.shape[0] <= RL_BUCKETS_MAX:
-            raise ValueError(f"{positions.shape[0]} buckets")
+            raise ValueError(f"out of range: {positions.shape[0]} buckets")
         cdef uint32_t bucket_count = <uint32_t>positions.shape[0]
         stands = np.ones(bucket_count, dtype=bool)
         gone = np.asarray(removed)
@@ -59,7 +59,7 @@ cdef class State:
             raise ValueError(f"unknown hash kind {kind}")
         live = np.sort(np.asarray(positions)[stands])
         if (np.diff(live) == 0).any():
-            raise ValueError("two buckets of one position")
+            raise ValueError("two buckets have the same position")
         self._live = live
         self._buckets.bucket_count = bucket_count
         self._buckets.placer.live_count = <size_t>len(live)

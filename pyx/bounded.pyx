@@ -36,12 +36,12 @@ def simd_supported():
 
 
 def simd():
-    """The level in force in this module."""
+    """The SIMD level that this module uses."""
     return rl_simd()
 
 
 def simd_force(int level):
-    """Make `level` the one in force; the caller has checked that the CPU has it."""
+    """Use SIMD level `level`. The caller has checked that the CPU supports it."""
     if rl_simd_force(level) != 0:
         raise ValueError(f"SIMD level {level} is not supported here")
 
@@ -74,7 +74,7 @@ cdef bint _hash_blocks(
 
 def hash_keys(table not None, column not None, uint64_t[::1] out not None,
               Py_ssize_t lo, Py_ssize_t hi):
-    """out[lo:hi] = the hashes by which a ring's table places the keys [lo, hi) of the column."""
+    """Set out[lo:hi] to the ring's hashes of the column's keys [lo, hi)."""
     ring = table.capsule
     cdef const rl_ring_view *view = <const rl_ring_view *>PyCapsule_GetPointer(
         ring, RL_RING_CAPSULE
@@ -101,7 +101,7 @@ cdef object _surplus(
     const uint64_t[::1] hashes, const uint32_t[::1] owners, uint64_t[::1] room,
     size_t *surplus_count,
 ):
-    """Round 1: the surplus as an array of (rank, index), the first `surplus_count` of it."""
+    """Round 1. Returns an array of (rank, index); its first `surplus_count` are the surplus."""
     cdef size_t count = <size_t>hashes.shape[0], id_bound = <size_t>room.shape[0]
     cdef uint64_t[::1] counts = np.zeros(id_bound, dtype=np.uint64)
     cdef rl_bounded_sizes sizes
@@ -125,15 +125,15 @@ def surplus(
 ):
     """The indices of the keys without room at their owners, in the order they are served.
 
-    `room`, by position, becomes what is left of it.  Owners are below len(room).
+    `room` has the capacity of each position, and is reduced in place. Owners are below len(room).
     """
     cdef size_t count
     if hashes.shape[0] != owners.shape[0]:
-        raise ValueError(f"{hashes.shape[0]} hashes of {owners.shape[0]} owners")
+        raise ValueError(f"{hashes.shape[0]} hashes for {owners.shape[0]} owners")
     if hashes.shape[0] == 0:
         return np.empty(0, dtype=np.uint64)
     if int(np.max(owners)) >= room.shape[0]:
-        raise ValueError("an owner has no room at all, not even 0")
+        raise ValueError("an owner has no entry in room")
     found = _surplus(hashes, owners, room, &count)
     return found[:count, 1].copy()
 
@@ -142,11 +142,11 @@ def assign(
     table not None, const uint64_t[::1] hashes not None, uint64_t[::1] room not None,
     uint32_t[::1] out not None,
 ):
-    """out = the positions of a ring's nodes that the keys of these hashes go to; how many of them
-    do not go to their owners.
+    """Write the position of each hash's node to `out`. Returns the number of keys that do not go to
+    their owners.
 
-    `room`, by position, is how many keys each node may have; together at least as many as there
-    are.  Nodes without points have none.
+    `room` has the capacity of each position. The total must be at least the number of keys. Nodes
+    without points have no capacity.
     """
     ring = table.capsule
     cdef const rl_ring_view *view = <const rl_ring_view *>PyCapsule_GetPointer(
@@ -158,7 +158,7 @@ def assign(
     cdef uint32_t[::1] next_points
     cdef uint64_t total = 0
     if out.shape[0] != hashes.shape[0] or room.shape[0] != len(table.nodes):
-        raise ValueError("hashes and out, or room and nodes, are not of one length")
+        raise ValueError("hashes and out, or room and nodes, differ in length")
     for i in range(id_bound):
         if view.ranks[i] != UINT32_MAX:
             by_id[i] = min(room[view.ranks[i]], <uint64_t>count)
@@ -197,14 +197,14 @@ cdef inline uint64_t _hash(const rl_hasher *hasher, object key) except? 0:
 
 @cython.final
 cdef class _State:
-    """What the counters belong to: a locator's nodes at one time, then those that have left.
+    """Counters for one version of a locator: first its nodes, then the removed nodes.
 
     Slots below `present` are positions in the locator.
     """
 
     cdef object source  # the table, or another object that changes when the locator does
     cdef object capsule
-    cdef const rl_ring_view *view  # NULL for a locator that is no ring
+    cdef const rl_ring_view *view  # NULL if the locator is not a ring
     cdef const uint32_t *ranks
     cdef tuple names
     cdef dict slots
@@ -217,15 +217,15 @@ cdef class _State:
 
 
 cdef class LoadsBase:
-    """What `BoundedLoads` inherits: counters that change in one step, as far as threads can see.
+    """Base class of `BoundedLoads`: counters that change atomically.
 
-    Between the look at a counter and its change no Python runs; where there is no GIL, the object
-    is locked meanwhile.  `_follow(source)` is the subclass's: it calls `_bind` for what the locator
-    is now.  `_source()` gives the object that tells whether it has changed.
+    No Python code runs between reading and changing a counter. Without a GIL, the object is locked
+    meanwhile. The subclass provides `_source()`, an object that changes with the locator, and
+    `_follow(source)`, which calls `_bind` with the locator's current nodes.
     """
 
     cdef object _locator
-    cdef list _cell  # of the state in force; taken from it without a lock (tablecell.h)
+    cdef list _cell  # holds the current state; read without a lock (tablecell.h)
     cdef bint _has_table
 
     def __cinit__(self, *args, **kwargs):
@@ -242,7 +242,7 @@ cdef class LoadsBase:
         return <_State>rl_cell_take(self._cell)
 
     def _open(self, locator, bint has_table):
-        """Start with no nodes; has_table: `locator.table` is what changes with the locator."""
+        """Start with no nodes. If `has_table`, `locator.table` serves as the source."""
         self._locator = locator
         self._has_table = has_table
 
@@ -257,9 +257,9 @@ cdef class LoadsBase:
         self, before, source, table, tuple names not None, Py_ssize_t present, mapping not None,
         shares not None, uint64_t whole,
     ):
-        """Go over to other nodes: mapping[i] is the new slot of the old slot i.
+        """Switch to other nodes. mapping[i] is the new slot of the old slot i.
 
-        Returns False, with nothing done, when `before` is no longer the source.
+        If `before` is no longer the source, change nothing and return False.
         """
         cdef _State state = _State.__new__(_State), old
         cdef uint32_t[::1] places = np.array(mapping, dtype=np.uint32)
@@ -307,16 +307,16 @@ cdef class LoadsBase:
             self._follow(source)
 
     def acquire(self, key):
-        """The name of the node that is to take `key`: the first on its walk that has room.
+        """Assign `key` to the first node on its walk that has room. Returns the node's name.
 
-        Of nodes with equal weights, one has room while it holds less than c times the average,
-        rounded up, the new key counted; `release` gives the room back.
+        With equal weights, a node has room while its load is below c times the average, rounded up.
+        The average includes the new key. Call `release` when the key is done.
 
         Raises:
             KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key; nothing was taken.
             EmptyRingError: no node has a positive weight.
 
-        Cost: expected O(1) for a fixed c: O(1 / (c - 1)**2) nodes are looked at, for small c - 1.
+        Cost: expected O(1) for a fixed c. For c near 1 it visits O(1 / (c - 1)**2) nodes.
         """
         cdef _State state = self._now()
         cdef uint64_t value
@@ -341,7 +341,7 @@ cdef class LoadsBase:
                     return state.names[slot]
 
     def _take(self, source, Py_ssize_t slot):
-        """Take a place at this slot if it has room and `source` is still the locator's."""
+        """Add 1 to the slot's load, if it has room and `source` is still current."""
         cdef _State state = self._now()
         with cython.critical_section(self):
             if self._now() is not state or state.source is not source:
@@ -355,12 +355,12 @@ cdef class LoadsBase:
             return True
 
     def release(self, name):
-        """Give back the place that `acquire` took at the node of this name.
+        """Undo one `acquire` on the node of this name.
 
         Raises:
-            NodeNotFound: there is no such node, and none that has left holds anything.
-            MisuseError: the node holds nothing.
-            NodeTypeError: `name` is no str.
+            NodeNotFound: the name is neither a current node nor a removed one with load.
+            MisuseError: the node's load is 0.
+            NodeTypeError: `name` is not a str.
 
         Cost: O(1).
         """
@@ -373,7 +373,7 @@ cdef class LoadsBase:
             state = self._now()
             found = state.slots.get(name)
             if found is None:
-                raise NodeNotFound(f"there is no node {name!r} that could hold anything")
+                raise NodeNotFound(f"there is no node {name!r} to release")
             slot = found
             with cython.critical_section(self):
                 if self._now() is not state:
@@ -387,10 +387,10 @@ cdef class LoadsBase:
                         state.departed -= 1
             break
         if left == 0:
-            raise MisuseError(f"node {name!r} holds nothing that could be released")
+            raise MisuseError(f"node {name!r} holds nothing to release")
 
     def _counts(self):
-        """(names, how many are present, loads, shares, whole) of one moment, by slot."""
+        """A consistent copy of (names, number present, loads, shares, whole), by slot."""
         cdef _State state = self._current()
         count = len(state.names)
         loads = np.array(state.loads)[:count].tolist()
@@ -398,6 +398,6 @@ cdef class LoadsBase:
         return state.names, state.present, loads, shares, state.whole
 
     def __len__(self):
-        """Places taken, on all nodes."""
+        """The total load of all nodes."""
         cdef _State state = self._now()
         return state.total + state.departed

@@ -1,4 +1,4 @@
-"""Jump consistent hash: the state that a placer looks up in, and the bare function."""
+"""Jump consistent hash: the state for a placer's lookups, and the bare function."""
 
 cimport cython
 from cpython.pycapsule cimport PyCapsule_New
@@ -17,12 +17,12 @@ def simd_supported():
 
 
 def simd():
-    """The level in force in this module."""
+    """The SIMD level that this module uses."""
     return rl_simd()
 
 
 def simd_force(int level):
-    """Make `level` the one in force; the caller has checked that the CPU has it."""
+    """Use SIMD level `level`. The caller has checked that the CPU supports it."""
     if rl_simd_force(level) != 0:
         raise ValueError(f"SIMD level {level} is not supported here")
 
@@ -36,7 +36,7 @@ cdef class State:
 
     def __init__(self, uint32_t kind, uint64_t seed, uint64_t seed_hi, uint32_t bucket_count):
         if not 1 <= bucket_count <= RL_JUMP_BUCKETS_MAX:
-            raise ValueError(f"{bucket_count} buckets")
+            raise ValueError(f"out of range: {bucket_count} buckets")
         if self.capsule is not None:
             raise TypeError("a state is made once: readers may hold it")
         if rl_jump_init(&self._jump, kind, seed, seed_hi, bucket_count) != 0:

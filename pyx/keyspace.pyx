@@ -1,5 +1,5 @@
 # cython: binding=False, embedsignature=True, embedsignature.format=clinic
-"""The keys of a store: a mapping as compact as C can make it, in which whole batches are set."""
+"""The keys of a store: a compact mapping in C that can set a whole batch at once."""
 
 cimport cython
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
@@ -22,7 +22,7 @@ from collections.abc import ItemsView, KeysView, Mapping, MutableMapping, Values
 from ringleader.errors import FormatError
 
 _ABSENT = object()
-#: Keys are chosen by strangers: what they collide under is a secret of this process.
+#: Clients choose the keys. A secret seed per process keeps them from forcing collisions.
 _SECRET = int.from_bytes(os.urandom(8), "little"), int.from_bytes(os.urandom(8), "little")
 
 
@@ -48,15 +48,15 @@ cdef Py_ssize_t _check_size(Py_ssize_t size) except -1:
 
 @cython.final
 cdef class Keyspace:
-    """Keys and values, in the order in which the keys came, as a dict, in half of its memory.
+    """Keys and values in insertion order, like a dict but in half the memory.
 
-    A value is bytes, which are copied, or a dict of bytes, which is held as it is.
+    A value is bytes or a dict of bytes. Bytes are copied, and dicts are held by reference.
 
     Args:
         items: a mapping, or pairs of keys and values.
 
     Attributes:
-        byte_count: of all keys, and of all values that are bytes.
+        byte_count: total size of all keys, and of all values that are bytes.
     """
 
     cdef rl_keyspace _space
@@ -128,10 +128,10 @@ cdef class Keyspace:
             raise KeyError(key)
 
     def pop(self, bytes key not None, default=_ABSENT, /):
-        """Remove a key; its value, or `default`.  O(1).
+        """Remove a key. Returns its value, or `default`. O(1).
 
         Raises:
-            KeyError: it is not there, and no default is given.
+            KeyError: the key is missing, and no default is given.
         """
         cdef rl_entry *entry = self._find(key)
         if entry == NULL:
@@ -151,7 +151,7 @@ cdef class Keyspace:
         cdef rl_entry *entry
         while True:
             if self._space.shape != shape:
-                raise RuntimeError("keys have come or gone during iteration")
+                raise RuntimeError("keys were added or removed during iteration")
             if number >= self._space.used:
                 return
             entry = self._space.entries[number]
@@ -180,7 +180,7 @@ cdef class Keyspace:
         return found
 
     def copy(self):
-        """Another one with the same keys and values; dicts are shared."""
+        """A shallow copy: dict values are shared."""
         return Keyspace(self)
 
     def __eq__(self, other):
@@ -199,16 +199,16 @@ cdef class Keyspace:
         return f"Keyspace({dict(self)!r})"
 
     def set_batch(self, payload, uint32_t count_max, uint64_t number_max):
-        """Set all keys of a batch at once, if it is nothing but `SET key value`.
+        """Apply a batch at once, if all its commands are `SET key value`.
 
         Args:
             payload: MessagePack, [number, [[b"SET" or b"set", key, value], ...]].
-            count_max: of commands.
-            number_max: the largest number.
+            count_max: the largest allowed count of commands.
+            number_max: the largest allowed `number`.
 
         Returns:
-            The number, how many commands there were, and the dicts that were replaced; or None:
-            it is anything else, and nothing was done.
+            `number`, the count of commands, and the dicts that were replaced. Any other payload
+            changes nothing and returns None.
         """
         cdef Py_buffer buffer
         cdef rl_packed packed
@@ -242,7 +242,7 @@ cdef class Keyspace:
         return number, count, replaced
 
     def pack(self):
-        """The keys and values as a map of MessagePack; one pass to measure and one to copy."""
+        """Encode the keys and values as a MessagePack map. One pass measures, one copies."""
         cdef uint8_t head[8]
         cdef size_t total = rl_pack_map_head(head, <uint32_t>self._space.live)
         cdef size_t number
@@ -274,10 +274,10 @@ cdef class Keyspace:
 
     @staticmethod
     def unpack(data):
-        """What `pack` made bytes of.
+        """The inverse of `pack`.
 
         Raises:
-            FormatError: these are no map of bytes and of maps of bytes.
+            FormatError: `data` is not a map from bytes to bytes or to maps of bytes.
         """
         cdef Py_buffer buffer
         cdef rl_packed packed
@@ -297,10 +297,10 @@ cdef class Keyspace:
         cdef const uint8_t *value = NULL
         cdef void *old
         if not rl_packed_map(packed, &count):
-            raise FormatError("no map of keys")
+            raise FormatError("not a map of keys")
         for _ in range(count):
             if not rl_packed_bytes(packed, &key, &key_bytes):
-                raise FormatError("a key that is no bytes")
+                raise FormatError("a key is not bytes")
             _check_size(key_bytes)
             if rl_packed_bytes(packed, &value, &value_bytes):
                 _check_size(value_bytes)
@@ -311,7 +311,7 @@ cdef class Keyspace:
             else:
                 self[_bytes(key, key_bytes)] = _take_dict(packed)
         if packed.at != packed.end:
-            raise FormatError("something follows the map of keys")
+            raise FormatError("extra bytes follow the map of keys")
         return 0
 
 
@@ -320,13 +320,13 @@ cdef dict _take_dict(rl_packed *packed):
     cdef const uint8_t *data = NULL
     cdef dict fields = {}
     if not rl_packed_map(packed, &count):
-        raise FormatError("a value that is neither bytes nor a map")
+        raise FormatError("a value is neither bytes nor a map")
     for _ in range(count):
         if not rl_packed_bytes(packed, &data, &size):
-            raise FormatError("a field that is no bytes")
+            raise FormatError("a field is not bytes")
         field = _bytes(data, size)
         if not rl_packed_bytes(packed, &data, &size):
-            raise FormatError("a field's value that is no bytes")
+            raise FormatError("a field's value is not bytes")
         fields[field] = _bytes(data, size)
     return fields
 

@@ -1,4 +1,4 @@
-"""Maglev hashing: the table of slots that a placer looks up in."""
+"""Maglev hashing: the table of slots for a placer's lookups."""
 
 cimport cython
 from cpython.pycapsule cimport PyCapsule_New
@@ -23,27 +23,27 @@ def simd_supported():
 
 
 def simd():
-    """The level in force in this module."""
+    """The SIMD level that this module uses."""
     return rl_simd()
 
 
 def simd_force(int level):
-    """Make `level` the one in force; the caller has checked that the CPU has it."""
+    """Use SIMD level `level`. The caller has checked that the CPU supports it."""
     if rl_simd_force(level) != 0:
         raise ValueError(f"SIMD level {level} is not supported here")
 
 
 @cython.final
 cdef class State:
-    """A filled table of `slot_count` slots, which is a prime; the caller has checked that.
+    """A filled table of `slot_count` slots. The caller has checked that this is a prime.
 
-    names: of all nodes, by position.  weights: their shares of all weights; a node of 0 has no
-    slots.  skip_seed: of the second hash of names.
+    `names` lists all nodes by position, and `weights` their shares of the total weight. A node of
+    weight 0 gets no slots. `skip_seed` seeds the second hash of the names.
     """
 
     cdef rl_maglev _maglev
     cdef readonly object capsule
-    cdef object _table  # arrays that the pointers in _maglev lead to
+    cdef object _table  # owns the arrays that _maglev points to
     cdef object _live
 
     def __init__(
@@ -64,7 +64,7 @@ cdef class State:
         live = np.flatnonzero(np.asarray(weights)).astype(np.uint32)
         cdef Py_ssize_t live_count = len(live)
         if not 2 <= slot_count <= <Py_ssize_t>RL_MAGLEV_SLOTS_MAX:
-            raise ValueError(f"{slot_count} slots")
+            raise ValueError(f"out of range: {slot_count} slots")
         if not 1 <= live_count <= slot_count:
             raise ValueError(f"{live_count} nodes for {slot_count} slots")
         entry_bytes = np.zeros(live_count * sizeof(rl_maglev_entry), dtype=np.uint8)
@@ -74,7 +74,7 @@ cdef class State:
             if weights[position] == 0:
                 continue
             if not 0 < weights[position] <= 1:
-                raise ValueError(f"a share of {weights[position]}")
+                raise ValueError(f"out of range: a share of {weights[position]}")
             name = (<str>names[position]).encode()
             entries[filled].position = <uint32_t>position
             entries[filled].at = <uint32_t>(

@@ -21,23 +21,23 @@ def simd_supported():
 
 
 def simd():
-    """The level in force in this module."""
+    """The SIMD level that this module uses."""
     return rl_simd()
 
 
 def simd_force(int level):
-    """Make `level` the one in force; the caller has checked that the CPU has it."""
+    """Use SIMD level `level`. The caller has checked that the CPU supports it."""
     if rl_simd_force(level) != 0:
         raise ValueError(f"SIMD level {level} is not supported here")
 
 
 @cython.final
 cdef class State:
-    """A ring of counts[i] points for the node at position i, asked with `probes` probes a key."""
+    """A ring with counts[i] points for the node at position i, and `probes` probes per key."""
 
     cdef rl_multiprobe _multi
     cdef readonly object capsule
-    cdef object _arrays  # what the pointers in _multi lead to
+    cdef object _arrays  # owns the arrays that _multi points to
 
     def __init__(
         self, uint32_t kind, uint64_t seed, uint64_t seed_hi, uint32_t probes,
@@ -52,12 +52,12 @@ cdef class State:
         if rl_hasher_init(&self._multi.placer.hasher, kind, seed, seed_hi) != 0:
             raise ValueError(f"unknown hash kind {kind}")
         if not 1 <= probes <= RL_PROBES_MAX:
-            raise ValueError(f"{probes} probes")
+            raise ValueError(f"out of range: {probes} probes")
         if counts.shape[0] != node_count:
             raise ValueError(f"{counts.shape[0]} counts for {node_count} nodes")
         cdef size_t count = <size_t>np.asarray(counts).sum(dtype=np.uint64)
         if not 1 <= count < <size_t>0xFFFFFFFF:
-            raise ValueError(f"{count} points")
+            raise ValueError(f"out of range: {count} points")
         live = np.flatnonzero(np.asarray(counts)).astype(np.uint32)
         cdef uint32_t bits = rl_multiprobe_bits(count)
         given = np.empty(count, dtype=np.uint64)

@@ -1,4 +1,4 @@
-"""A table of partitions: the state that a placer looks up in, and how it is filled and changed."""
+"""Partition tables: lookups, filling and rebalancing."""
 
 cimport cython
 from cpython.pycapsule cimport PyCapsule_New
@@ -25,19 +25,19 @@ def simd_supported():
 
 
 def simd():
-    """The level in force in this module."""
+    """The SIMD level that this module uses."""
     return rl_simd()
 
 
 def simd_force(int level):
-    """Make `level` the one in force; the caller has checked that the CPU has it."""
+    """Use SIMD level `level`. The caller has checked that the CPU supports it."""
     if rl_simd_force(level) != 0:
         raise ValueError(f"SIMD level {level} is not supported here")
 
 
 @cython.final
 cdef class State:
-    """A table of partitions to look up in (csrc/partitions.h).
+    """A partition table for lookups (csrc/partitions.h).
 
     Args:
         kind, seed, seed_hi: the hash.
@@ -57,7 +57,7 @@ cdef class State:
     cdef uint32_t[::1] _live
     cdef uint8_t[::1] _takes
     cdef readonly object capsule
-    # Nodes that are live or have a cell: the most that a key can meet.
+    # Number of nodes that are live or have a cell. No key can reach more.
     cdef readonly size_t met_max
 
     def __init__(
@@ -75,7 +75,7 @@ cdef class State:
             or rows > RL_PARTS_ROWS_MAX
             or tiers.shape[1] != RL_PARTS_LEVELS
         ):
-            raise ValueError("the arrays are not those of one table")
+            raise ValueError("the arrays do not describe one table")
         if live.shape[0] < 1:
             raise ValueError("no position is live")
         self._table.power = _power_of(parts)
@@ -84,7 +84,7 @@ cdef class State:
         for i in range(count):
             for row in range(RL_PARTS_LEVELS):
                 if tiers[i, row] >= tier_count:
-                    raise ValueError(f"tier {tiers[i, row]} of position {i}")
+                    raise ValueError(f"invalid tier {tiers[i, row]} of position {i}")
         for row in range(rows):
             for part in range(parts):
                 position = cells[row, part]
@@ -94,7 +94,7 @@ cdef class State:
                     raise ValueError(f"cell {row}, {part} holds no position")
         for i in range(<size_t>live.shape[0]):
             if live[i] >= count:
-                raise ValueError(f"live position {live[i]}")
+                raise ValueError(f"invalid live position {live[i]}")
             self._takes[live[i]] |= 1
         for i in range(count):
             self.met_max += self._takes[i] != 0
@@ -146,7 +146,7 @@ cdef class State:
         return [found[i] for i in range(rl_partitions_holders(&self._table, part, found))]
 
     def handoffs(self, size_t part, size_t wanted):
-        """The first `wanted` live positions, or all there are, that take over for a partition."""
+        """The positions of up to `wanted` live handoff nodes of a partition."""
         cdef size_t nodes = self._table.placer.node_count, held, count, i
         self._check_part(part)
         cdef uint32_t[::1] found = np.empty(nodes + RL_PARTS_ROWS_MAX, dtype=np.uint32)
@@ -169,10 +169,10 @@ cdef class State:
 
 @cython.final
 cdef class Tree:
-    """Where the nodes stand, and how many cells each tier wants (csrc/partitions.h).
+    """The tree of tiers, and the number of cells that each tier wants (csrc/partitions.h).
 
     Args:
-        first_child: uint32, for each tier that is no leaf, and the number of tiers behind them.
+        first_child: uint32, for each inner tier, followed by the total number of tiers.
         paths: uint32, shape (leaves, 4): the region, zone, server and leaf of each leaf.
         wanted: uint32, for each tier.
         limit: uint32, for each tier.
@@ -198,7 +198,7 @@ cdef class Tree:
             or wanted.shape[0] != leaf_first + paths.shape[0]
             or limit.shape[0] != wanted.shape[0]
         ):
-            raise ValueError("the arrays are not those of one tree")
+            raise ValueError("the arrays do not describe one tree")
         _check_tree(first_child, paths)
         self._first_child, self._paths = first_child, paths
         self._wanted, self._limit = wanted, limit
@@ -210,11 +210,11 @@ cdef class Tree:
         self._tree.limit = &limit[0]
 
     def fill(self, uint32_t power, uint32_t rows, uint64_t seed):
-        """A table filled from nothing, uint32, shape (rows, 2**power)."""
+        """A new table, uint32, shape (rows, 2**power)."""
         cdef uint32_t[:, ::1] cells
         cdef int done
         if power > RL_PARTS_POWER_MAX or not 1 <= rows <= RL_PARTS_ROWS_MAX:
-            raise ValueError(f"2**{power} partitions of {rows} rows")
+            raise ValueError(f"invalid size: 2**{power} partitions of {rows} rows")
         cells = np.empty((rows, 1 << power), dtype=np.uint32)
         with nogil:
             done = rl_parts_fill(&self._tree, power, rows, seed, &cells[0, 0])
@@ -226,7 +226,7 @@ cdef class Tree:
         self, const uint32_t[:, ::1] old not None, const uint8_t[::1] ready not None,
         uint64_t seed,
     ):
-        """The table rebalanced, what changed of it, and the cells left where they should not be.
+        """Rebalance a copy of the table.
 
         Args:
             old: uint32, shape (rows, 2**power).
@@ -234,8 +234,8 @@ cdef class Tree:
             seed: decides in which order partitions are visited.
 
         Returns:
-            The new table; for each partition a uint32 whose bit r says that row r changed; the
-            cells that still are on leaves with more than they want.
+            The new table, a uint32 per partition whose bit r is set if row r changed, and the
+            number of surplus cells that remain.
         """
         cdef uint32_t[:, ::1] cells = np.array(old)
         cdef uint32_t[::1] changed = np.zeros(old.shape[1], dtype=np.uint32)
@@ -243,7 +243,7 @@ cdef class Tree:
         cdef uint32_t power = _power_of(old.shape[1]), rows = <uint32_t>old.shape[0]
         cdef int done
         if ready.shape[0] != old.shape[1] or not 1 <= old.shape[0] <= RL_PARTS_ROWS_MAX:
-            raise ValueError("the arrays are not those of one table")
+            raise ValueError("the arrays do not describe one table")
         _check_cells(old, &self._tree, True)
         with nogil:
             done = rl_parts_rebalance(
@@ -257,12 +257,12 @@ cdef class Tree:
     def at_risk(
         self, const uint32_t[:, ::1] cells not None, const uint32_t[::1] allowed not None
     ):
-        """Replicas that are less far apart than `allowed`, uint32 for each tier, would have it."""
+        """Count the replicas that exceed `allowed`, each tier's limit per partition (uint32)."""
         cdef uint32_t[::1] tally = np.zeros(self._tree.tier_count, dtype=np.uint32)
         cdef uint32_t power = _power_of(cells.shape[1]), rows = <uint32_t>cells.shape[0]
         cdef uint64_t risk
         if allowed.shape[0] != tally.shape[0]:
-            raise ValueError("allowed is not one number a tier")
+            raise ValueError("allowed must have one number per tier")
         _check_cells(cells, &self._tree, False)
         with nogil:
             risk = rl_parts_at_risk(&self._tree, power, rows, &cells[0, 0], &allowed[0], &tally[0])
@@ -270,7 +270,7 @@ cdef class Tree:
 
 
 cdef int _check_tree(const uint32_t[::1] first_child, const uint32_t[:, ::1] paths) except -1:
-    """Every tier has children, each level's behind the level's before, and paths follow them."""
+    """Check that inner tiers have children, numbered level by level, and that the paths match."""
     cdef Py_ssize_t leaf_first = first_child.shape[0] - 1, i, level
     cdef uint32_t above, tier
     cdef bint good = first_child[0] == 1
@@ -286,14 +286,14 @@ cdef int _check_tree(const uint32_t[::1] first_child, const uint32_t[:, ::1] pat
             above = tier
         good = good and <Py_ssize_t>above == leaf_first + i
     if not good:
-        raise ValueError("the arrays are not those of one tree")
+        raise ValueError("the arrays do not describe one tree")
     return 0
 
 
 cdef int _check_cells(
     const uint32_t[:, ::1] cells, const rl_parts_tree *tree, bint holes
 ) except -1:
-    """Leaves, or the marks of cells that are not there."""
+    """Check that every cell is a leaf, or the mark of a missing replica."""
     cdef Py_ssize_t row, part
     cdef uint32_t cell
     for row in range(cells.shape[0]):
@@ -313,5 +313,5 @@ cdef uint32_t _power_of(Py_ssize_t parts) except? 99:
     while <Py_ssize_t>1 << power < parts:
         power += 1
     if <Py_ssize_t>1 << power != parts or power > RL_PARTS_POWER_MAX:
-        raise ValueError(f"{parts} partitions are no power of two, or too many")
+        raise ValueError(f"{parts} partitions: not a power of two, or too many")
     return power

@@ -1,5 +1,5 @@
 # cython: binding=False, embedsignature=True, embedsignature.format=clinic
-"""How a record of the log is framed; ringleader.storage.record says what that guarantees."""
+"""The framing of log records. See ringleader.storage.record for its guarantees."""
 
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
@@ -13,7 +13,7 @@ from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
 HEADER_BYTES = RL_RECORD_HEADER_BYTES
 
 cdef enum:
-    # Work on more bytes than this takes longer than giving the GIL away and taking it back.
+    # Above this size, the work takes longer than releasing and reacquiring the GIL.
     NOGIL_BYTES = 65536
 
 rl_simd()  # decided here, under the import lock, and then only read
@@ -25,25 +25,25 @@ def simd_supported():
 
 
 def simd():
-    """The level in force in this module."""
+    """The SIMD level that this module uses."""
     return rl_simd()
 
 
 def simd_force(int level):
-    """Make `level` the one in force; the caller has checked that the CPU has it."""
+    """Use SIMD level `level`. The caller has checked that the CPU supports it."""
     if rl_simd_force(level) != 0:
         raise ValueError(f"SIMD level {level} is not supported here")
 
 
 def seal(uint32_t word, payload, uint32_t tag, uint64_t sequence, uint64_t durable):
-    """A whole record.  `word` is its kind, and its group shifted by 8."""
+    """Encode a record. `word` is `kind + (group << 8)`."""
     cdef Py_buffer buffer
     cdef rl_record record
     cdef uint8_t *out
     PyObject_GetBuffer(payload, &buffer, PyBUF_SIMPLE)
     try:
         if <uint64_t>buffer.len >= <uint64_t>1 << 32:
-            raise ValueError(f"a record of {buffer.len} bytes")
+            raise ValueError(f"a record of {buffer.len} bytes is too long")
         record.payload_bytes = <uint32_t>buffer.len
         record.kind_and_group = word
         record.tag = tag
@@ -62,8 +62,8 @@ def seal(uint32_t word, payload, uint32_t tag, uint64_t sequence, uint64_t durab
 
 
 def parse(data, Py_ssize_t at, uint32_t payload_bytes_max):
-    """The record at byte `at`: (word, tag, sequence, durable, payload's bytes); None if there is
-    none that is whole."""
+    """The record at byte `at` as (word, tag, sequence, durable, payload size). None if no intact
+    record begins there."""
     cdef Py_buffer buffer
     cdef rl_record record
     cdef int is_whole = 0

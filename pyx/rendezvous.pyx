@@ -1,4 +1,4 @@
-"""Rendezvous hashing: the states that a placer looks up in."""
+"""Rendezvous hashing: the states for a placer's lookups."""
 
 cimport cython
 from cpython.pycapsule cimport PyCapsule_New
@@ -24,12 +24,12 @@ def simd_supported():
 
 
 def simd():
-    """The level in force in this module."""
+    """The SIMD level that this module uses."""
     return rl_simd()
 
 
 def simd_force(int level):
-    """Make `level` the one in force; the caller has checked that the CPU has it."""
+    """Use SIMD level `level`. The caller has checked that the CPU supports it."""
     if rl_simd_force(level) != 0:
         raise ValueError(f"SIMD level {level} is not supported here")
 
@@ -40,7 +40,7 @@ def exponential(uint64_t draw):
 
 
 def hashes(uint32_t kind, uint64_t seed, uint64_t seed_hi, list texts not None):
-    """The hash of each of these bytes, as a uint64 array."""
+    """The hash of each text, as a uint64 array."""
     cdef rl_hasher hasher
     cdef bytes text
     cdef Py_ssize_t i
@@ -59,7 +59,7 @@ cdef class State:
     """Groups of entries; the last groups, from `leaf_start` on, hold the nodes.
 
     starts: where each group begins, and the number of entries.
-    targets: what each entry means: a group, or in a leaf the position of a node.
+    targets: for each entry a group, or in a leaf the position of a node.
     """
 
     cdef rl_rendezvous _rendezvous
@@ -112,25 +112,24 @@ cdef class State:
 
 
 def _checked(salts, weights, targets, starts, leaf_start):
-    """Which groups have equal weights, and the nodes' positions; refuses tables that lead astray.
-    """
+    """Check the tables. Returns which groups have equal weights, and the nodes' positions."""
     salts, weights, targets, starts = map(np.asarray, (salts, weights, targets, starts))
     groups = len(starts) - 1
     sizes = np.diff(starts.astype(np.int64))
     if groups < 1 or starts[0] != 0 or (sizes < 1).any() or starts[groups] != len(salts):
-        raise ValueError("the groups do not make up the entries")
+        raise ValueError("the groups do not partition the entries")
     if not len(salts) == len(weights) == len(targets) or not leaf_start < groups:
-        raise ValueError("salts, weights and targets are not of one length")
+        raise ValueError("salts, weights and targets differ in length")
     if not ((weights > 0) & np.isfinite(weights)).all():
-        raise ValueError("a weight that is not positive")
+        raise ValueError("a weight is not positive and finite")
     leaves = int(starts[leaf_start])
     groups_of = np.repeat(np.arange(groups), sizes)[:leaves]
     inner = targets[:leaves]
     if (inner <= groups_of).any() or (inner >= groups).any():
-        raise ValueError("an entry that leads nowhere")
+        raise ValueError("an entry has an invalid target")
     live = np.sort(targets[leaves:])
     if (np.diff(live) == 0).any():
-        raise ValueError("two entries of one node")
+        raise ValueError("two entries have the same node")
     lowest = np.minimum.reduceat(weights, starts[:groups])
     even = (lowest == np.maximum.reduceat(weights, starts[:groups])).astype(np.uint8)
     return even, live
@@ -138,9 +137,9 @@ def _checked(salts, weights, targets, starts, leaf_start):
 
 @cython.final
 cdef class Pymemcache:
-    """What pymemcache computes, for nodes in the order of their names.
+    """pymemcache's rendezvous hash, for nodes sorted by name.
 
-    names: of the nodes of positive weight, in UTF-8; positions: theirs, ascending.
+    `names` (UTF-8) and `positions` (ascending) list the nodes of positive weight.
     """
 
     cdef rl_pymemcache _state

@@ -1,4 +1,4 @@
-"""Commands of Redis clients, cut out of the bytes that hold them."""
+"""Parsing of Redis clients' commands."""
 
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytearray cimport PyByteArray_AS_STRING
@@ -8,7 +8,7 @@ from cpython.ref cimport Py_INCREF
 from libc.stdint cimport uint8_t
 from libc.string cimport memcmp
 
-#: A bulk string takes at least so many bytes: "$0", and two ends of lines.
+#: Smallest size of a bulk string: "$0" and two line ends.
 cdef enum:
     BULK_BYTES_MIN = 6
     DIGITS_MAX = 9
@@ -17,7 +17,7 @@ cdef enum:
 cdef Py_ssize_t _head(
     const char *data, Py_ssize_t at, Py_ssize_t size, Py_ssize_t *number
 ) noexcept nogil:
-    """Where the line of a number ends that begins at `at`; -1: there is none, or it is too long."""
+    """Parse the length line at `at`. Returns its end, or -1 if it is incomplete or invalid."""
     cdef Py_ssize_t first = at
     number[0] = 0
     while at < size and c'0' <= data[at] <= c'9':
@@ -33,7 +33,7 @@ cdef Py_ssize_t _head(
 
 
 cdef Py_ssize_t _nothing(const char *data, Py_ssize_t at, Py_ssize_t size) noexcept nogil:
-    """Where what follows empty lines and arrays begins."""
+    """Skip empty lines and empty arrays. Returns the offset after them."""
     while at < size:
         if data[at] == c'\n':
             at += 1
@@ -53,8 +53,8 @@ cdef object _argument(
     Py_ssize_t bulk_max,
     Py_ssize_t bytes_max,
 ):
-    """The bulk string that begins at `at`, which moves behind it; None: none that is whole and
-    allowed does.  `bytes_max`: of its head and itself."""
+    """Parse the bulk string at `at`, and advance `at`. Returns None if it is incomplete or not
+    allowed. `bytes_max` includes its header."""
     cdef Py_ssize_t first, length
     if at[0] >= size or data[at[0]] != c'$':
         return None
@@ -77,7 +77,7 @@ cdef Py_ssize_t _command(
     list commands,
     Py_ssize_t *longest,
 ) except -2:
-    """Where the command ends that begins at `first`; -1: none that is whole and allowed does."""
+    """Parse the command at `first`. Returns its end, or -1 if it is incomplete or not allowed."""
     cdef Py_ssize_t at, count, place, most = longest[0]
     if data[first] != c'*':
         return -1
@@ -105,11 +105,11 @@ def cut(
     Py_ssize_t bulk_max,
     Py_ssize_t command_max,
 ):
-    """The first commands of `data`, at most `count_max`; where they end; the longest argument's
-    bytes.
+    """Parse up to `count_max` commands. Returns them, the offset after them, and the size of the
+    longest argument.
 
-    A command is an array of bulk strings.  Empty lines and arrays between them are passed over.
-    It stops before all else: another type, a line, a number above its limit, what is not whole.
+    A command is an array of bulk strings. Empty lines and empty arrays are skipped. Parsing stops
+    at any other type, an inline command, a number above its limit, or incomplete input.
     """
     cdef Py_buffer view
     cdef Py_ssize_t at = 0, end, longest = 0
@@ -140,8 +140,8 @@ def cut_arguments(
     Py_ssize_t bulk_max,
     Py_ssize_t bytes_max,
 ):
-    """Where the arguments end that follow each other from `at` on: at most `count_max`, with no
-    more than `bytes_max` before the end of the last one.  They are added to `arguments`."""
+    """Add up to `count_max` arguments from offset `at` to `arguments`. The last one must end within
+    `bytes_max` bytes. Returns the offset after them."""
     cdef Py_buffer view
     cdef Py_ssize_t first = at
     PyObject_GetBuffer(data, &view, PyBUF_SIMPLE)
@@ -160,7 +160,7 @@ def cut_arguments(
 
 
 cdef inline int _hex(uint8_t digit) noexcept nogil:
-    """The value of a hexadecimal digit; -1: it is none."""
+    """The value of a hexadecimal digit, or -1 for any other byte."""
     if c'0' <= digit <= c'9':
         return digit - c'0'
     digit |= 0x20
@@ -176,7 +176,7 @@ cdef inline bint _ends_word(uint8_t byte) noexcept nogil:
 
 
 cdef inline uint8_t _escaped(uint8_t byte) noexcept nogil:
-    """What a byte stands for after a backslash."""
+    """The value of a byte after a backslash."""
     if byte == c'n':
         return 10
     if byte == c'r':
@@ -191,9 +191,9 @@ cdef inline uint8_t _escaped(uint8_t byte) noexcept nogil:
 cdef Py_ssize_t _word(
     const uint8_t *line, Py_ssize_t at, uint8_t *out, Py_ssize_t *size
 ) noexcept nogil:
-    """Where the word ends that begins at `at`; what it says goes to `out`.
+    """Unquote the word at `at` into `out`. Returns its end.
 
-    The line ends with a zero.  -1: a quotation mark has no partner, or text follows it.
+    A NUL ends the line. Returns -1 if a quote is not closed, or if text follows a closing quote.
     """
     cdef uint8_t mark = 0, byte
     size[0] = 0
@@ -227,8 +227,8 @@ cdef Py_ssize_t _word(
 
 
 def split(bytes line not None):
-    """The words of a line, quoted as in Redis (sdssplitargs); None: a quotation mark has no
-    partner, or text follows it.  A zero ends the line."""
+    """Split a line into words, with Redis's quoting (sdssplitargs). A NUL ends the line. Returns
+    None if a quote is not closed, or if text follows a closing quote."""
     cdef const uint8_t *data = <const uint8_t *>PyBytes_AS_STRING(line)
     cdef bytearray room = bytearray(len(line))
     cdef uint8_t *out = <uint8_t *>PyByteArray_AS_STRING(room)

@@ -1,4 +1,4 @@
-"""Redis Cluster's table of slots: the state that a placer looks up in."""
+"""Redis Cluster's table of slots: the state for a placer's lookups."""
 
 cimport cython
 from cpython.pycapsule cimport PyCapsule_New
@@ -20,19 +20,19 @@ def simd_supported():
 
 
 def simd():
-    """The level in force in this module."""
+    """The SIMD level that this module uses."""
     return rl_simd()
 
 
 def simd_force(int level):
-    """Make `level` the one in force; the caller has checked that the CPU has it."""
+    """Use SIMD level `level`. The caller has checked that the CPU supports it."""
     if rl_simd_force(level) != 0:
         raise ValueError(f"SIMD level {level} is not supported here")
 
 
 @cython.final
 cdef class State:
-    """A table of slots, uint16 positions of nodes, over `node_count` nodes."""
+    """The position of each slot's node (uint16), among `node_count` nodes."""
 
     cdef rl_slots _slots
     cdef uint32_t[::1] _live

@@ -18,19 +18,18 @@ import os
 
 from ringleader.errors import MisuseError
 
-#: What is done after the bytes are written: nothing; the file's bytes are made durable; the file is
-#: (a directory, too).
+#: The sync after a write: none, the file's data, or data and metadata (also of a directory).
 NONE = RL_FLUSH_NONE
 DATA = RL_FLUSH_DATA
 FILE = RL_FLUSH_FILE
-#: Added to one of these: the file was opened with O_DIRECT.  The offset is a multiple of
-#: `BLOCK_BYTES`, and the last block is filled up with zeros.
+#: Add this flag if the file was opened with O_DIRECT. The offset must be a multiple of
+#: `BLOCK_BYTES`, and the last block is padded with zeros.
 DIRECT = RL_FLUSH_DIRECT
 BLOCK_BYTES = RL_WRITER_BLOCK_BYTES
 
 
 cdef struct Held:
-    # A job, and what it holds; `count` buffers and pieces follow.
+    # A job, followed by its `count` buffers and pieces.
     rl_job job
     uint64_t token
     size_t count
@@ -61,7 +60,7 @@ cdef class Writer:
     """Writes and syncs on threads of its own.
 
     Args:
-        lanes: each has a thread, and does one job after the other.
+        lanes: number of threads. Each runs its jobs in order.
     """
 
     cdef rl_writer *_writer
@@ -70,7 +69,7 @@ cdef class Writer:
 
     def __init__(self, lanes=1):
         if self._writer != NULL:
-            raise TypeError("a writer is made once")
+            raise TypeError("a writer cannot be initialized twice")
         if not 1 <= lanes <= RL_WRITER_LANES_MAX:
             raise ValueError(f"{lanes} lanes: not in 1 ... {RL_WRITER_LANES_MAX}")
         cdef int error = 0
@@ -83,19 +82,19 @@ cdef class Writer:
         self._end()
 
     def fileno(self):
-        """A file descriptor that is readable when `poll()` has something to give."""
+        """A file descriptor that is readable when `poll()` has completed jobs."""
         self._check()
         return rl_writer_fd(self._writer)
 
     @property
     def pending(self):
-        """Jobs that `poll()` has not given yet."""
+        """Number of jobs that `poll()` has not returned yet."""
         return self._pending
 
     def submit(self, token, fd, offset, buffers, flush=RL_FLUSH_DATA, lane=0):
-        """Write `buffers`, one behind the other, from `offset` on, then do what `flush` says.
+        """Write `buffers` in order at `offset`, then sync as `flush` says.
 
-        The buffers are held, and must not change, until `poll()` gives `token`.
+        The buffers are held, and must not change, until `poll()` returns `token`.
         """
         self._check()
         cdef uint64_t number, start
@@ -107,11 +106,11 @@ cdef class Writer:
         if not 0 <= how < 2 * RL_FLUSH_DIRECT or how & 3 == 3 or not (
             0 <= offset < 2**63 and 0 <= token < 2**64
         ):
-            raise ValueError("a job that is not possible")
+            raise ValueError("invalid token, offset or flush mode")
         number = token
         start = offset
         if how & RL_FLUSH_DIRECT and start % RL_WRITER_BLOCK_BYTES:
-            raise ValueError(f"offset {offset} is no multiple of {RL_WRITER_BLOCK_BYTES}")
+            raise ValueError(f"offset {offset} is not a multiple of {RL_WRITER_BLOCK_BYTES}")
         cdef list items = list(buffers)
         cdef Held *held = hold(len(items))
         try:
@@ -138,8 +137,7 @@ cdef class Writer:
         self._pending += 1
 
     def poll(self):
-        """What is done since the last call: of each job its token, an errno or 0, and how many
-        nanoseconds it took at the disk."""
+        """The jobs completed since the last call, as (token, errno or 0, nanoseconds on disk)."""
         cdef rl_job *job
         cdef Held *held
         cdef list done = []
@@ -155,7 +153,7 @@ cdef class Writer:
         return done
 
     def close(self):
-        """Wait until all that was submitted is done, and end the threads."""
+        """Wait for all submitted jobs, and stop the threads."""
         self._end()
 
     cdef int _check(self) except -1:

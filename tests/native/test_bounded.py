@@ -183,9 +183,9 @@ def test_refusals_of_columns(bounded: ModuleType) -> None:
         bounded.assign(on, hashes, np.array([9], dtype=np.uint64), out)
     with pytest.raises(ValueError, match="length"):
         bounded.assign(on, hashes, np.array([9, 9], dtype=np.uint64), out[:2])
-    with pytest.raises(ValueError, match="no room at all"):
+    with pytest.raises(ValueError, match="no entry in room"):
         bounded.surplus(hashes, out + np.uint32(2), np.array([9, 9], dtype=np.uint64))
-    with pytest.raises(ValueError, match="3 hashes of 2 owners"):
+    with pytest.raises(ValueError, match="3 hashes for 2 owners"):
         bounded.surplus(hashes, out[:2], np.array([9, 9], dtype=np.uint64))
     column = KEYS[bounded].Column(["a", 1.5, "b"])
     with pytest.raises(KeyTypeError, match="position 1 "):

@@ -120,7 +120,7 @@ def test_what_is_no_history_is_refused(
 def test_positions_are_distinct_and_hashes_known(twins: tuple[ModuleType, ModuleType]) -> None:
     none, same = np.empty(0, np.uint32), np.zeros(2, np.uint32)
     for module in twins:
-        with pytest.raises(ValueError, match="one position"):
+        with pytest.raises(ValueError, match="same position"):
             module.State(0, 0, 0, none, same)
         with pytest.raises(ValueError, match="unknown hash kind"):
             module.State(9, 0, 0, none, np.zeros(1, np.uint32))

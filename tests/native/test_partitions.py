@@ -362,15 +362,15 @@ def test_refused_states(partitions: ModuleType) -> None:
     refused(0, 9, "unknown hash kind 9")
     refused(3, u32([[0, 2], [1, 0]]), "cell 0, 1 holds no position")
     refused(3, u32([[0, 1], [1, NO_POSITION]]), "cell 1, 1 holds no position")
-    refused(3, u32([[0, 1, 0]]), "not those of one table")
-    refused(3, u32([[0, 1, 0], [1, 0, 1]]), "no power of two")
-    refused(4, 0, "not those of one table")
-    refused(4, 3, "not those of one table")
+    refused(3, u32([[0, 1, 0]]), "not describe one table")
+    refused(3, u32([[0, 1, 0], [1, 0, 1]]), "not a power of two")
+    refused(4, 0, "not describe one table")
+    refused(4, 3, "not describe one table")
     refused(5, u32([[1, 2, 3, 7], [1, 2, 4, 6]]), "tier 7 of position 0")
-    refused(5, u32([[1, 2, 3], [1, 2, 4]]), "not those of one table")
+    refused(5, u32([[1, 2, 3], [1, 2, 4]]), "not describe one table")
     refused(7, u32([]), "no position is live")
     refused(7, u32([2]), "live position 2")
-    refused(3, u32(np.zeros((33, 1))), "not those of one table")
+    refused(3, u32(np.zeros((33, 1))), "not describe one table")
 
 
 def test_refused_trees_and_tables(partitions: ModuleType) -> None:
@@ -380,11 +380,11 @@ def test_refused_trees_and_tables(partitions: ModuleType) -> None:
         with pytest.raises(ValueError, match="partitions of"):
             tree.fill(power, rows, 0)
     cells = tree.fill(2, 2, 0)
-    with pytest.raises(ValueError, match="not those of one table"):
+    with pytest.raises(ValueError, match="not describe one table"):
         tree.rebalance(cells, np.ones(3, dtype=np.uint8), 0)
-    with pytest.raises(ValueError, match="no power of two"):
+    with pytest.raises(ValueError, match="not a power of two"):
         tree.rebalance(np.ascontiguousarray(cells[:, :3]), np.ones(3, dtype=np.uint8), 0)
-    with pytest.raises(ValueError, match="one number a tier"):
+    with pytest.raises(ValueError, match="one number per tier"):
         tree.at_risk(cells, u32([1, 2]))
     for bad in (0, planned.topology.leaf_first - 1, planned.topology.tier_count):
         cells[1, 2] = bad
@@ -405,7 +405,7 @@ def test_refused_trees_and_tables(partitions: ModuleType) -> None:
         (first_child, paths[::-1].copy(), u32(planned.wanted), u32(planned.limits)),
         (first_child, paths + u32(1), u32(planned.wanted), u32(planned.limits)),
     ):
-        with pytest.raises(ValueError, match="not those of one tree"):
+        with pytest.raises(ValueError, match="not describe one tree"):
             partitions.Tree(*arrays)
 
 

@@ -184,7 +184,7 @@ def test_tables_that_lead_astray_are_refused() -> None:
     ]
     for module in (native, reference):
         for tables in bad:
-            with pytest.raises(ValueError, match=r"groups|length|weight|leads|node"):
+            with pytest.raises(ValueError, match=r"groups|length|weight|target|node"):
                 module.State(0, 0, 0, *tables)
         with pytest.raises(ValueError, match="unknown hash kind"):
             module.State(9, 0, 0, SALTS[:1], one, u32([0]), u32([0, 1]), 0)

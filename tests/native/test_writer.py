@@ -328,7 +328,7 @@ def test_misuse(kernel: ModuleType, file: int) -> None:
         with pytest.raises(ValueError, match="lane"):
             writer.submit(1, file, 0, [b"x"], kernel.DATA, lane)
     for flush in (3, 7, 8, -1):
-        with pytest.raises(ValueError, match="not possible"):
+        with pytest.raises(ValueError, match="invalid token, offset or flush"):
             writer.submit(1, file, 0, [b"x"], flush)
     for token, offset in ((-1, 0), (2**64, 0), (1, -1), (1, 2**63)):
         with pytest.raises((ValueError, OverflowError)):

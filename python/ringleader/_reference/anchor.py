@@ -27,24 +27,24 @@ def simd_force(level: int) -> None:
 
 
 def checked_live(removed: NDArray[np.uint32], positions: NDArray[np.uint32]) -> list[int]:
-    """The positions of the nodes whose buckets stand, ascending."""
+    """Check the arrays. Returns the positions of the nodes in the working set, ascending."""
     bucket_count = len(positions)
     gone = {int(bucket) for bucket in removed}
     if not 1 <= bucket_count < 2**31:
-        raise ValueError(f"{bucket_count} buckets")
+        raise ValueError(f"out of range: {bucket_count} buckets")
     if len(removed) >= bucket_count or any(bucket >= bucket_count for bucket in gone):
         raise ValueError("more buckets are removed than there are")
     if len(gone) != len(removed):
         raise ValueError("a bucket is removed twice")
     live = sorted(int(positions[b]) for b in range(bucket_count) if b not in gone)
     if len(set(live)) != len(live):
-        raise ValueError("two buckets of one position")
+        raise ValueError("two buckets have the same position")
     return live
 
 
 @final
 class State:
-    """Buckets of which some were removed, in that order; `positions` has a node for each other."""
+    """`removed` lists buckets in order of removal. `positions` has the node of all others."""
 
     def __init__(
         self,
@@ -60,8 +60,8 @@ class State:
         count = len(positions)
         self._A = [0] * count  # 0: in the working set; else its size after the removal
         self._W = list(range(count))  # the working set
-        self._L = list(range(count))  # where a bucket stood last in W
-        self._K = list(range(count))  # who replaced it there
+        self._L = list(range(count))  # each bucket's last index in W
+        self._K = list(range(count))  # the bucket that replaced it there
         self._N = count
         for bucket in removed:
             self._remove(int(bucket))

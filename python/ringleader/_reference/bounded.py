@@ -47,9 +47,9 @@ def surplus(
     hashes: NDArray[np.uint64], owners: NDArray[np.uint32], room: NDArray[np.uint64]
 ) -> NDArray[np.uint64]:
     if len(hashes) != len(owners):
-        raise ValueError(f"{len(hashes)} hashes of {len(owners)} owners")
+        raise ValueError(f"{len(hashes)} hashes for {len(owners)} owners")
     if len(owners) and int(np.max(owners)) >= len(room):
-        raise ValueError("an owner has no room at all, not even 0")
+        raise ValueError("an owner has no entry in room")
     order = sorted(range(len(hashes)), key=lambda i: (rank(int(hashes[i])), i))
     left = []
     for i in order:
@@ -69,7 +69,7 @@ def assign(
 ) -> int:
     table.check_wanted(1)
     if len(out) != len(hashes) or len(room) != len(table.nodes):
-        raise ValueError("hashes and out, or room and nodes, are not of one length")
+        raise ValueError("hashes and out, or room and nodes, differ in length")
     left = np.minimum(room, np.uint64(len(hashes)))
     if int(left.sum()) < len(hashes):
         raise ValueError(f"room for {left.sum()} of {len(hashes)} keys")
@@ -86,12 +86,12 @@ def assign(
                 out[i] = position
                 break
         else:
-            raise AssertionError("the room was counted")
+            raise AssertionError("the total capacity was checked")
     return len(diverted)
 
 
 class LoadsBase:
-    """What `BoundedLoads` inherits; a lock makes each operation one step."""
+    """Base class of `BoundedLoads`. A lock makes each operation atomic."""
 
     def _open(self, locator: Any, has_table: bool) -> None:
         self._locator = locator
@@ -194,9 +194,9 @@ class LoadsBase:
         with self._lock:
             slot = self._slots.get(name)
             if slot is None:
-                raise NodeNotFound(f"there is no node {name!r} that could hold anything")
+                raise NodeNotFound(f"there is no node {name!r} to release")
             if not self._loads[slot]:
-                raise MisuseError(f"node {name!r} holds nothing that could be released")
+                raise MisuseError(f"node {name!r} holds nothing to release")
             self._loads[slot] -= 1
 
     def _counts(self) -> tuple[tuple[str, ...], int, list[int], list[int], int]:

@@ -49,7 +49,7 @@ class State:
 
     def __init__(self, kind: int, seed: int, seed_hi: int, bucket_count: int) -> None:
         if not 1 <= bucket_count < 2**31:
-            raise ValueError(f"{bucket_count} buckets")
+            raise ValueError(f"out of range: {bucket_count} buckets")
         self.hash = hash_function(kind, seed, seed_hi)
         self.live: Sequence[int] = range(bucket_count)
 

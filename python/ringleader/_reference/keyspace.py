@@ -21,7 +21,7 @@ def _size(value: Value | None) -> int:
 
 
 class Keyspace(dict[bytes, Value]):
-    """Keys and values, in the order in which the keys came."""
+    """Keys and values in insertion order."""
 
     byte_count = 0
 
@@ -92,7 +92,7 @@ class Keyspace(dict[bytes, Value]):
         try:
             return Keyspace(_decode(data))
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
-            raise FormatError(f"no map of keys: {error}") from None
+            raise FormatError(f"not a map of keys: {error}") from None
 
 
 def _checked(key: object) -> bytes:

@@ -1,4 +1,4 @@
-"""Maglev hashing in plain Python: the paper's pseudocode 1, with turns by weight as Envoy's."""
+"""Maglev hashing in plain Python: the paper's pseudocode 1, with Envoy's weighted turns."""
 
 from __future__ import annotations
 
@@ -47,12 +47,12 @@ class State:
         shares: list[float] = weights.tolist()
         self.live: Sequence[int] = [at for at, share in enumerate(shares) if share != 0]
         if not 2 <= slot_count <= 2**26:
-            raise ValueError(f"{slot_count} slots")
+            raise ValueError(f"out of range: {slot_count} slots")
         if not 1 <= len(self.live) <= slot_count:
             raise ValueError(f"{len(self.live)} nodes for {slot_count} slots")
         for share in shares:
             if not 0 <= share <= 1:
-                raise ValueError(f"a share of {share}")
+                raise ValueError(f"out of range: a share of {share}")
         self._node_count = len(names)
         offsets = [self.hash(name.encode()) % slot_count for name in names]
         skips = [skip_hash(name.encode()) % (slot_count - 1) + 1 for name in names]

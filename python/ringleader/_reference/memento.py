@@ -30,7 +30,7 @@ def simd_force(level: int) -> None:
 
 @final
 class State:
-    """Buckets of which some were removed, in that order; `positions` has a node for each other."""
+    """`removed` lists buckets in order of removal. `positions` has the node of all others."""
 
     def __init__(
         self,
@@ -43,7 +43,7 @@ class State:
         self.live: Sequence[int] = checked_live(removed, positions)
         self.hash = hash_function(kind, seed, seed_hi)
         self._positions = positions
-        # bucket -> the size of the working set after its removal, which is also who replaced it
+        # bucket -> size of the working set after its removal, which is also its replacement
         self._R = {int(b): len(positions) - i - 1 for i, b in enumerate(removed)}
 
     @property

@@ -1,4 +1,4 @@
-"""A hash and a salt to 64 bits (csrc/mix.h)."""
+"""Mixes a hash and a salt into 64 bits (csrc/mix.h)."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ def simd_force(level: int) -> None:
 
 @final
 class State:
-    """A ring of counts[i] points for the node at position i, asked with `probes` probes a key."""
+    """A ring with counts[i] points for the node at position i, and `probes` probes per key."""
 
     def __init__(
         self,
@@ -41,7 +41,7 @@ class State:
     ) -> None:
         self.hash = hash_function(kind, seed, seed_hi)
         if not 1 <= probes <= 1024:
-            raise ValueError(f"{probes} probes")
+            raise ValueError(f"out of range: {probes} probes")
         if len(counts) != len(names):
             raise ValueError(f"{len(counts)} counts for {len(names)} nodes")
         self._probes = probes
@@ -53,7 +53,7 @@ class State:
                 token = self.hash(prefix + i.to_bytes(8, "little"))
                 self._points.append((token, position))
         if not self._points:
-            raise ValueError("0 points")
+            raise ValueError("out of range: 0 points")
         self._points.sort()
 
     @property
@@ -76,7 +76,7 @@ class State:
         return min(found)[2]
 
     def replicas(self, value: int, wanted: int) -> list[int]:
-        """All nodes by their smallest distance to any probe: the first `wanted`."""
+        """The `wanted` nodes with the smallest distance to any probe."""
         probes = [rehash(value, turn) for turn in range(self._probes)]
         order = sorted(
             ((token - probe) & MASK, token, position)

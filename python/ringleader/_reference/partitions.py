@@ -1,8 +1,7 @@
 """Tables of partitions in plain Python: filled by halving, rebalanced step by step.
 
-The rules are those of csrc/rebalance.h and csrc/partitions.h.  Choices that the rules leave open
-(which of several equal places) are made in the same order as there, for a table must not depend on
-which twin made it.
+The rules are in csrc/rebalance.h and csrc/partitions.h. Ties are broken in the same order as in C,
+because both twins must build the same table.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ def simd_force(level: int) -> None:
 
 def _power_of(parts: int) -> int:
     if parts < 1 or parts & (parts - 1) or parts > 1 << POWER_MAX:
-        raise ValueError(f"{parts} partitions are no power of two, or too many")
+        raise ValueError(f"{parts} partitions: not a power of two, or too many")
     return parts.bit_length() - 1
 
 
@@ -62,7 +61,7 @@ class Random:
 
 @final
 class State:
-    """A table of partitions to look up in."""
+    """A partition table for lookups."""
 
     def __init__(
         self,
@@ -77,7 +76,7 @@ class State:
     ) -> None:
         rows, parts = cells.shape
         if not 1 <= full_rows <= rows or rows > ROWS_MAX or tiers.shape[1] != LEVELS:
-            raise ValueError("the arrays are not those of one table")
+            raise ValueError("the arrays do not describe one table")
         if len(live) < 1:
             raise ValueError("no position is live")
         self.power = _power_of(parts)
@@ -88,14 +87,14 @@ class State:
         for position, path in enumerate(self.tiers):
             for tier in path:
                 if tier >= tier_count:
-                    raise ValueError(f"tier {tier} of position {position}")
+                    raise ValueError(f"invalid tier {tier} of position {position}")
         for number, row in enumerate(self.rows):
             for part, position in enumerate(row):
                 if position >= len(tiers) and (position != NO_POSITION or number < full_rows):
                     raise ValueError(f"cell {number}, {part} holds no position")
         for position in self.live:
             if position >= len(tiers):
-                raise ValueError(f"live position {position}")
+                raise ValueError(f"invalid live position {position}")
         self.full_rows = full_rows
         held = {position for row in self.rows for position in row}
         self.takes = held & set(self.live)
@@ -145,7 +144,7 @@ class State:
 
 @final
 class Tree:
-    """Where the nodes stand, and how many cells each tier wants."""
+    """The tree of tiers above the nodes, and the number of cells that each tier wants."""
 
     def __init__(
         self,
@@ -162,7 +161,7 @@ class Tree:
             or len(wanted) != self.leaf_first + len(paths)
             or len(limit) != len(wanted)
         ):
-            raise ValueError("the arrays are not those of one tree")
+            raise ValueError("the arrays do not describe one tree")
         self.children = [range(int(begin), int(end)) for begin, end in pairwise(first_child)]
         self.paths: dict[int, list[int]] = {
             self.leaf_first + i: path for i, path in enumerate(paths.tolist())
@@ -171,13 +170,13 @@ class Tree:
         self.limit: list[int] = limit.tolist()
         numbered = [tier for children in self.children for tier in children]
         if numbered != list(range(1, len(wanted))) or not all(self.children):
-            raise ValueError("the arrays are not those of one tree")
+            raise ValueError("the arrays do not describe one tree")
         for leaf, path in self.paths.items():
             for above, tier in pairwise([0, *path]):
                 if above >= self.leaf_first or tier not in self.children[above]:
-                    raise ValueError("the arrays are not those of one tree")
+                    raise ValueError("the arrays do not describe one tree")
             if path[-1] != leaf:
-                raise ValueError("the arrays are not those of one tree")
+                raise ValueError("the arrays do not describe one tree")
 
     def _check_cells(self, cells: NDArray[np.uint32], marks: set[int]) -> None:
         for row, part in np.ndindex(cells.shape):
@@ -186,14 +185,14 @@ class Tree:
 
     def fill(self, power: int, rows: int, seed: int) -> NDArray[np.uint32]:
         if not 0 <= power <= POWER_MAX or not 1 <= rows <= ROWS_MAX:
-            raise ValueError(f"2**{power} partitions of {rows} rows")
+            raise ValueError(f"invalid size: 2**{power} partitions of {rows} rows")
         return _Filling(self, power, rows, seed).cells
 
     def rebalance(
         self, old: NDArray[np.uint32], ready: NDArray[np.uint8], seed: int
     ) -> tuple[NDArray[np.uint32], NDArray[np.uint32], int]:
         if len(ready) != old.shape[1] or not 1 <= len(old) <= ROWS_MAX:
-            raise ValueError("the arrays are not those of one table")
+            raise ValueError("the arrays do not describe one table")
         _power_of(old.shape[1])
         self._check_cells(old, {ABSENT, HOLE})
         work = _Balance(self, old, ready, seed)
@@ -207,7 +206,7 @@ class Tree:
 
     def at_risk(self, cells: NDArray[np.uint32], allowed: NDArray[np.uint32]) -> int:
         if len(allowed) != len(self.wanted):
-            raise ValueError("allowed is not one number a tier")
+            raise ValueError("allowed must have one number per tier")
         _power_of(cells.shape[1])
         self._check_cells(cells, {ABSENT})
         risk = 0
@@ -260,7 +259,7 @@ class _Filling:
             return [odd[half]] if len(odd) % 2 else []
 
         def settle(level: int, members: list[tuple[int, int]]) -> list[int]:
-            """The odd leaf left over by those of one tier, who agree on the levels before."""
+            """Pair up the odd leaves of one tier. Returns the leaf left over, if any."""
             if level == LEVELS - 1:
                 return settled([leaf for leaf, count in members if count % 2])
             odd: list[int] = []
@@ -320,7 +319,7 @@ class _Balance:
         self.checked = 0
         self.any_tier = False
 
-    # What is counted.
+    # Counters.
 
     def _tiers(self, leaf: int) -> list[int]:
         return [0, *self.tree.paths[leaf]]
@@ -521,7 +520,7 @@ class _Balance:
         return other if self.old[other][part] < ABSENT else None
 
     def reachable(self, row: int, part: int, reached: dict[int, Any]) -> Iterator[tuple[int, bool]]:
-        """Leaves that this replica may leave its own for, and whether by undoing another move."""
+        """The leaves that this replica may move to, and whether that undoes another move."""
         leaf = self.cells[row][part]
         tally = self.tally(part, row)
         bound = 0 if self.any_tier else self.bound_to(leaf, tally)
@@ -537,7 +536,7 @@ class _Balance:
                 yield to, True
 
     def follow_chains(self, held: dict[int, list[tuple[int, int]]], checked_max: int) -> int:
-        # Each leaf reached: from which, by which cell, and whether by undoing.
+        # Leaf reached -> (previous leaf, row, partition, whether a move is undone).
         reached: dict[int, tuple[int, int, int, bool] | None] = {
             leaf: None for leaf in self.tree.paths if self.spare(leaf) > 0
         }

@@ -1,4 +1,4 @@
-"""How a record of the log is framed, in plain Python."""
+"""The framing of log records, in plain Python."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ _ALIGN_BYTES = 8
 
 
 def seal(word: int, payload: Buffer, tag: int, sequence: int, durable: int) -> bytes:
-    """A whole record.  `word` is its kind, and its group shifted by 8."""
+    """Encode a record. `word` is `kind + (group << 8)`."""
     data = bytes(memoryview(payload))
     if len(data) >= 2**32:
-        raise ValueError(f"a record of {len(data)} bytes")
+        raise ValueError(f"a record of {len(data)} bytes is too long")
     try:
         head = _HEADER.pack(0, len(data), word, tag, sequence, durable)
     except struct.error as error:
@@ -30,8 +30,8 @@ def seal(word: int, payload: Buffer, tag: int, sequence: int, durable: int) -> b
 
 
 def parse(data: Buffer, at: int, payload_bytes_max: int) -> tuple[int, int, int, int, int] | None:
-    """The record at byte `at`: (word, tag, sequence, durable, payload's bytes); None if there is
-    none that is whole."""
+    """The record at byte `at` as (word, tag, sequence, durable, payload size). None if no intact
+    record begins there."""
     view = memoryview(data)
     if not 0 <= at <= len(view) - HEADER_BYTES:
         return None

@@ -1,4 +1,4 @@
-"""Rendezvous hashing in plain Python: every node's time for every key, and the earliest wins."""
+"""Rendezvous hashing in plain Python: each node draws a time for the key, and the earliest wins."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def exponential(draw: int) -> float:
 
 
 def hashes(kind: int, seed: int, seed_hi: int, texts: list[bytes]) -> NDArray[np.uint64]:
-    """The hash of each of these bytes, as a uint64 array."""
+    """The hash of each text, as a uint64 array."""
     function = hash_function(kind, seed, seed_hi)
     return np.array([function(text) for text in texts], dtype=np.uint64)
 
@@ -70,24 +70,24 @@ class State:
     ) -> None:
         bounds = [int(start) for start in starts]
         if len(bounds) < 2 or bounds[0] != 0 or bounds[-1] != len(salts):
-            raise ValueError("the groups do not make up the entries")
+            raise ValueError("the groups do not partition the entries")
         if any(lo >= hi for lo, hi in pairwise(bounds)):
-            raise ValueError("the groups do not make up the entries")
+            raise ValueError("the groups do not partition the entries")
         if not len(salts) == len(weights) == len(targets) or leaf_start >= len(bounds) - 1:
-            raise ValueError("salts, weights and targets are not of one length")
+            raise ValueError("salts, weights and targets differ in length")
         if not all(0 < weight < float("inf") for weight in weights.tolist()):
-            raise ValueError("a weight that is not positive")
+            raise ValueError("a weight is not positive and finite")
         entries = list(zip(salts.tolist(), weights.tolist(), targets.tolist(), strict=True))
         self._groups = [entries[lo:hi] for lo, hi in pairwise(bounds)]
         for number, group in enumerate(self._groups[:leaf_start]):
             if any(not number < target < len(self._groups) for _, _, target in group):
-                raise ValueError("an entry that leads nowhere")
+                raise ValueError("an entry has an invalid target")
         self._leaf_start = leaf_start
         self.live: Sequence[int] = sorted(
             t for group in self._groups[leaf_start:] for _, _, t in group
         )
         if len(set(self.live)) != len(self.live):
-            raise ValueError("two entries of one node")
+            raise ValueError("two entries have the same node")
         self.hash = hash_function(kind, seed, seed_hi)
 
     @property
@@ -117,7 +117,7 @@ class State:
 
 @final
 class Pymemcache:
-    """What pymemcache computes, for nodes in the order of their names."""
+    """pymemcache's rendezvous hash, for nodes sorted by name."""
 
     def __init__(self, seed: int, names: list[bytes], positions: NDArray[np.uint32]) -> None:
         self.live = [int(position) for position in positions]
@@ -125,7 +125,7 @@ class Pymemcache:
             raise ValueError("positions do not fit the names")
         self._seed = seed
         self._names = names
-        self.hash = bytes  # the keys' bytes are what the nodes are scored by
+        self.hash = bytes  # scores use the key's bytes, not its hash
 
     @property
     def nbytes(self) -> int:

@@ -1,4 +1,4 @@
-"""Commands of Redis clients, cut out of the bytes that hold them, in plain Python."""
+"""Parsing of Redis clients' commands, in plain Python."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ _BULK = re.compile(rb"\$(0|[1-9][0-9]{0,8})\r\n")
 def cut(
     data: bytes | bytearray, count_max: int, arguments_max: int, bulk_max: int, command_max: int
 ) -> tuple[list[list[bytes]], int, int]:
-    """The first commands of `data`, at most `count_max`; where they end; the longest argument's
-    bytes."""
+    """Parse up to `count_max` commands. Returns them, the offset after them, and the size of the
+    longest argument."""
     size = len(data)
     commands: list[list[bytes]] = []
     longest = 0
@@ -43,8 +43,8 @@ def cut_arguments(
     bulk_max: int,
     bytes_max: int,
 ) -> int:
-    """Where the arguments end that follow each other from `at` on: at most `count_max`, with no
-    more than `bytes_max` before the end of the last one.  They are added to `arguments`."""
+    """Add up to `count_max` arguments from offset `at` to `arguments`. The last one must end within
+    `bytes_max` bytes. Returns the offset after them."""
     first = at
     for _ in range(count_max):
         head = _BULK.match(data, at)
@@ -65,8 +65,8 @@ def _end(match: re.Match[bytes] | None) -> int:
 
 
 def split(line: bytes) -> list[bytes] | None:
-    """The words of a line, quoted as in Redis (sdssplitargs); None: a quotation mark has no
-    partner, or text follows it.  A zero ends the line."""
+    """Split a line into words, with Redis's quoting (sdssplitargs). A NUL ends the line. Returns
+    None if a quote is not closed, or if text follows a closing quote."""
     rest = line.partition(b"\0")[0]
     words = []
     while rest := rest.lstrip():
@@ -85,7 +85,7 @@ def split(line: bytes) -> list[bytes] | None:
 
 
 def _quoted(text: bytes, word: bytearray) -> int:
-    """Where the quotation ends that `text` begins with; what it says is added to `word`."""
+    """Unquote the string at the start of `text` into `word`. Returns its end, or -1."""
     at = 1
     while text[at : at + 1] != text[:1]:
         if at >= len(text):

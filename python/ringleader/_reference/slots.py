@@ -30,7 +30,7 @@ def simd_force(level: int) -> None:
 
 @final
 class State:
-    """A table of slots, positions of nodes, over `node_count` nodes."""
+    """The position of each slot's node, among `node_count` nodes."""
 
     def __init__(self, owners: NDArray[np.uint16], node_count: int) -> None:
         if len(owners) != SLOTS:

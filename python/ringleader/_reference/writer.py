@@ -18,13 +18,12 @@ if TYPE_CHECKING:
 
 __all__ = ["BLOCK_BYTES", "DATA", "DIRECT", "FILE", "NONE", "Writer"]
 
-#: What is done after the bytes are written: nothing; the file's bytes are made durable; the file is
-#: (a directory, too).
+#: The sync after a write: none, the file's data, or data and metadata (also of a directory).
 NONE = 0
 DATA = 1
 FILE = 2
-#: Added to one of these: the file was opened with O_DIRECT.  The offset is a multiple of
-#: `BLOCK_BYTES`, and the last block is filled up with zeros.
+#: Add this flag if the file was opened with O_DIRECT. The offset must be a multiple of
+#: `BLOCK_BYTES`, and the last block is padded with zeros.
 DIRECT = 4
 BLOCK_BYTES = 4096
 
@@ -40,7 +39,7 @@ class _Lane:
     def __init__(self, lock: threading.Lock) -> None:
         self.jobs: deque[Job] = deque()
         self.ready = threading.Condition(lock)
-        #: None: it was not started.
+        #: None until the thread has started.
         self.thread: threading.Thread | None = None
 
 
@@ -49,7 +48,7 @@ class Writer:
     """Writes and syncs on threads of its own.
 
     Args:
-        lanes: each has a thread, and does one job after the other.
+        lanes: number of threads. Each runs its jobs in order.
     """
 
     def __init__(self, lanes: int = 1) -> None:
@@ -74,14 +73,14 @@ class Writer:
             raise OSError(errno.EAGAIN, str(error)) from error
 
     def fileno(self) -> int:
-        """A file descriptor that is readable when `poll()` has something to give."""
+        """A file descriptor that is readable when `poll()` has completed jobs."""
         if self._out < 0:
             raise MisuseError("the writer is closed")
         return self._out
 
     @property
     def pending(self) -> int:
-        """Jobs that `poll()` has not given yet."""
+        """Number of jobs that `poll()` has not returned yet."""
         return self._pending
 
     def submit(
@@ -93,9 +92,9 @@ class Writer:
         flush: int = DATA,
         lane: int = 0,
     ) -> None:
-        """Write `buffers`, one behind the other, from `offset` on, then do what `flush` says.
+        """Write `buffers` in order at `offset`, then sync as `flush` says.
 
-        The buffers are held, and must not change, until `poll()` gives `token`.
+        The buffers are held, and must not change, until `poll()` returns `token`.
         """
         if self._out < 0:
             raise MisuseError("the writer is closed")
@@ -109,11 +108,11 @@ class Writer:
             or not 0 <= offset < 2**63
             or not 0 <= token < 2**64
         ):
-            raise ValueError("a job that is not possible")
+            raise ValueError("invalid token, offset or flush mode")
         views = [memoryview(buffer).cast("B") for buffer in buffers]
         if flush & DIRECT:
             if offset % BLOCK_BYTES:
-                raise ValueError(f"offset {offset} is no multiple of {BLOCK_BYTES}")
+                raise ValueError(f"offset {offset} is not a multiple of {BLOCK_BYTES}")
             views = [_aligned(views)] if any(views) else []
         chosen = self._lanes[lane]
         with self._lock:
@@ -122,8 +121,7 @@ class Writer:
             chosen.ready.notify()
 
     def poll(self) -> list[tuple[int, int, int]]:
-        """What is done since the last call: of each job its token, an errno or 0, and how many
-        nanoseconds it took at the disk."""
+        """The jobs completed since the last call, as (token, errno or 0, nanoseconds on disk)."""
         if self._out < 0:
             return []
         with contextlib.suppress(BlockingIOError):
@@ -134,7 +132,7 @@ class Writer:
         return done
 
     def close(self) -> None:
-        """Wait until all that was submitted is done, and end the threads."""
+        """Wait for all submitted jobs, and stop the threads."""
         if self._out < 0:
             return
         if os.getpid() == self._process:
@@ -181,10 +179,10 @@ class Writer:
 
 
 def _write(fd: int, view: memoryview, offset: int, block: int) -> int:
-    """All of it, in steps of whole blocks; returns where it ends.
+    """Write all of `view` in whole blocks. Returns the end offset.
 
-    A direct write that goes on within a block is refused, and that would hide why the one before
-    it was short.
+    After a short direct write, continuing inside a block would fail with an error that hides the
+    real cause.
     """
     was_stuck = False
     while len(view):
@@ -217,7 +215,7 @@ def _flush(fd: int, flush: int) -> None:
 
 
 def _aligned(views: list[memoryview]) -> memoryview:
-    """The bytes of `views` at an address that O_DIRECT takes, filled up with zeros."""
+    """A copy of `views`, aligned for O_DIRECT and padded with zeros."""
     import mmap
 
     count = sum(map(len, views))
