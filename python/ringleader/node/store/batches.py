@@ -14,11 +14,11 @@ Args: TypeAlias = Annotated[list[bytes], msgspec.Meta(min_length=1)]
 Commands: TypeAlias = Annotated[list[Args], msgspec.Meta(max_length=BATCH_COMMANDS_MAX)]
 Now: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=CLOCK_MS_MAX)]
 
-#: What `decoded` raises for bytes that are no batch.
+#: The errors that `decoded` raises for an invalid batch.
 BAD_BATCH: Final = (msgspec.DecodeError, ValueError, RecursionError)
 
 _encode = msgspec.msgpack.Encoder().encode
-#: As `decode_batch`, with errors of its own.
+#: Like `decode_batch`, but raises `BAD_BATCH`.
 decoded = msgspec.msgpack.Decoder(tuple[Now, Commands]).decode
 
 
@@ -26,18 +26,17 @@ def encode_batch(now_ms: int, commands: Sequence[Sequence[bytes]]) -> bytes:
     """The payload of one log entry.
 
     Args:
-        now_ms: the leader's clock, in ms since 1970; a clock that is out of its mind counts as 0,
-            or as `CLOCK_MS_MAX`.
-        commands: each with all its arguments, the name first; none at all: time passes.
+        now_ms: the leader's clock, in ms since 1970; clamped to 0 ... `CLOCK_MS_MAX`.
+        commands: each with its name and arguments.  An empty batch only advances the time.
     """
     return _encode((max(0, min(now_ms, CLOCK_MS_MAX)), commands))
 
 
 def decode_batch(payload: bytes) -> tuple[int, list[list[bytes]]]:
-    """What `encode_batch` made a payload of.
+    """The inverse of `encode_batch`.
 
     Raises:
-        FormatError: it is no batch, or exceeds `ringleader.limits`.
+        FormatError: the payload is not a batch, or exceeds `ringleader.limits`.
     """
     try:
         return decoded(payload)

@@ -1,7 +1,7 @@
-"""The table of data commands: what each is called, takes and does.
+"""The table of data commands: their names, arguments and functions.
 
-The store runs them; a session checks them (`check`), and a router sends them to the shard of their
-keys (`keys_of`).
+A session checks a command (`has_arity`, `check_sizes`), a router sends it to the shard of its keys
+(`keys_of`), and the store runs it.
 """
 
 from __future__ import annotations
@@ -31,15 +31,14 @@ class Command:
     """One command.
 
     name        in upper case.
-    arity       how many arguments, the name among them; -n: at least n.
+    arity       number of arguments, including the name; -n: at least n.
     flags       "write" or "read"; "fast": O(1) or nearly; "denyoom": may make the store larger, and
                 is refused when there is no memory left; "internal": not for clients.
-    first_key, last_key, step   where its keys stand, as in COMMAND INFO; last_key -1 is the last
+    first_key, last_key, step   positions of its keys, as in COMMAND INFO; last_key -1 is the last
                 argument, and 0, 0, 0 is a command without keys.
-    run         does it, on a store, and returns the reply; raises `CommandError` having changed
-                nothing.
+    run         executes it and returns the reply, or raises `CommandError` and changes nothing.
     is_write    whether it may change the store.
-    denyoom     see `flags`; of EXEC see `may_grow`.
+    denyoom     see `flags`; for EXEC, see `may_grow`.
     """
 
     __slots__ = (
@@ -85,7 +84,7 @@ def _table(*rows: tuple[str, int, str, int, int, int, Run]) -> dict[bytes, Comma
     return {row[0].encode(): Command(row[0].encode(), *row[1:]) for row in rows}
 
 
-#: What clients may send, by name in upper case.
+#: The commands of clients, by name in upper case.
 COMMANDS: Final = _table(
     ("APPEND", 3, "write denyoom fast", 1, 1, 1, strings.append),
     ("DBSIZE", 1, "read fast", 0, 0, 0, generic.dbsize),
@@ -143,7 +142,7 @@ COMMANDS: Final = _table(
     ("UNLINK", -2, "write fast", 1, -1, 1, generic.delete),
 )
 
-#: What nodes send each other besides: see `ringleader.node.store.internal`.
+#: The commands that only nodes send: see `ringleader.node.store.internal`.
 INTERNAL: Final = _table(
     ("EXEC", 3, "write internal", 0, 0, 0, internal.exec_),
     ("LOCK.EXTEND", 5, "write fast internal", 1, 1, 1, internal.lock_extend),
@@ -155,13 +154,13 @@ INTERNAL: Final = _table(
 )
 
 _ALL: Final = COMMANDS | INTERNAL
-#: All of them, by their two most usual spellings.
+#: All commands, by name in upper and in lower case.
 KNOWN: Final = _ALL | {name.lower(): command for name, command in _ALL.items()}
 _spellings: dict[bytes, Command] = dict(COMMANDS)
 
 
 def lookup(name: bytes) -> Command | None:
-    """The command that a client calls so, in any case of letters; None: there is no such one."""
+    """The client command of this name, ignoring case; None if there is none."""
     command = _spellings.get(name)
     if command is None:
         command = COMMANDS.get(name.upper())
@@ -171,7 +170,7 @@ def lookup(name: bytes) -> Command | None:
 
 
 def find(name: bytes) -> Command | None:
-    """As `lookup`, of all commands, the internal ones among them."""
+    """Like `lookup`, but includes the internal commands."""
     return _ALL.get(name.upper())
 
 
@@ -186,7 +185,7 @@ def check_arity(command: Command, args: list[bytes]) -> None:
     """Refuse a wrong number of arguments.
 
     Raises:
-        CommandError: as Redis words it.
+        CommandError: with Redis's error text.
     """
     if not has_arity(command, args):
         raise wrong_arity(args)
@@ -196,7 +195,7 @@ def check_sizes(command: Command, args: list[bytes]) -> None:
     """Refuse keys, values and commands beyond `ringleader.limits`; O(arguments).
 
     Raises:
-        CommandError: with what is too long.
+        CommandError: one of them is too long.
     """
     total = sum(map(len, args))
     if total <= STORE_KEY_BYTES_MAX:
@@ -210,7 +209,7 @@ def check_sizes(command: Command, args: list[bytes]) -> None:
 
 
 def may_grow(command: Command, args: list[bytes]) -> bool:
-    """Whether a command may make the store larger; a transaction, if one of its commands may."""
+    """Whether a command, or any command of a transaction, may make the store larger."""
     if command.name != b"EXEC":
         return command.denyoom
     try:
@@ -222,8 +221,7 @@ def may_grow(command: Command, args: list[bytes]) -> bool:
 
 
 def keys_of(command: Command, args: list[bytes]) -> list[bytes]:
-    """The keys among the arguments, in order, repeated ones too; none for EXEC, which has them
-    inside.
+    """The keys among the arguments, in order, with duplicates.  Empty for EXEC: it nests its keys.
 
     Raises:
         CommandError: the number of arguments is wrong.

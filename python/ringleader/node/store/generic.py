@@ -40,7 +40,7 @@ def type_(store: Store, args: list[bytes]) -> Reply:
 
 
 def _expire(store: Store, args: list[bytes], absolute: bool, unit_ms: int) -> Reply:
-    """EXPIRE key time [NX | XX] [GT | LT] and its kin."""
+    """EXPIRE key time [NX | XX] [GT | LT], and its variants."""
     options = set()
     for text in args[3:]:
         option = text.upper()
@@ -129,7 +129,7 @@ def keys(store: Store, args: list[bytes]) -> Reply:
 
 
 def randomkey(store: Store, args: list[bytes]) -> Reply:
-    """Any key: a read, answered by one node, so that chance does no harm here.  O(keys)."""
+    """A random key.  Only one node answers a read, so replicas cannot diverge.  O(keys)."""
     count = len(store.data) - store.hidden_count()
     if not count:
         return None
@@ -140,8 +140,8 @@ def randomkey(store: Store, args: list[bytes]) -> Reply:
 def scan(store: Store, args: list[bytes]) -> Reply:
     """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]
 
-    A cursor is a position in the order of the keys' 48-bit hashes, and so means the same on every
-    replica.  What is there from the first call to the last is returned.
+    A cursor is a position in the order of the keys' 48-bit hashes, so it is valid on every replica.
+    Every key that exists during the whole scan is returned.
     """
     cursor = _cursor(args[1])
     pattern = kind = None

@@ -1,4 +1,4 @@
-"""The patterns of KEYS and SCAN: * ? [a-z] [^a-z], and \\ before a character that means itself."""
+"""The patterns of KEYS and SCAN: * ? [a-z] [^a-z], and \\ to escape a character."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from ringleader.node.replies import CommandError
 
 @lru_cache(PATTERNS_KEPT_MAX)
 def matcher(pattern: bytes) -> Callable[[bytes], object]:
-    """A function that gives something true for keys that match the whole of `pattern`.
+    """A function that tests whether a key matches the whole of `pattern`.
 
-    Each "*" takes as little as lets the text up to the next "*" follow, and never tries again: what
-    matches at all matches so.  The cost is O(key * pattern).
+    Each "*" takes the shortest match that lets the text up to the next "*" follow.  This misses no
+    match and needs no backtracking.  The cost is O(key * pattern).
 
     Raises:
         CommandError: the pattern is longer than `PATTERN_BYTES_MAX`.
@@ -33,7 +33,7 @@ def matcher(pattern: bytes) -> Callable[[bytes], object]:
 
 
 def _runs(pattern: bytes) -> list[bytes]:
-    """The regular expressions of what stands between the stars."""
+    """The regular expressions for the parts between the stars."""
     runs: list[list[bytes]] = [[]]
     at, end = 0, len(pattern)
     while at < end:

@@ -1,4 +1,4 @@
-"""Commands on hashes, which are dicts of bytes.  One without fields does not exist."""
+"""Commands on hashes, which are dicts of bytes.  An empty hash is deleted."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ NOT_FLOAT: Final = "ERR hash value is not a float"
 
 
 def _set_pairs(store: Store, args: list[bytes]) -> int:
-    """Set the fields of HSET and HMSET; how many are new."""
+    """Set the fields of HSET and HMSET.  Returns the number of new ones."""
     if len(args) % 2:
         raise wrong_arity(args)
     fields = store.hash_to_write(args[1])

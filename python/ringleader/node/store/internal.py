@@ -1,4 +1,4 @@
-"""Commands that nodes send each other and clients cannot.
+"""Commands that only nodes can send.
 
     WATCH key [key ...]             a version, to be given to EXEC
     EXEC watches commands           a list of replies, or NULL_ARRAY: a watched key was modified
@@ -6,13 +6,13 @@
     LOCK.EXTEND key token ms replace
     LOCK.REACQUIRE key token ms
     SLOT.COUNT slot                 how many keys the slot has, for CLUSTER COUNTKEYSINSLOT
-    SLOT.KEYS slot count            so many of them, for CLUSTER GETKEYSINSLOT
+    SLOT.KEYS slot count            up to `count` of them, for CLUSTER GETKEYSINSLOT
 
-An optimistic transaction survives a change of leaders, because its marks are replicated: WATCH
-arms keys, and a command that modifies an armed key, or its expiry, gives it a new mark.  A key that
-has a mark later than the version, or is armed no more, fails the EXEC.  Keys are armed for
-`WATCH_MS`, whatever becomes of the client; where too many are, those armed the longest ago make
-room: so nobody can keep others from watching.
+An optimistic transaction survives a leader change, because its marks are replicated.  WATCH *arms*
+keys.  When an armed key or its expiry is modified, the key gets a new *mark*.  EXEC fails if a
+key's mark is later than the version, or if the key is no longer armed.  Keys stay armed for
+`WATCH_MS`, even if the client disconnects.  At the limit the oldest are disarmed, so that no client
+can keep others from watching.
 """
 
 from __future__ import annotations
@@ -52,10 +52,10 @@ def exec_args(
 
 
 def exec_parts(args: Sequence[bytes]) -> tuple[list[tuple[bytes, int]], list[list[bytes]]]:
-    """What `exec_args` made an EXEC of.
+    """The inverse of `exec_args`.
 
     Raises:
-        FormatError: it is no such EXEC.
+        FormatError: the arguments are invalid.
     """
     try:
         watches, commands = _decode_watches(args[1]), _decode_commands(args[2])
@@ -74,14 +74,14 @@ def watch(store: Store, args: list[bytes]) -> Reply:
         store.disarm(excess)
         fresh = keys - armed.keys()
     if fresh:
-        # Nobody saw what became of them before: a version of then is void.
+        # Earlier changes of these keys were not tracked, so older versions must fail.
         store.mark += 1
     for key in args[1:]:
         if key in fresh:
             armed[key] = store.mark
         else:
             until.pop(key, None)
-        until[key] = store.now + WATCH_MS  # which keeps them in the order of this moment
+        until[key] = store.now + WATCH_MS  # keeps the dict sorted by this time
     return store.mark
 
 
@@ -112,7 +112,7 @@ def lock_release(store: Store, args: list[bytes]) -> Reply:
 
 
 def _expire_in(store: Store, args: list[bytes], more_ms: int) -> Reply:
-    """PEXPIRE by the third argument and `more_ms` together."""
+    """PEXPIRE by the third argument plus `more_ms`."""
     moment = store.now + integer(args[3]) + more_ms
     if not INT64_MIN <= moment <= INT64_MAX:
         raise CommandError("ERR invalid expire time in 'pexpire' command")

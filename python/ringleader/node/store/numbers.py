@@ -1,11 +1,11 @@
-"""Numbers as Redis reads and prints them, on every machine alike.
+"""Numbers as Redis parses and prints them, with the same results on every machine.
 
 Integers have 64 bits and one spelling: no sign "+", no leading zeros, no blanks.
 
-Floats of INCRBYFLOAT are C's `long double` on x86-64, where Redis runs: a sign, 64 bits of
-mantissa, 15 of exponent.  Other machines have other long doubles, and replicas must agree to the
-last digit; so they are computed here in integers: a `LongDouble` is mantissa * 2**exponent, every
-result is rounded to the nearest one, ties to even, as the x87 does.
+The floats of INCRBYFLOAT are C's `long double` as Redis has it on x86-64: a sign, 64 bits of
+mantissa, 15 of exponent.  Other machines have other long doubles, but replicas must agree to the
+last digit.  So this module computes with integers.  A `LongDouble` is mantissa * 2**exponent.
+Every result is rounded to nearest, ties to even, as on the x87.
 """
 
 from __future__ import annotations
@@ -34,16 +34,16 @@ def parse_int(text: bytes) -> int | None:
 
 # --- long doubles ------------------------------------------------------------------------------
 
-#: (mantissa, exponent) of a finite number; None stands for one that is infinite.
+#: (mantissa, exponent) of a finite number; None is infinity.
 LongDouble: TypeAlias = "tuple[int, int] | None"
 
 MANTISSA_BITS: Final = 64
-#: Of the unit of the last place: the largest finite number is (2**64 - 1) * 2**EXPONENT_MAX.
+#: Exponents of the last bit: the largest finite number is (2**64 - 1) * 2**EXPONENT_MAX.
 EXPONENT_MAX: Final = 16320
 EXPONENT_MIN: Final = -16445
-#: No text of more bytes is a number.
+#: Longer texts are not numbers.
 FLOAT_TEXT_BYTES_MAX: Final = 5 * 1024 - 1
-#: Past these powers of ten every number of FLOAT_TEXT_BYTES_MAX digits is infinite, or nothing.
+#: Beyond these powers of ten, every number of FLOAT_TEXT_BYTES_MAX digits is infinite or 0.
 _TENS_MAX: Final = 4932 + FLOAT_TEXT_BYTES_MAX
 _TENS_MIN: Final = -4951 - FLOAT_TEXT_BYTES_MAX
 
@@ -94,10 +94,10 @@ def _nearest(numerator: int, denominator: int, exponent: int) -> int:
 
 
 def parse_long_double(text: bytes) -> LongDouble:
-    """What strtold() makes of `text`, when it takes all of it.
+    """Parse all of `text`, as strtold() does.
 
     Raises:
-        ValueError: `text` is no number, or not a number, or out of range.
+        ValueError: `text` is invalid, NaN, or out of range.
     """
     if not text or len(text) > FLOAT_TEXT_BYTES_MAX:
         raise ValueError("no number")
@@ -132,7 +132,7 @@ def parse_long_double(text: bytes) -> LongDouble:
 
 
 def _whole(digits: bytes, base: int) -> int:
-    """The integer of hexadecimal (base 2) or decimal digits, of which int() refuses over 4300."""
+    """Parse hexadecimal (base 2) or decimal digits.  int() refuses over 4300 decimal ones."""
     if base == 2:
         return int(digits, 16)
     if len(digits) <= 4000:
@@ -144,7 +144,7 @@ def _whole(digits: bytes, base: int) -> int:
 
 
 def _clamped(power: bytes | None) -> int:
-    """An exponent, kept near the range in which it makes a difference."""
+    """Parse an exponent.  Huge ones are clamped, which does not change the result."""
     if power is None:
         return 0
     if len(power) > 8:
@@ -155,7 +155,7 @@ def _clamped(power: bytes | None) -> int:
 
 
 def add_long_doubles(a: LongDouble, b: LongDouble) -> LongDouble:
-    """Their sum; None when it is infinite or not a number."""
+    """The sum; None if it is infinite or NaN."""
     if a is None or b is None:
         return None
     low = min(a[1], b[1])
@@ -167,7 +167,7 @@ def add_long_doubles(a: LongDouble, b: LongDouble) -> LongDouble:
 
 
 def format_long_double(value: tuple[int, int]) -> bytes:
-    """As printf("%.17Lf") prints it, without the zeros at the end: 17 places, ties to even."""
+    """Like printf("%.17Lf"), without trailing zeros: 17 places, ties to even."""
     mantissa, exponent = value
     magnitude = abs(mantissa)
     scaled = _nearest(magnitude * 10**17 << max(exponent, 0), 1 << max(-exponent, 0), 0)
@@ -179,7 +179,7 @@ def format_long_double(value: tuple[int, int]) -> bytes:
 
 
 def _decimal(number: int) -> bytes:
-    """str(), which refuses more than 4300 digits, by parts."""
+    """Like str(), but without its limit of 4300 digits."""
     parts = []
     while number.bit_length() > 13_000:
         number, rest = divmod(number, 10**3900)

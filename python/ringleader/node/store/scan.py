@@ -1,8 +1,8 @@
 """The order in which SCAN walks through the keys: by a 48-bit hash.
 
-Sorting all keys takes time, so an index is made once and used while a scan goes on.  Keys that come
-later are kept beside it; keys that are gone stay in it and are passed over.  When there are too
-many of either, or nobody has scanned for a while, it is dropped.
+Sorting all keys is slow, so a scan builds an index once and reuses it.  New keys are kept in a
+separate list.  Deleted keys stay in the index and are skipped.  The index is dropped if there are
+too many of either, or after a minute without a SCAN.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from ringleader import hashing
 HASH_BITS: Final = 48
 HASH_END: Final = 2**HASH_BITS
 _SHIFT: Final = 64 - HASH_BITS
-#: Keys beside the index, beyond a sixteenth of those inside.
+#: Limit of new keys: this many, plus a sixteenth of the index.
 _ADDED_MAX: Final = 1024
-#: Machine time after the last SCAN, in ms.
+#: How long the index is kept after the last SCAN, in ms of the store's time.
 _IDLE_MS: Final = 60_000
 
 
 class ScanIndex:
-    """The keys there are, by hash.
+    """The keys, sorted by hash.
 
-    added       keys that came since and are not yet hashed; whoever makes a new key appends it.
+    added       new keys that are not hashed yet.  Code that creates a key appends it.
     used_ms     the clock at the last SCAN.
     """
 
@@ -42,13 +42,13 @@ class ScanIndex:
             order = hashes.argsort()
             self._hashes = hashes[order].tolist()
             self._keys = [listed[at] for at in order.tolist()]
-        #: (hash, key) of those that came since, sorted.
+        #: (hash, key) of the new keys, sorted.
         self._later: list[tuple[int, bytes]] = []
         self.added: list[bytes] = []
         self.used_ms = now_ms
 
     def is_useful(self, key_count: int, now_ms: int) -> bool:
-        """Whether it is still worth what it holds."""
+        """Whether the index is still worth its memory."""
         room = _ADDED_MAX + self._count // 16
         return (
             len(self.added) + len(self._later) <= room
@@ -57,10 +57,10 @@ class ScanIndex:
         )
 
     def step(self, present: Collection[bytes], cursor: int, count: int) -> tuple[int, list[bytes]]:
-        """Look at `count` keys from `cursor` on: the next cursor (0: that was all), the keys.
+        """Visit `count` keys from `cursor` on.  Returns the next cursor (0: done) and the keys.
 
-        Keys of one hash come together, even if they are more.  O(count), and a sort of what was
-        added.
+        Keys with the same hash are returned together, even beyond `count`.  O(count), plus sorting
+        the new keys.
         """
         if self.added:
             self._later += [(hashing.xxh3_64(key) >> _SHIFT, key) for key in self.added]
@@ -78,7 +78,7 @@ class ScanIndex:
             first = bisect_left(later, (cursor, b""))
             last = bisect_left(later, (following, b""))
             if last - first > count:
-                # Stop where `count` of the later ones are seen, or there the others stop.
+                # Stop after `count` new keys, and cut the indexed keys at the same hash.
                 last = bisect_left(later, (later[first + count - 1][0] + 1, b""))
                 following = later[last - 1][0] + 1
                 found = self._keys[start : bisect_left(self._hashes, following, start)]

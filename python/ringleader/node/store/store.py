@@ -2,21 +2,21 @@
 
 Rules:
 
-    S1  Deterministic.  `apply` looks at no clock and no chance: stores that apply the same entries
-        are equal, replies too.  Time is `now`, which the entries bring, and never goes back.
+    S1  `apply` is deterministic: it uses no clock and no randomness.  The same entries give the
+        same state and replies.  Time is `now`, which comes from the entries and never goes back.
     S2  An entry is a batch: the leader's clock, and commands.  It is applied whole, before anything
         is read.
-    S3  A key with an expiry <= now does not exist for anybody.  It is removed when the batch that
-        brings `now` begins; of very many (`EXPIRED_KEYS_MAX`) the later ones are removed by the
-        batches that follow, or before a command changes them, and are hidden meanwhile.  So is
-        what is due by the clock of a reader that is ahead of `now` (`read`).
+    S3  A key with an expiry <= now is invisible.  Each batch first removes up to `EXPIRED_KEYS_MAX`
+        such keys.  The others are hidden until a later batch removes them, or a command that would
+        change them.  If a reader's clock is ahead of `now`, keys that are due by that clock are
+        hidden too (`read`).
     S4  A command that answers an error has changed nothing.
-    S5  Bytes that are no batch change nothing and are answered by an error, on every replica alike.
+    S5  An invalid batch changes nothing and gets the same error on every replica.
 
-Values are bytes, or dicts of bytes for hashes, in a mapping of C (`ringleader.kernels.keyspace`)
-that takes half of a dict's memory and sets a batch of plain SETs in one call, without making an
-object of anything.  Expiries stand in a dict of their own, and in a heap whose items count only
-while they agree with that dict.
+Values are bytes, or dicts of bytes for hashes.  They are in a C table (`kernels.keyspace`), which
+takes half of a dict's memory and applies a batch of plain SETs in one call, without creating
+objects.  Expiries are in a separate dict and in a heap.  A heap item is valid only while it agrees
+with that dict.
 """
 
 from __future__ import annotations
@@ -52,17 +52,17 @@ _WRONG_TYPE_REPLY: Final = ReplyError(WRONG_TYPE)
 _NEVER: Final = 2**63
 _SET: Final = (b"SET", b"set")
 _known = KNOWN.get
-#: What a mistake in a command raises.
+#: The errors that a bug in a command raises.
 _MISTAKES: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 
-# What a key, a hash and a field take besides their bytes, as measured.
+# Measured memory overhead of a key, a field and a hash.
 KEY_OVERHEAD_BYTES: Final = 48
 FIELD_OVERHEAD_BYTES: Final = 120
 HASH_OVERHEAD_BYTES: Final = 200
 
 # --- snapshots ---------------------------------------------------------------------------------
 
-#: What a snapshot begins with; then its version, one byte, and the CRC32C of what follows.
+#: A snapshot starts with this, one byte of version, and the CRC32C of the rest.
 SNAPSHOT_MAGIC: Final = b"RLSTORE"
 SNAPSHOT_VERSION: Final = 1
 _HEAD_BYTES: Final = len(SNAPSHOT_MAGIC) + 1 + 4
@@ -89,19 +89,18 @@ _decode_state = msgspec.msgpack.Decoder(_State).decode
 class Store:
     """The keys of one shard.
 
-    now         ms since 1970: the latest clock that an entry brought.  Invariant: never goes back.
-    clock       what a reader takes for the time (TTL): `now`, or its own clock when that is ahead.
+    now         the latest time of any entry, in ms since 1970.  Invariant: never goes back.
+    clock       the current reader's time, for TTL: `now`, or its own clock if that is ahead.
     applied     the index of the last entry applied.
     data        the keys.  Invariant: no empty dict.
     expires     when keys expire, in ms.  Invariant: its keys are in `data`.
-    hash_bytes  what hashes take besides their keys, about.
-    mark        how many modifications of watched keys there have been, and first watchers.
+    hash_bytes  approximate memory of all hashes, without their keys.
+    mark        grows when a watched key is modified, and when new keys are watched.
     armed       watched keys, and the mark of their last modification.  Invariant: <= mark.
-    armed_until when they are watched no more, in ms, in this order.
-    answering   whether `apply` answers: a replica that nobody waits for skips reads.
-    hide_ms     keys with an expiry <= this are there and must not be seen; None: all may be seen.
-                Not None only within `apply` and `read`.
-    faults      entries that were no batch, and commands that failed as none should.
+    armed_until when each watch ends, in ms; earliest first.
+    answering   whether `apply` returns replies.  If not, it skips reads.
+    hide_ms     keys with an expiry <= this are hidden.  Always None outside `apply` and `read`.
+    faults      number of invalid entries, and of commands that hit a bug.
     """
 
     __slots__ = (
@@ -134,7 +133,7 @@ class Store:
         self.answering = True
         self.hide_ms: int | None = None
         self.faults = 0
-        #: (expiry, key): those that `expires` agrees with, and others to be passed over.
+        #: (expiry, key).  Items that disagree with `expires` are outdated, and skipped.
         self._heap: list[tuple[int, bytes]] = []
         self._index: ScanIndex | None = None
 
@@ -177,8 +176,8 @@ class Store:
         return replies if self.answering else None
 
     def _set_batch(self, payload: bytes) -> list[Reply] | None:
-        """Apply a batch that is nothing but `SET key value`, if no key has to expire for it; the
-        replies, or None: nothing was done."""
+        """Fast path for a batch of only `SET key value`, if no key is due.  Returns the replies, or
+        None if nothing was done."""
         heap, expires = self._heap, self.expires
         latest = heap[0][0] - 1 if heap else CLOCK_MS_MAX
         if latest < self.now:
@@ -203,12 +202,12 @@ class Store:
         self.clock = self.now
 
     def _set(self, args: list[bytes]) -> Reply:
-        """Most commands there are: SET key value."""
+        """The most common command: SET key value."""
         self.set(args[1], args[2])
         return OK
 
     def _tidy(self) -> None:
-        """Drop what has become too large for its use."""
+        """Compact the heap and drop the SCAN index, if they waste memory."""
         heap, expires = self._heap, self.expires
         if len(heap) > 2 * len(expires) + 1024:
             heap[:] = [(moment, key) for key, moment in expires.items()]
@@ -282,12 +281,12 @@ class Store:
             return self._mistake(error)
 
     def _mistake(self, error: Exception) -> ReplyError:
-        """A command failed as none should: every replica fails alike, better than to stop all."""
+        """Answer a command that hit a bug.  Raising would stop every replica at this entry."""
         self.faults += 1
         return ReplyError(f"ERR internal error: {type(error).__name__}")
 
     def _read_hiding(self, args: list[bytes], clock: int) -> Reply:
-        """`read` where some key may be due."""
+        """`read`, when a key may be due."""
         self.clock = clock
         command = find(args[0])
         if command is None or command.is_write:
@@ -303,7 +302,7 @@ class Store:
         if not hidden:
             return self._read(args)
         view = Store()
-        # What else there is to see: of commands on several keys none asks for their expiries.
+        # Copy the visible keys.  No command on several keys reads their expiries.
         for key in keys:
             if key in self.data and key not in hidden:
                 view.data[key] = self.data[key]
@@ -312,8 +311,8 @@ class Store:
         return reply
 
     def is_due(self, command: Command, args: list[bytes], wall_ms: int) -> bool:
-        """Whether a key that the command reads has an expiry <= wall_ms, and so must be removed
-        through the log before the leader answers; for a command on all keys, whether any has.
+        """Whether a key that the command reads has an expiry <= wall_ms.  The leader must then
+        remove it through the log before it answers.  A command without keys reads all keys.
         """
         heap = self._heap
         if not heap or heap[0][0] > wall_ms:
@@ -331,17 +330,17 @@ class Store:
 
     @property
     def count(self) -> int:
-        """How many keys there are."""
+        """The number of keys."""
         return len(self.data)
 
     @property
     def size(self) -> int:
-        """Bytes that keys and values take, about."""
+        """Approximate memory of keys and values, in bytes."""
         return self.data.byte_count + KEY_OVERHEAD_BYTES * len(self.data) + self.hash_bytes
 
     @property
     def next_due_ms(self) -> int | None:
-        """When the next key expires; None: none does."""
+        """When the next key expires; None if no key has an expiry."""
         heap, expires = self._heap, self.expires
         while heap:
             moment, key = heap[0]
@@ -351,17 +350,17 @@ class Store:
         return None
 
     def is_hidden(self, key: bytes) -> bool:
-        """Whether the reader of this moment must not see a key that is there."""
+        """Whether a stored key is hidden from the current reader."""
         return self.hide_ms is not None and self.expires.get(key, _NEVER) <= self.hide_ms
 
     def hidden_count(self) -> int:
-        """How many keys the reader of this moment must not see; O(keys that expire) if any."""
+        """The number of keys hidden from the current reader; O(keys with an expiry) if any."""
         if self.hide_ms is None:
             return 0
         return sum(moment <= self.hide_ms for moment in self.expires.values())
 
     def keys_in_slot(self, slot: int) -> list[bytes]:
-        """The keys of a slot that the reader of this moment may see; O(keys)."""
+        """The keys of a slot that the current reader may see; O(keys)."""
         if not self.data:
             return []
         keys = list(self.data)
@@ -369,7 +368,7 @@ class Store:
         return [key for key in found if not self.is_hidden(key)]
 
     def scan_index(self) -> ScanIndex:
-        """The order of SCAN; O(keys log keys) when it has to be made."""
+        """The index for SCAN; O(keys log keys) if it has to be built."""
         index = self._index
         if index is None or not index.is_useful(len(self.data), self.clock):
             index = self._index = ScanIndex(self.data, self.clock)
@@ -377,14 +376,13 @@ class Store:
         return index
 
     def drop_idle(self, clock_ms: int) -> None:
-        """Drop the order of SCAN if nobody has asked for it in a while; called now and then, for a
-        store to which nobody writes."""
+        """Drop an unused SCAN index.  Also called periodically, for stores without writes."""
         if self._index is not None and not self._index.is_useful(
             len(self.data), max(self.now, clock_ms)
         ):
             self._index = None
 
-    # --- what commands are made of -------------------------------------------------------------
+    # --- building blocks of commands -----------------------------------------------------------
 
     def string(self, key: bytes) -> bytes | None:
         """The string under a key.
@@ -409,8 +407,8 @@ class Store:
         return value  # type: ignore[return-value]
 
     def hash_to_write(self, key: bytes) -> dict[bytes, bytes]:
-        """The hash under a key, made when there is none: the caller puts a field into it, by
-        `put_field`, and calls `touched`.
+        """The hash under a key, created if missing.  The caller must call `put_field` and
+        `touched`.
 
         Raises:
             CommandError: it holds a string.
@@ -454,7 +452,7 @@ class Store:
         self.expires.pop(key, None)
 
     def remove(self, key: bytes) -> bool:
-        """Remove a key; whether it was there."""
+        """Remove a key.  Returns whether it existed."""
         old = self.data.pop(key, None)
         if old is None:
             return False
@@ -465,9 +463,9 @@ class Store:
         return True
 
     def expire_at(self, key: bytes, moment: int) -> None:
-        """Let a key that is there expire at `moment`, in ms: at once if that is not after `now`.
+        """Set the expiry of an existing key, in ms.  If `moment` <= `now`, remove the key.
 
-        No moment is beyond `INT64_MAX`: commands refuse such ones, and a snapshot cannot hold them.
+        `moment` is clamped to `INT64_MAX`: commands refuse more, and a snapshot cannot hold more.
         """
         moment = min(moment, INT64_MAX)
         if moment <= self.now:
@@ -480,7 +478,7 @@ class Store:
             self.touched(key)
 
     def persist(self, key: bytes) -> bool:
-        """Let a key not expire; whether it would have."""
+        """Remove a key's expiry.  Returns whether it had one."""
         if self.expires.pop(key, None) is None:
             return False
         if key in self.armed:
@@ -488,7 +486,7 @@ class Store:
         return True
 
     def touched(self, key: bytes) -> None:
-        """A key was modified: every writer says so, here or by the methods above."""
+        """Record a modification for WATCH.  Every write calls this, or a method above that does."""
         if key in self.armed:
             self.mark += 1
             self.armed[key] = self.mark
@@ -496,7 +494,7 @@ class Store:
     # --- time ----------------------------------------------------------------------------------
 
     def _expire(self) -> None:
-        """Remove the keys whose time has come, the earliest first, `EXPIRED_KEYS_MAX` at most."""
+        """Remove up to `EXPIRED_KEYS_MAX` expired keys, earliest first."""
         heap, expires, now = self._heap, self.expires, self.now
         room = EXPIRED_KEYS_MAX
         while heap and heap[0][0] <= now:
@@ -509,17 +507,17 @@ class Store:
             heappop(heap)
 
     def drop_due(self, key: bytes) -> None:
-        """Remove a key whose time has come, if it is still there."""
+        """Remove a key if it has expired."""
         if self.expires.get(key, _NEVER) <= self.now:
             self.remove(key)
 
     def disarm(self, count: int) -> None:
-        """Forget so many of the watched keys, those first whose watch ends first."""
+        """Forget the `count` watched keys whose watches end first."""
         for key in list(islice(self.armed_until, count)):
             del self.armed_until[key], self.armed[key]
 
     def _disarm(self) -> None:
-        """Forget who was watched long enough; they stand in this order."""
+        """Forget the keys whose watches have ended.  They are first in the dict."""
         until = self.armed_until
         while until:
             key = next(iter(until))
@@ -548,7 +546,7 @@ class Store:
         """Replace the state by that of a snapshot.
 
         Raises:
-            FormatError: it is none, or damaged; the state stays as it was.
+            FormatError: the snapshot is invalid or damaged.  The state is unchanged.
             VersionError: a newer version of ringleader made it.
         """
         data = source.read(0, source.total_bytes)
@@ -583,7 +581,7 @@ class Store:
 
 
 def _hash_size(value: Value | None) -> int:
-    """What a value takes besides its key if it is a hash; O(fields)."""
+    """Memory of a hash without its key; 0 for other values.  O(fields)."""
     if not isinstance(value, dict):
         return 0
     total = sum(map(len, value)) + sum(map(len, value.values()))
@@ -591,7 +589,7 @@ def _hash_size(value: Value | None) -> int:
 
 
 def _check_state(state: _State, keys: keyspace.Keyspace) -> None:
-    """The invariants of `Store`, before a snapshot takes the place of what is there."""
+    """Check the invariants of `Store` before a snapshot replaces the state."""
     if not all(key in keys for key in state.expires):
         raise FormatError("a damaged snapshot: a key that is not there expires")
     if not all(keys.dicts()):

@@ -1,4 +1,4 @@
-"""Commands on strings.  Each takes the store and all arguments, the command's name among them."""
+"""Commands on strings.  Each takes the store and all arguments, including the command's name."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ _TIMES: Final = {
 
 
 def expiry(store: Store, args: list[bytes], text: bytes, absolute: bool, unit_ms: int) -> int:
-    """The moment, in ms, at which a key is to expire, which must not be 0 or before."""
+    """When a key is to expire, in ms.  The time in `text` must be positive."""
     number = integer(text)
     if number > 0:
         moment = number * unit_ms
@@ -213,7 +213,7 @@ def _add(store: Store, key: bytes, amount: int) -> Reply:
     else:
         start = parse_int(old) if old.__class__ is bytes else None
         if start is None:
-            store.string(key)  # which refuses a hash in words of its own
+            store.string(key)  # raises WRONGTYPE for a hash
             raise CommandError(NOT_INTEGER)
         total = start + amount
     if not INT64_MIN <= total <= INT64_MAX:
@@ -250,7 +250,7 @@ def incrbyfloat(store: Store, args: list[bytes]) -> Reply:
 
 
 def long_double(text: bytes, not_float: str) -> LongDouble:
-    """A float; `not_float` is the error when it is none."""
+    """Parse a float.  `not_float` is the error text if that fails."""
     try:
         return parse_long_double(text)
     except ValueError:
@@ -258,7 +258,7 @@ def long_double(text: bytes, not_float: str) -> LongDouble:
 
 
 def sum_of_floats(start: LongDouble, amount: LongDouble) -> bytes:
-    """The text of a float that was increased."""
+    """The sum of two floats, as text."""
     total = add_long_doubles(start, amount)
     if total is None:
         raise CommandError(INFINITE)
