@@ -1,1 +1,1 @@
-"""Consensus groups, and the way of a command to the leader of its own."""
+"""Consensus groups, and the routing of commands to their leaders."""

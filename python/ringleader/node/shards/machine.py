@@ -1,7 +1,7 @@
-"""What a shard replicates: any state machine that executes batches of commands.
+"""The interface of a shard's state machine, which executes batches of commands.
 
-`store.Store` is one.  A shard and a router know no command: they ask its machine, and the table of
-commands that goes with it.
+`store.Store` implements it.  Shards and routers know no commands: they ask the machine and its
+table of commands.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from ringleader.consensus import driver
 
 
 class Command(Protocol):
-    """A command, as far as its way to the machine depends on it.
+    """The part of a command that routing needs.
 
     is_write    whether it may change the machine: then it goes through the log.
     """
@@ -35,11 +35,11 @@ class Commands(Protocol):
 
 
 class Machine(driver.StateMachine, Protocol):
-    """A state machine with a time of its own.
+    """A state machine with its own time.
 
-    now         the latest time that a batch brought, in ms since 1970; it never goes back.
+    now         the latest time of any batch, in ms since 1970; it never goes back.
     answering   whether `apply` has to return replies; the shard sets it.
-    expires     what ends by itself, at a time.  Empty: no read depends on the time.
+    expires     the items that have an expiry.  If empty, no read depends on the time.
     """
 
     answering: bool
@@ -50,17 +50,17 @@ class Machine(driver.StateMachine, Protocol):
     def expires(self) -> Sized: ...
     @property
     def count(self) -> int:
-        """How many keys, or whatever else it keeps, there are."""
+        """The number of keys or other items."""
         ...
 
     @property
     def size(self) -> int:
-        """Bytes that they take, about."""
+        """Approximate memory of the items, in bytes."""
         ...
 
     @property
     def next_due_ms(self) -> int | None:
-        """When something ends next; a batch without commands brings that about."""
+        """When the next item expires.  An empty batch is enough to remove it."""
         ...
 
     def encode(self, time_ms: int, commands: list[list[bytes]], /) -> bytes:
@@ -68,14 +68,13 @@ class Machine(driver.StateMachine, Protocol):
         ...
 
     def read(self, args: list[bytes], *, hide_due_ms: int | None = None) -> Any:
-        """The reply to a command that changes nothing; what ends by `hide_due_ms` is hidden."""
+        """The reply to a read.  Items that expire by `hide_due_ms` are hidden."""
         ...
 
     def is_due(self, command: Any, args: list[bytes], wall_ms: int) -> bool:
-        """Whether what the command reads has ended by `wall_ms`, and the machine has yet to hear
-        of it through the log."""
+        """Whether the command reads an item that is due by `wall_ms`, but not yet removed."""
         ...
 
     def drop_idle(self, clock_ms: int) -> None:
-        """Free what nobody has used in a while; called several times a second."""
+        """Free unused caches.  Called several times a second."""
         ...

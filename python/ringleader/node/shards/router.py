@@ -1,21 +1,20 @@
-"""Where a command is executed: here, on the shard's leader, or later.
+"""Decides where a command is executed: here, on the shard's leader, or later.
 
-A `Router` gives each command of the clients of this node to the leader of its shard.  While no
-leader is known or reachable, commands wait here, in order, each until its deadline.  What becomes
-of a command whose leader is lost on the way:
+A `Router` sends each command of this node's clients to the leader of its shard.  While no leader is
+known or reachable, commands wait here, in order, until their deadlines.  If the leader is lost
+before it answers:
 
-    it certainly was not executed   it is tried again, and when time is out it is refused
-    a read                          it is tried again, unless other commands of its connection
-                                    were on their way with it: then it is refused
+    certainly not executed          retried until its deadline, then refused
+    a read                          retried; but refused if other commands of its connection were in
+                                    flight with it
     a write that may have been      -UNCERTAIN: never a false OK, never a false failure
 
-Between two nodes a command travels as a `Request` on the connection of the nodes; requests of one
-turn share a frame.
+A command travels to another node as a `Request`.  The requests of one turn share a frame.
 
-The commands of one connection take effect in their order on each shard, however often they are
-given back: nothing is given to a shard while something older of the connection waits here, or is
-elsewhere and may come back.  A node that refuses a request refuses all later ones, until the
-router, which knows of the refusal then, begins a new *epoch* of requests to it.
+On each shard, the commands of one connection take effect in order, however often they are refused.
+A command is held back while an older one of its connection waits here, or is elsewhere and may be
+refused.  After a node refuses a request, it refuses all later ones, until the router has seen the
+refusal and begins a new *epoch* of requests to that node.
 """
 
 from __future__ import annotations
@@ -43,11 +42,11 @@ UNCERTAIN = ReplyError(
 UNANSWERED = ReplyError("TRYAGAIN the leader was lost before it answered this read")
 FULL = ReplyError("OOM command not allowed when used memory > 'memory_bytes_max'")
 
-#: What `Origin.remote` says of a shard for which no command is on another node.
+#: The default in `Origin.remote`: no command for this shard is on another node.
 _NOT_UNDER_WAY = (0, "", 0)
-#: An epoch that never is: nothing may follow what is under way.
+#: Matches no epoch, so later commands wait for those in flight.
 _BROKEN = -1
-#: More than there will ever be errands.
+#: Larger than the order of any errand.
 _EARLIER = 2**62
 
 
@@ -60,13 +59,13 @@ class Calls(Protocol):
 
 
 class _Errand:
-    """A command that is not executed yet; the waiter of it, too, while the shard here has it.
+    """A command that is not executed yet.  It is also the command's waiter in the local shard.
 
     order       errands of a shard are tried in this order
-    deadline_s  when it is given up, however often it was tried
-    peer        who was asked to execute it; "" while nobody is
-    epoch       in which it was
-    attempt     how often somebody was: an answer to an earlier one comes too late
+    deadline_s  when it is given up; retries do not extend this
+    peer        the node that it was sent to; "" while it is here
+    epoch       the epoch of that request
+    attempt     how often it was sent; answers to earlier attempts are ignored
     """
 
     __slots__ = (
@@ -107,15 +106,15 @@ class _Errand:
 
     @property
     def is_local(self) -> bool:
-        """Whether any replica may answer it: a read of a connection that is READONLY."""
+        """Whether any replica may answer it: a read on a READONLY connection."""
         return self.origin.readonly and not self.command.is_write
 
     def resolve(self, reply: Any) -> None:
-        """The shard here has executed it."""
+        """The local shard has executed the command."""
         self.waiter.resolve(reply)
 
     def answered(self, attempt: int, response: Response) -> None:
-        """The leader's answer, or what is known without one."""
+        """Handle the leader's response, or a local "lost" or "unsent"."""
         router = self.router
         if not self.peer or attempt != self.attempt:
             return  # it was given up before
@@ -142,7 +141,7 @@ class _Errand:
             router.uncertain += 1
             self.waiter.resolve(UNCERTAIN)
         elif count > 1:
-            self.waiter.resolve(UNANSWERED)  # what came after it may have been executed by now
+            self.waiter.resolve(UNANSWERED)  # a retry could see later writes
         else:
             router.park(self)
 
@@ -160,7 +159,7 @@ class _Remote:
     def resolve(self, reply: Any) -> None:
         is_long = reply.__class__ is bytes and len(reply) > PEER_LONG_REPLY_BYTES
         if is_long and self.respond.is_full:
-            self.respond(Response(self.id, "unknown"))  # packing it would be for nothing
+            self.respond(Response(self.id, "unknown"))  # not packed: the reply would be dropped
         else:
             self.respond(Response(self.id, "done", replies.pack(reply), ""))
 
@@ -186,16 +185,16 @@ class _Wait:
 
 
 class Router:
-    """See the module's text.
+    """Routes commands to the leaders of their shards; see the module's docstring.
 
     Args:
-        name: of this node.
-        replicas: of each shard, the names of its nodes, most preferred leader first.
+        name: this node's name.
+        replicas: the nodes of each shard, preferred leader first.
         shard_of_slot: the shard of each of the 16384 slots.
-        commands: those of the shards' machines.
+        commands: the command table of the shards' machines.
         peers: the connections to other nodes.
         clock: see `ringleader.node.shards.shard.Clock`.
-        patience_s: a command that waited so long for a leader is refused.
+        patience_s: how long a command waits for a leader before it is refused.
 
     `shards[number]` is this node's replica, or None; the node fills it in.
     """
@@ -219,9 +218,9 @@ class Router:
         self.clock = clock
         self.patience_s = patience_s
         self.shards: list[Shard | None] = [None] * self.shard_count
-        #: Whether there is no memory for more data in the shards here.
+        #: Whether the local shards have reached the memory limit.
         self.is_full = False
-        #: Added to the refusal of commands that found no leader: what is wrong with this node.
+        #: This node's own problem, if any; appended to CLUSTERDOWN errors.
         self.remark = ""
         self.uncertain = 0
         self.forwarded = 0
@@ -230,22 +229,22 @@ class Router:
         self._parked: dict[int, list[_Errand]] = {}
         self._parked_count = 0
         self._orders = 0
-        #: Shard -> (term, node) as nodes say of themselves; for shards that are not here.
+        #: Shard -> (term, node) of the latest claim to lead it; used for shards that are not here.
         self._claims: dict[int, tuple[int, str]] = {}
-        #: What each node says to lead now.
+        #: The shards that each node currently claims to lead.
         self._led: dict[str, frozenset[int]] = {}
         self._hints: dict[int, str] = {}
         #: (node, shard) -> the epoch of requests; 0 at first.
         self._epochs: dict[tuple[str, int], int] = {}
-        #: When it ticked last, and how much later than before that was.
+        #: The time of the last tick, and the gap before it.
         self._ticked_s = clock.now_s()
         self._stood_s = 0.0
         self._waits: list[_Wait] = []
-        #: What replicas held when waits were last looked at, and when to look in any case.
+        #: The followers' indices at the last check of WAITs, and when the next check is due.
         self._waits_seen: list[list[int]] = []
         self._waits_due_s = 0.0
 
-    # --- commands of own clients ----------------------------------------------------------------
+    # --- commands of local clients --------------------------------------------------------------
 
     def execute(
         self, origin: Origin, command: Command, args: Args, number: int, waiter: Waiter
@@ -287,8 +286,8 @@ class Router:
     def begin_writes(
         self, origin: Origin, commands: list[Args], number: int, waiters: Sequence[Waiter]
     ) -> bool:
-        """`execute` for several writes on shard `number`: all are PENDING now.  False: nothing was
-        done, and `execute` decides about each."""
+        """`execute` for several writes on shard `number`.  True: all are PENDING.  False: nothing
+        was done; call `execute` for each."""
         shard = self.shards[number]
         if (
             shard is None
@@ -304,10 +303,10 @@ class Router:
         return sequence > 0
 
     def _send(self, errand: _Errand) -> None:
-        """Bring an errand to the shard's leader, or let it wait.
+        """Send an errand to the shard's leader, or park it.
 
-        While another node, or this one's replica as the leader that it was, has earlier commands
-        of the same connection, it waits: they may be given back, and go first then.
+        It is parked while a former leader, here or on another node, has earlier commands of the
+        same connection.  They may be refused, and must then be retried first.
         """
         number = errand.number
         shard = self.shards[number]
@@ -357,10 +356,10 @@ class Router:
         self.under_way.setdefault(leader, {})[errand.order] = errand
         request = Request(0, number, mode, errand.args, budget_ms, current)
         if not self.peers.call(leader, request, partial(errand.answered, errand.attempt)):
-            origin.remote[number] = under_way + 1, leader, _BROKEN  # until it was told
+            origin.remote[number] = under_way + 1, leader, _BROKEN  # until "unsent" is reported
 
     def take_order(self) -> int:
-        """The next errand's place."""
+        """The order of the next errand."""
         self._orders += 1
         return self._orders
 
@@ -370,12 +369,12 @@ class Router:
         self._parked.setdefault(errand.number, []).append(errand)
 
     def end_epoch(self, peer: str, number: int, epoch: int) -> None:
-        """A request of this epoch was refused: so will all others of it be."""
+        """Begin a new epoch: after one refusal, the peer refuses the rest of this one."""
         if self._epochs.get((peer, number), 0) == epoch:
             self._epochs[peer, number] = epoch + 1
 
     def tick(self) -> None:
-        """Try again what waits, and give up what has waited too long."""
+        """Retry parked commands, and give up those past their deadline."""
         now_s = self.clock.now_s()
         self._stood_s, self._ticked_s = now_s - self._ticked_s, now_s
         for peer, errands in self.under_way.items():
@@ -387,7 +386,7 @@ class Router:
             self._check_waits()
 
     def _give_up(self, peer: str, errands: dict[int, _Errand]) -> None:
-        """Expect no more answers of a silent node about shards that another one leads by now."""
+        """Give up requests to a silent node, if their shard has another leader by now."""
         for errand in list(errands.values()):
             if self.leader_of(errand.number) not in (None, peer):
                 errand.answered(errand.attempt, Response(0, "lost"))
@@ -421,10 +420,10 @@ class Router:
             f"{self.patience_s:g} s: this command was not executed{self.remark}"
         )
 
-    # --- who leads ------------------------------------------------------------------------------
+    # --- leaders --------------------------------------------------------------------------------
 
     def known_leader(self, number: int) -> str | None:
-        """Who leads a shard, if that is known."""
+        """The leader of a shard, if it is known."""
         shard = self.shards[number]
         if shard is not None:
             leader = shard.leader
@@ -434,7 +433,7 @@ class Router:
         return name if leads else None
 
     def leader_of(self, number: int) -> str | None:
-        """Whom to ask first for the leader of a shard: who leads it, or may."""
+        """The node to try first for a shard: its leader, or the best guess."""
         if self.shards[number] is not None:
             return self.known_leader(number)
         hint = self._hints.get(number)
@@ -444,17 +443,17 @@ class Router:
         return claim[1] if claim is not None else self.replicas[number][0]
 
     def lose(self, shard: Shard) -> None:
-        """This replica can do nothing any more: its commands are for the others."""
+        """Stop using a failed replica.  Its commands go to the other replicas."""
         if self.shards[shard.number] is shard:
             self.shards[shard.number] = None
 
     def claimed_term(self, number: int) -> int:
-        """The term in which somebody says to lead a shard; 0: nobody has."""
+        """The term of the latest claim to lead a shard; 0 if there was none."""
         claim = self._claims.get(number)
         return claim[0] if claim is not None else 0
 
     def learn_refusal(self, number: int, leader: str) -> None:
-        """The node that was asked does not lead the shard; it names who does, or nobody."""
+        """A node has refused a request.  `leader` is its hint, or empty."""
         if self.shards[number] is not None:
             return
         if leader in self.replicas[number]:
@@ -474,7 +473,7 @@ class Router:
         ]
 
     def learn_claims(self, peer: str, claims: Sequence[tuple[int, int]]) -> None:
-        """What a node says that it leads."""
+        """Record the shards that a node claims to lead."""
         self._led[peer] = frozenset(number for number, _ in claims)
         for number, term in claims:
             if not 0 <= number < self.shard_count or peer not in self.replicas[number]:
@@ -484,7 +483,7 @@ class Router:
                 self._claims[number] = (term, peer)
                 self._hints.pop(number, None)
 
-    # --- what shards give back ------------------------------------------------------------------
+    # --- commands that shards did not answer ----------------------------------------------------
 
     def refused(
         self,
@@ -510,7 +509,7 @@ class Router:
                 assert command is not None, "only commands of the table are queued"
                 assert origin is not None, "commands of clients here have one"
                 errand = _Errand(self, origin, command, args, number, waiter, since_s)
-            # It was given to the shard before all that waits here came.
+            # It is older than every parked errand.
             errand.order = self.take_order() - _EARLIER
             self.park(errand)
 
@@ -524,14 +523,14 @@ class Router:
                 self.uncertain += 1
                 waiter.resolve(UNCERTAIN)
             else:
-                # It stood among writes, and those that came after it may have been executed.
+                # A read among writes: a retry could see later writes.
                 waiter.resolve(UNANSWERED)
 
     # --- commands of other nodes' clients -------------------------------------------------------
 
     def serve(self, requests: Sequence[Request], respond: Responder) -> None:
-        """Execute what another node's clients asked for, if this node leads the shards."""
-        # If this node stood still, requests may have waited so long that nobody else does.
+        """Execute forwarded commands, if this node leads their shards."""
+        # If this node was stalled, the sender may have given up these requests already.
         stood_ms = max(self._stood_s, self.clock.now_s() - self._ticked_s) * 1000
         for request in requests:
             number, epoch = request.shard, request.epoch
@@ -561,9 +560,9 @@ class Router:
     # --- WAIT -----------------------------------------------------------------------------------
 
     def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: Waiter) -> Any:
-        """How many replicas besides the leaders hold all that this connection has written; PENDING
-        until there are `count` of them, or time is out (0: never).  A quorum does in any case, and
-        of shards that are led elsewhere no more is known."""
+        """The number of followers that hold all writes of this connection.  PENDING until there are
+        `count`, or until the timeout (0: never).  A quorum always holds them.  For shards with a
+        leader on another node, only that quorum is counted."""
         marks = [
             (number, shard.core.commit)
             for number in origin.pending
@@ -578,7 +577,7 @@ class Router:
         return PENDING
 
     def _matches(self) -> dict[int, list[int]]:
-        """Of each shard that is led here: how much each follower is known to hold."""
+        """For each shard led here: the index that each follower is known to hold."""
         return {
             shard.number: [*shard.held().values()]
             for shard in self.shards
@@ -586,7 +585,7 @@ class Router:
         }
 
     def _held(self, marks: Sequence[tuple[int, int]], matches: dict[int, list[int]]) -> int:
-        """Replicas besides the leader that are known to hold each of these committed entries."""
+        """The number of followers known to hold each of these committed entries."""
         least = min(len(names) for names in self.replicas)
         held = [] if marks else [least // 2]
         for number, index in marks:
@@ -596,8 +595,8 @@ class Router:
         return min(held)
 
     def _check_waits(self) -> None:
-        """End those waits that have what they want, or no more time.  They are looked at when some
-        replica has got further, and once in a while."""
+        """Answer the WAITs that are satisfied or timed out.  They are checked when a follower has
+        advanced, and periodically."""
         now_s = self.clock.now_s()
         matches = self._matches()
         seen = list(matches.values())
@@ -616,7 +615,7 @@ class Router:
                 self._waits.append(wait)
                 self._waits_due_s = min(self._waits_due_s, wait.deadline_s)
 
-    # --- what an operator wants to see ----------------------------------------------------------
+    # --- status ---------------------------------------------------------------------------------
 
     @property
     def parked(self) -> int:

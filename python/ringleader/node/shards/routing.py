@@ -1,7 +1,7 @@
-"""What a client's session asks of the node behind it: where commands go, and how replies return.
+"""The interface between a client's session and its node: commands in, replies out.
 
-A `Session` hands each data command to `Router.execute`, with the shard that its keys are in.  The
-answer is a reply, or `PENDING`: then the waiter that came with the command is resolved later, once.
+A `Session` passes each data command and its shard to `Router.execute`, which returns a reply or
+`PENDING`.  After `PENDING`, the command's waiter is resolved later, exactly once.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ class _Pending:
         return "PENDING"
 
 
-#: Instead of a reply: there is none yet, the waiter will get it.
+#: Returned instead of a reply: the waiter will get it later.
 PENDING: Final = _Pending()
 
 
 class Waiting(Protocol):
-    """What gets a reply that was not there at once."""
+    """Receives the reply to a `PENDING` command."""
 
     def resolve(self, reply: Reply) -> None: ...
 
@@ -42,8 +42,8 @@ class Origin:
     Attributes:
         readonly: its reads may be answered by any replica that is no older than `lag_max_s`.
         is_closed: nobody waits for replies any more.
-        pending, remote: the router's own.  Of each shard: the number of its last command in the
-            queue here; and how many commands are on another node, which one, and in what epoch.
+        pending, remote: the router's state, by shard.  The sequence number of the last command in
+            the local queue; and (count, node, epoch) of the commands on another node.
     """
 
     __slots__ = ("is_closed", "lag_max_s", "pending", "readonly", "remote")
@@ -58,7 +58,7 @@ class Origin:
 
 @dataclass(frozen=True, slots=True)
 class NodeView:
-    """A node of the cluster, as the node asked sees it; `id` has 40 hexadecimal digits."""
+    """A node of the cluster, as this node sees it; `id` has 40 hexadecimal digits."""
 
     name: str
     id: str
@@ -72,8 +72,8 @@ class NodeView:
 
 @dataclass(frozen=True, slots=True)
 class ShardView:
-    """A shard: the ranges of its slots (both ends in it), its leader's name if one is known, and
-    the names of all its replicas, the leader's among them or not; `term` of that leader."""
+    """A shard: its inclusive slot ranges, its leader if known, its replicas, and the leader's term.
+    `replicas` may or may not include the leader."""
 
     number: int
     ranges: tuple[tuple[int, int], ...]
@@ -93,7 +93,7 @@ class Topology:
 
 
 class Router(Protocol):
-    """Where commands go.
+    """Routes commands to shards.
 
     Attributes:
         shard_of_slot: the shard of each of the 16384 slots.
@@ -105,25 +105,25 @@ class Router(Protocol):
     def execute(
         self, origin: Origin, command: Command, args: list[bytes], number: int, waiter: Waiting
     ) -> Reply:
-        """The command's reply, or `PENDING`.  All its keys are in shard `number`; its arity is
-        right."""
+        """The command's reply, or `PENDING`.  Its keys must all be in shard `number`, and its arity
+        checked."""
         ...
 
     def begin_writes(
         self, origin: Origin, commands: list[list[bytes]], number: int, waiters: Sequence[Waiting]
     ) -> bool:
-        """`execute` for several writes on one shard: all are `PENDING` now.  False: nothing was
-        done, and `execute` decides about each."""
+        """`execute` for several writes on one shard.  True: all are `PENDING`.  False: nothing was
+        done; call `execute` for each."""
         ...
 
     def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: Waiting) -> Reply:
-        """How many replicas besides the leaders hold all that this connection has written (int);
-        or `PENDING`, until there are `count` of them or the time (0: never) is up."""
+        """The number of followers that hold all writes of this connection.  `PENDING` until there
+        are `count`, or until the timeout (0: never)."""
         ...
 
 
 class Cluster(Protocol):
-    """The node and its cluster, as INFO and CLUSTER tell of them."""
+    """The node and its cluster, for INFO and CLUSTER."""
 
     name: str
     dc: str
@@ -132,17 +132,17 @@ class Cluster(Protocol):
     def topology(self) -> Topology: ...
 
     def info(self) -> Mapping[str, Mapping[str, Any]]:
-        """Sections of INFO, by name, each of fields and their values."""
+        """The sections of INFO: name -> field -> value."""
         ...
 
     def raise_level(self, to: int) -> list[str]:
-        """Put a level in force in the whole cluster; why that is not possible now, or []."""
+        """Raise the level of the whole cluster.  Returns the obstacles, or [] on success."""
         ...
 
 
 @final
 class Mapped:
-    """Hands on what `change` makes of a reply."""
+    """A waiter that passes on `change(reply)`."""
 
     __slots__ = ("_change", "_waiter")
 
@@ -154,13 +154,13 @@ class Mapped:
         self._waiter.resolve(self._change(reply))
 
     def answer(self, reply: Reply) -> Reply:
-        """What `execute` answered, changed if it is a reply."""
+        """Apply `change` to the result of `execute`, unless that is `PENDING`."""
         return reply if reply is PENDING else self._change(reply)
 
 
 @final
 class Gather:
-    """One reply from those of several parts of a command, when all are there."""
+    """Collects the replies to the parts of a command, and merges them."""
 
     __slots__ = ("_merge", "_missing_count", "_replies", "_waiter", "_waiting")
 
@@ -186,7 +186,7 @@ class Gather:
             self._waiter.resolve(self._merge(self._replies))
 
     def answer(self) -> Reply:
-        """The merged reply, or `PENDING`; called when all parts are under way."""
+        """The merged reply, or `PENDING`.  Call it after starting all parts."""
         if self._missing_count == 0:
             return self._merge(self._replies)
         self._waiting = True

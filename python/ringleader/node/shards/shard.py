@@ -3,29 +3,28 @@
     commands of a turn ─► queue ─► a batch ─► Driver.propose ─► (log, disk, peers) ─► Machine.apply
     waiters ◄──────────────────── replies of the batch ◄────────────────────────────────────┘
 
-A `Shard` does no input or output and has no clock of its own: the node and the simulator call it.
-What it guarantees to whoever gives it a command:
+A `Shard` does no I/O and has no clock of its own: the node and the simulator call it.  It
+guarantees:
 
- 1. `waiter.resolve(reply)` is called for a write or an ordered command after the command took
-    effect, once, and only then.
- 2. Whatever is given back by `on_refused` has certainly not taken effect, and never will.
- 3. Whatever is given back by `on_unknown` may have taken effect, or may yet.
- 4. Commands that are given in an order take effect in it, unless some of them are given back.
-    What is given back takes all along that was given after it and is not proposed yet, and is given
-    back in order: so whoever gives it again, in that order, keeps it.
+ 1. For a write or an ordered command, `waiter.resolve(reply)` is called once, and only after the
+    command took effect.
+ 2. A command passed to `on_refused` has not taken effect, and never will.
+ 3. A command passed to `on_unknown` may have taken effect, or still may.
+ 4. Commands take effect in the order in which they were queued, unless some are refused.  A refusal
+    also refuses all later commands that are not proposed yet.  Refusals are reported in order, so a
+    caller that retries in that order keeps it.
  5. A read is linearizable: a leader with a lease reads its own state (dissertation §6.4.1), without
     one it asks a quorum first (§6.4).
- 6. `read_stale` answers from a state that held everything which had been acknowledged `lag_max_s`
-    before, or not at all.  How fresh the state is, is learned by reading through the leader from
-    time to time: a read index that was asked for at time t vouches for all that was acknowledged
-    before t.
+ 6. `read_stale` answers only from a state that has every write acknowledged more than `lag_max_s`
+    ago.  The replica learns its age by occasional reads through the leader (*probes*): a read index
+    requested at time t covers every write acknowledged before t.
 
-A leader's time is its wall clock, or where that is behind the store's time, as after a leader whose
-clock was ahead: that time, which goes on, a little slower until the clock has caught up
-(`time_ms`).
+A leader's time is its wall clock.  After a leader with a fast clock, the store's time may be ahead
+of it.  Time then continues from the store's, slowed by `CLOCK_SLEW`, until the wall clock has
+caught up (`time_ms`).
 
-Nothing is read at a moment that is not known: `Clock.catch_up()` reports the ticks that have passed
-to all drivers before a lease is trusted, however long the process was stopped.
+Before a lease is trusted, `Clock.catch_up()` reports all elapsed ticks to all drivers.  So reads
+are safe however long the process was stopped.
 """
 
 from __future__ import annotations
@@ -59,22 +58,22 @@ from ringleader.node.replies import ReplyError
 from ringleader.node.shards.machine import Command, Machine
 from ringleader.node.shards.routing import PENDING, Origin
 
-#: Nothing was done: too much waits already.
+#: The command was not executed: the queue is full.
 BUSY = ReplyError("TRYAGAIN too many commands wait for this shard: try again later")
-#: What was done has a reply that cannot be given.
+#: The command was executed, but its reply cannot be delivered.
 UNSPEAKABLE = ReplyError("UNCERTAIN internal error: this command took effect, its reply is lost")
 
 Args = list[bytes]
 
 
 class Waiter(Protocol):
-    """Who gave a command."""
+    """Receives the reply to a command."""
 
     def resolve(self, reply: Any) -> None: ...
 
 
 class Clock(Protocol):
-    """What a shard knows of time.
+    """A shard's source of time.
 
     now_s       seconds of a clock that never goes back and runs while the process is stopped.
     wall_ms     milliseconds since 1970.
@@ -83,7 +82,7 @@ class Clock(Protocol):
     def now_s(self) -> float: ...
     def wall_ms(self) -> int: ...
     def catch_up(self) -> float:
-        """Report all ticks that have passed to every driver; `now_s()`."""
+        """Report all elapsed ticks to every driver.  Returns `now_s()`."""
         ...
 
 
@@ -91,7 +90,7 @@ _Read: TypeAlias = tuple[Command, Args, Waiter, Origin | None]
 
 
 class Meter(Protocol):
-    """What counts commands; `metrics.Metrics` does."""
+    """Counts commands; implemented by `metrics.Metrics`."""
 
     def commands(
         self, kind: str, outcome: str, count: int, seconds: float | None = None
@@ -112,10 +111,10 @@ class ReplicaStatus(NamedTuple):
     """One replica of a group, at one moment.
 
     role        "leader", "follower", "candidate" or "learner".
-    term        or ballot.
-    commit      index of the last entry that is committed, as far as this replica knows.
+    term        the term or ballot.
+    commit      index of the last entry that this replica knows to be committed.
     applied     index of the last entry that its machine has applied.
-    lag         only of a leader: how many entries each other replica lacks.
+    lag         on a leader: how many entries each other replica lacks.
     has_lease   whether it reads without asking a quorum.
     """
 
@@ -157,7 +156,7 @@ class _Batch:
         self.origins = origins
         self.last = last
         self.begun_s = begun_s
-        #: It is just being proposed.
+        #: True until `Driver.propose` returns.
         self.is_new = True
         self.ended = False
         self.is_given_back = False
@@ -197,22 +196,22 @@ class _Batch:
 
 
 class Shard:
-    """See the module's text.
+    """One replica of a shard; see the module's docstring.
 
     Args:
-        number: of the shard, alike on all nodes.
-        driver: of its group; its machine is `machine`.
+        number: the shard's number, the same on all nodes.
+        driver: the group's driver, whose state machine is `machine`.
         clock: see `Clock`.
-        on_dirty: called with the shard when `flush()` is to be called, soon.
-        on_refused: called with the shard, commands, their waiters and origins, and since when they
-            have been here at the latest; see rule 2.
+        on_dirty: called with the shard when it needs a `flush()` soon.
+        on_refused: called with the shard, commands, their waiters and origins, and a time by which
+            they had arrived; see rule 2.
         on_unknown: called with the shard, commands and their waiters; see rule 3.
-        meter: is told of commands, many at a time.
+        meter: counts commands, in bulk.
 
     State:
-        sequence    of the last command that was queued; it counts from 1.
-        settled     of the last command up to which all batches have ended, in whatever way.
-        inflight    batches that have not.
+        sequence    number of the last queued command; the first is 1.
+        settled     all commands up to this number have an outcome.
+        inflight    number of batches without an outcome.
         reads, stale_reads      answered at once since `count_reads`.
         fresh_s     everything acknowledged before this time is in the store.
     """
@@ -247,37 +246,37 @@ class Shard:
         self.reads = 0
         self.stale_reads = 0
         self.fresh_s = -1e18
-        machine.answering = False  # but while somebody waits for a batch
+        machine.answering = False  # True only while a batch is in flight
         self._commands: list[Args] = []
         self._waiters: list[Waiter] = []
         self._origins: list[Origin | None] = []
-        #: Some batch is to be given back as soon as all before it have ended.
+        #: A batch was refused.  It is reported when all earlier batches have ended.
         self._is_giving_back = False
-        #: A time of the store, and when it was that, for when the wall clock is behind.
+        #: A time of the store, and `now_s` at that moment; used while the wall clock is behind.
         self._reached_ms = 0
         self._reached_s = 0.0
-        #: Batches that have not ended, and those that have, but after one that has not.
+        #: The oldest batch in flight, and all later ones.
         self._batches: deque[_Batch] = deque()
-        #: Reads that wait for the next barrier; and all lists of reads that wait for one, in order,
-        #: none of them empty.
+        #: Reads for the next read barrier; and the non-empty lists of reads of all barriers, in
+        #: order.
         self._reads: list[_Read] = []
         self._waiting: list[list[_Read]] = []
         #: Stale reads that wait for a probe: (args, waiter, lag_max_s, since when).
         self._stale: list[tuple[Args, Waiter, float, float]] = []
-        #: Not before this time is another probe sent, unless the last one is answered.
+        #: The earliest time for another probe, unless the last one is answered.
         self._probe_due_s = 0.0
         self._expiring = False
 
-    # --- what it is ----------------------------------------------------------------------------
+    # --- state ---------------------------------------------------------------------------------
 
     @property
     def leads(self) -> bool:
-        """Whether this node leads the group, as far as it knows."""
+        """Whether this node believes that it leads the group."""
         return bool(self.core.role_number == LEADER)
 
     @property
     def leader(self) -> NodeId | None:
-        """Who leads it, as far as this node knows."""
+        """The leader that this node knows of."""
         leader: NodeId | None = self.core.leader
         return leader
 
@@ -288,7 +287,7 @@ class Shard:
 
     @property
     def failed(self) -> BaseException | None:
-        """The error after which this replica does nothing more."""
+        """The error that stopped this replica, or None."""
         return self.driver.failed
 
     def status(self) -> ReplicaStatus:
@@ -306,7 +305,7 @@ class Shard:
 
     @property
     def is_pressed(self) -> bool:
-        """Whether a proposal that was just refused was so because too much is under way."""
+        """Whether the proposal just refused was refused because too much is in flight."""
         core = self.core
         return (
             self.leads
@@ -322,18 +321,17 @@ class Shard:
 
     @property
     def frontier(self) -> int:
-        """What a read that is PENDING now comes to in `sequence`, if it goes through the queue."""
+        """The value of `sequence` if all waiting reads were moved into the queue now."""
         return self.sequence + sum(map(len, self._waiting))
 
     def owes(self, after: int) -> bool:
-        """Whether a caller whose last command has this number may have one here without an
-        answer."""
+        """Whether a caller whose last command has this number may have unanswered ones here."""
         return after > self.settled and (self.settled < self.sequence or bool(self._waiting))
 
     # --- the group -----------------------------------------------------------------------------
 
     def receive(self, messages: Sequence[Message]) -> None:
-        """Messages of the group's other replicas arrive, in this order."""
+        """Handle messages from the group's other replicas, in order."""
         self.driver.receive_all(messages)
 
     def held(self) -> dict[str, int]:
@@ -390,9 +388,9 @@ class Shard:
     # --- commands ------------------------------------------------------------------------------
 
     def enqueue(self, args: Args, waiter: Waiter, origin: Origin | None = None) -> int:
-        """Have a command take effect, in the order of the calls; its number in `sequence`.
+        """Queue a command.  Returns its sequence number, or 0 if the queue is full.
 
-        0 when the queue is full: nothing was done.  `origin` comes back with it, if it does.
+        Commands take effect in the order of the calls.  `origin` is passed to `on_refused`.
         """
         if self._waiting:
             self._order_reads()
@@ -420,7 +418,7 @@ class Shard:
         return self.sequence
 
     def _order_reads(self) -> None:
-        """Reads that wait for a barrier must not see what comes after them: they go before it."""
+        """Move the waiting reads into the queue, so that they cannot see later writes."""
         if not self._commands:
             self.on_dirty(self)
         for reads in self._waiting:
@@ -440,12 +438,12 @@ class Shard:
         after: int = 0,
         origin: Origin | None = None,
     ) -> Any:
-        """The reply of a linearizable read, or PENDING: then `after` is to be `frontier` of this
-        moment when the same caller reads again.
+        """The reply to a linearizable read, or PENDING.  After PENDING, note `frontier` and pass it
+        as `after` in the same caller's next read.
 
         Args:
-            after: the read comes after the caller's last command in the queue, by its number in
-                `sequence`, or after a read of it that may be waiting.
+            after: the sequence number of the caller's last queued command or waiting read.  This
+                read is ordered after it.
         """
         machine = self.machine
         self.clock.catch_up()
@@ -473,15 +471,15 @@ class Shard:
         return machine.read(args)
 
     def flush(self) -> bool:
-        """Propose what is queued, and ask for what reads wait for.  Called at a turn's end.
+        """Propose queued commands, and request a barrier for reads.  Called at a turn's end.
 
-        While a batch is under way, the next one gathers commands until that one ends, or for
-        `SHARD_GATHER_S`: what a batch costs is shared by more of them, and over long ways batches
-        follow each other closely all the same.  None is proposed while one of an earlier term is
-        under way: that one may be given back.
+        While a batch is in flight, the next one collects commands until that batch ends, at most
+        for `SHARD_GATHER_S`.  So more commands share the cost of a batch, and long round trips are
+        still pipelined.  Nothing is proposed while a batch of an earlier term is in flight, because
+        it may be refused.
 
         Returns:
-            Whether something is left, to be flushed again after that time.
+            Whether commands are left.  If so, flush again after `SHARD_GATHER_S`.
         """
         if self._reads:
             reads, self._reads = self._reads, []
@@ -510,7 +508,7 @@ class Shard:
             del self._commands[:count], self._waiters[:count], self._origins[:count]
         payload = self.machine.encode(self.time_ms(), commands)
         while len(payload) > BATCH_BYTES and len(commands) > 1:
-            # Rare: large values.  Half of them go back to where they came from.
+            # Rare: large values.  Put half of the commands back into the queue.
             half = len(commands) // 2
             self._commands[:0], self._waiters[:0] = commands[half:], waiters[half:]
             self._origins[:0] = origins[half:]
@@ -527,7 +525,7 @@ class Shard:
         batch.is_new = False
 
     def _give_back(self, batches: list[_Batch]) -> None:
-        """Give batches back, with all that was given after them."""
+        """Report these batches as refused, and all queued commands with them."""
         self._is_giving_back = False
         for batch in batches:
             self.meter.commands("write", "refused", len(batch.commands))
@@ -545,7 +543,7 @@ class Shard:
         self.on_refused(self, commands, waiters, origins, self.clock.now_s())
 
     def _answer(self, waiters: list[Waiter], replies: list[Any]) -> None:
-        """Give each its reply.  One that cannot take it keeps nobody else from the own."""
+        """Give each waiter its reply.  If one raises, the others still get theirs."""
         if len(waiters) != len(replies):
             raise MisuseError(f"{len(replies)} replies for {len(waiters)} commands")
         pairs = zip(waiters, replies, strict=True)
@@ -558,19 +556,19 @@ class Shard:
                 self.on_fault(waiter, error)
 
     def on_fault(self, waiter: Waiter, error: Exception) -> None:
-        """A waiter could not take its reply: a fault of ours, and no reason to stop the shard."""
+        """Log that a waiter raised.  That is a bug, but no reason to stop the shard."""
         _log.error("a reply could not be given", shard=self.number, exc_info=error)
         with contextlib.suppress(Exception):
             waiter.resolve(UNSPEAKABLE)
 
     def _read_all(self, reads: list[_Read], asked_s: float, outcome: Outcome) -> None:
-        """A barrier has an answer."""
+        """Handle the outcome of a read barrier."""
         if not reads:
             return  # they were answered, or went into the queue
         waiting = self._waiting
         refused = outcome.kind != "applied"
-        # What vouches for these vouches for those that were asked before, which come first.  If it
-        # is refused all go back, in order: what came later must not be answered before.
+        # This barrier also covers earlier reads, which are answered first.  If it was refused, all
+        # reads are refused in order, so that no later one overtakes.
         at = next(place for place, other in enumerate(waiting) if other is reads)
         end = len(waiting) if refused else at + 1
         taken = [read for others in waiting[:end] for read in others]
@@ -586,7 +584,7 @@ class Shard:
         wall_ms = self.time_ms()
         for place, (command, args, waiter, _) in enumerate(taken):
             if machine.expires and machine.is_due(command, args, wall_ms):
-                # Through the log; those after it, too: they may be of the same caller.
+                # Through the log.  Later reads too: they may have the same caller.
                 waiting.insert(0, taken[place:])
                 self._order_reads()
                 return
@@ -596,7 +594,7 @@ class Shard:
     # --- stale reads ---------------------------------------------------------------------------
 
     def read_stale(self, args: Args, waiter: Waiter, lag_max_s: float) -> Any:
-        """The reply of a read of this replica, no older than `lag_max_s`; or PENDING."""
+        """Read from this replica, at most `lag_max_s` behind.  Returns the reply or PENDING."""
         now_s = self.clock.now_s()
         age_s = now_s - self.fresh_s
         if age_s + age_s > lag_max_s:
@@ -610,7 +608,7 @@ class Shard:
         return PENDING
 
     def _read_here(self, args: Args) -> Any:
-        """The reply of the store as it is, but for keys that are due by this node's clock."""
+        """Read the local store, hiding keys that are due by this node's clock."""
         if self.machine.expires:
             return self.machine.read(args, hide_due_ms=self.clock.wall_ms())
         return self.machine.read(args)
@@ -647,7 +645,7 @@ class Shard:
         )
 
     def count_reads(self) -> None:
-        """Tell the meter of the reads since the last call."""
+        """Report the reads since the last call to the meter."""
         if self.reads:
             self.meter.commands("read", "ok", self.reads)
             self.reads = 0
@@ -658,8 +656,8 @@ class Shard:
     # --- time ----------------------------------------------------------------------------------
 
     def time_ms(self) -> int:
-        """What a leader takes for the time, in ms since 1970: it goes on even while the store's
-        time is ahead of the wall clock."""
+        """The leader's time, in ms since 1970.  It advances even while the store's time is ahead of
+        the wall clock."""
         wall_ms = self.clock.wall_ms()
         now_ms = self.machine.now
         if wall_ms >= now_ms:
@@ -672,8 +670,8 @@ class Shard:
         return now_ms
 
     def attend(self) -> None:
-        """Let keys expire that are due, even if nobody writes, and give up stale reads that no
-        answer can help any more.  Called several times a second."""
+        """Expire due keys, even without writes, and refuse stale reads that have waited too long.
+        Called several times a second."""
         due_ms = self.machine.next_due_ms
         wall_ms = self.time_ms()
         self.machine.drop_idle(wall_ms)
@@ -684,7 +682,7 @@ class Shard:
             self.driver.propose((self.machine.encode(wall_ms, []),), self._expired)
         now_s = self.clock.catch_up()
         if self.driver.reads_now():
-            self.fresh_s = now_s  # for READONLY, should the lease be over soon
+            self.fresh_s = now_s  # for READONLY reads after the lease ends
         if self._stale:
             waiting, self._stale = self._stale, []
             for item in waiting:
