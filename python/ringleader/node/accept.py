@@ -1,12 +1,11 @@
-"""A port of TLS: connections are accepted here, and counted from their first byte on.
+"""A TLS listener that counts connections from the moment they are accepted.
 
-asyncio's own server calls the protocol when the handshake is over.  Who connects and says nothing
-would be counted by nobody until then, and could take all descriptors that the process may have.
+asyncio's own server calls the protocol only after the handshake.  Until then silent connections
+would not be counted, and could use up the file descriptors of the process.
 
-A handshake costs a millisecond or more, as soon as the client's hello is there; and a client may
-send many of them at once.  So it begins when all of the hello has come, and few begin in one turn
-of the event loop.  Nobody is kept out by those who do not go on: when there are too many, the one
-that has said nothing for the longest time makes room.
+A handshake costs a millisecond or more, and a client may start many at once.  So a handshake begins
+only when the client's hello is complete, and only a few begin in each turn of the event loop.  Idle
+connections cannot keep others out: at the limit, the oldest silent one is closed.
 """
 
 from __future__ import annotations
@@ -27,26 +26,26 @@ from ringleader.limits import (
 )
 from ringleader.node.handshake import reasoned
 
-#: The type of a record of the handshake, the bytes of its head, and how many it may have in all.
+#: A TLS handshake record: its type, header size and maximum size.
 _HANDSHAKE = 22
 _HEAD_BYTES = 5
 _RECORD_BYTES = _HEAD_BYTES + 2**14
 
 
 class TlsListener:
-    """Listens, and makes a protocol of each connection whose handshake succeeds.
+    """Listens, and creates a protocol for each connection whose handshake succeeds.
 
     Args:
         factory: makes the protocols.
-        context: of the server's side.
-        seconds: that a client may take for its hello, and then for the handshake.
-        admits: whether to take one more connection, while so many are not through their handshake;
-            it counts when there are too many.  Who has to go is closed without a word: TLS has none
-            for that.
-        failed: told of handshakes that came to nothing: whose, and why.
+        context: the server's TLS context.
+        seconds: timeout for a client's hello, and again for the handshake.
+        admits: whether to accept another connection, given the number of unfinished handshakes.  It
+            counts its refusals.  A refused connection is closed silently: TLS has no message for
+            that.
+        failed: called with the address and the error of each failed handshake.
 
     Attributes:
-        sockets: those that are listened on.
+        sockets: the listening sockets.
     """
 
     def __init__(
@@ -65,21 +64,21 @@ class TlsListener:
         self._admits = admits
         self._failed = failed
         self._loop = asyncio.get_running_loop()
-        #: Whose hello has not come, and their addresses; as they were accepted.
+        #: Connections without a complete hello, and their addresses; oldest first.
         self._silent: dict[socket.socket, object] = {}
-        #: Whose handshake can begin.
+        #: Connections whose handshake can begin.
         self._ready: deque[tuple[socket.socket, object]] = deque()
         self._begins = False
-        #: Those under way, and when they began.
+        #: Handshakes in progress, and when they began.
         self._handshakes: dict[asyncio.Task[None], float] = {}
-        #: Of those that were never run: nobody else would close them.
+        #: Sockets whose task has not run yet.  If it is cancelled, `_end` must close them.
         self._fresh: set[socket.socket] = set()
 
     async def listen(self, host: str, port: int, backlog: int) -> None:
         """Listen on all addresses of `host`.
 
         Raises:
-            OSError: one of them cannot be listened on; none is.
+            OSError: an address is not available.  No socket stays open.
         """
         found = await self._loop.getaddrinfo(
             host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
@@ -96,7 +95,7 @@ class TlsListener:
             self.listen_on(each)
 
     def listen_on(self, listener: socket.socket) -> None:
-        """Accept on a socket that listens already, and close it in the end."""
+        """Accept on a socket that is already listening.  `close` closes it."""
         listener.setblocking(False)
         self.sockets.append(listener)
         self._loop.add_reader(listener, self._accept, listener)
@@ -106,7 +105,7 @@ class TlsListener:
             sock, address = listener.accept()
         except (BlockingIOError, InterruptedError, ConnectionError):  # gone already
             return
-        except OSError:  # no descriptors: it waits to be accepted
+        except OSError:  # out of descriptors: the connection stays in the backlog
             self._loop.remove_reader(listener)
             self._loop.call_later(ACCEPT_RETRY_SECONDS, self._accept_again, listener)
             return
@@ -134,7 +133,7 @@ class TlsListener:
             sock.close()
 
     def _hear(self, sock: socket.socket) -> None:
-        """Something has come: if it is all of a hello, the handshake can begin."""
+        """Peek at the received bytes.  If the hello is complete, queue the handshake."""
         try:
             data = sock.recv(_RECORD_BYTES, socket.MSG_PEEK)
         except (BlockingIOError, InterruptedError):
@@ -148,7 +147,7 @@ class TlsListener:
         if _is_whole(data):
             self._ready.append((sock, self._silent.pop(sock)))
             self._begin_soon()
-        else:  # what is there would be told again and again
+        else:  # poll: the unread bytes would trigger the reader in every turn
             self._loop.call_later(TLS_HELLO_RETRY_SECONDS, self._hear_again, sock)
 
     def _hear_again(self, sock: socket.socket) -> None:
@@ -161,8 +160,7 @@ class TlsListener:
             self._loop.call_soon(self._begin)
 
     def _begin(self) -> None:
-        """Begin some handshakes.  When too many are under way, the oldest makes room, unless it has
-        just begun."""
+        """Begin some handshakes.  At the limit, cancel the oldest, unless it has just begun."""
         self._begins = False
         now_s = self._loop.time()
         for _ in range(min(TLS_HANDSHAKES_TURN, len(self._ready))):
@@ -202,7 +200,7 @@ class TlsListener:
             self._failed(address, error)
 
     def close(self) -> None:
-        """Accept nobody any more, and give up handshakes; connections that are made stay."""
+        """Stop accepting, and cancel handshakes.  Established connections stay open."""
         for listener in self.sockets:
             self._loop.remove_reader(listener)
             listener.close()
@@ -216,12 +214,12 @@ class TlsListener:
             task.cancel()
 
     async def wait_closed(self) -> None:
-        """All that `close` has ended is gone."""
+        """Wait until the cancelled handshakes have ended."""
         await asyncio.gather(*self._handshakes, return_exceptions=True)
 
 
 def _is_whole(data: bytes) -> bool:
-    """Whether all of a client's hello is there, or something that is none."""
+    """Whether the data is a complete client hello, or not a hello at all."""
     if data[0] != _HANDSHAKE or len(data) == _RECORD_BYTES:
         return True
     return len(data) >= _HEAD_BYTES + int.from_bytes(data[3:_HEAD_BYTES])

@@ -1,25 +1,25 @@
-"""Frames between nodes: bytes in, values out, and back; no socket here.
+"""Encodes and decodes the frames between nodes, without any I/O.
 
-A connection carries frames, one behind the other (docs/formats/wire.md, "Frame between nodes"):
+A connection carries a sequence of frames (docs/formats/wire.md, "Frame between nodes"):
 
     head      20 bytes: magic, version, kind, bytes of both parts, CRC32C of head and control part
     control   msgpack
-    tail      of frames of consensus messages only: blocks and other runs of bytes as they are
+    tail      only in MESSAGES: blocks and other byte strings, unchanged
 
-    HELLO                  who speaks; the first frame of each side
+    HELLO                  the sender's identity; the first frame of each side
     MESSAGES               the consensus messages of all groups for one peer, and opaque node data
-    REQUESTS, RESPONSES    commands that a node passes on to a shard's leader, and their outcomes
-    PING, PONG             round trip times, and how far the clocks are apart
+    REQUESTS, RESPONSES    commands forwarded to a shard's leader, and their outcomes
+    PING, PONG             round trip times and clock skew
     BYE                    why the sender closes
 
-The control part of MESSAGES is one flat array of integers, made by one call of msgspec for all
-groups.  A message is its group, a word (number of its kind as in `consensus.wire.Codec.kinds`,
-flags above), its integers in the order of `FIELDS`, then a description of each of its runs of
-bytes, which stand in the tail.  Sender and receiver are those of the connection and are not
-written: no peer can speak in another's name.  A block goes from the log to the socket as it is.
+The control part of MESSAGES is one flat array of integers for all groups, encoded by one call of
+msgspec.  A message has its group, a word (its kind's number in `consensus.wire.Codec.kinds`, with
+flags above), its integers in the order of `FIELDS`, and a description of each of its byte strings
+in the tail.  Sender and receiver are implied by the connection, so no peer can pose as another.  A
+block goes from the log to the socket unchanged.
 
-Every byte is under exactly one checksum: the frame's, a block's own (`Block` checks it), or one
-that the control part has for each other run of bytes.
+Every byte is covered by exactly one checksum: the frame's, a block's own (`Block` checks it), or
+the one in the control part for each other byte string.
 """
 
 from __future__ import annotations
@@ -80,9 +80,9 @@ __all__ = [
     "frames",
 ]
 
-#: Of the frames' format.
+#: Version of the frame format.
 VERSION: Final = 1
-#: Of what the frames mean; nodes that differ in it do not talk to each other.
+#: Version of the frames' meaning.  Nodes with different ones refuse each other.
 PROTOCOL: Final = 1
 
 HELLO: Final = 1
@@ -99,27 +99,26 @@ _HEAD = struct.Struct("<4sBBHII")
 _CRC = struct.Struct("<I")
 HEAD_BYTES: Final = _HEAD.size + _CRC.size
 
-#: Parts up to this many bytes in all are sent as one piece: copying them costs less than telling
-#: the socket of each.
+#: A tail up to this size is joined into one piece: copying costs less than separate writes.
 _JOINED_BYTES = 2**15
-#: Integers of one frame of messages, so that even the longest and one more message fit.
+#: Limit of integers in a frame.  Even at 9 bytes each, one more message fits.
 _INTS_MAX = PEER_CONTROL_BYTES_MAX // 9 - 32
 _TAIL_BYTES_MAX = PEER_FRAME_BYTES_MAX - PEER_CONTROL_BYTES_MAX - HEAD_BYTES
-#: What a message takes besides its tail, about.
+#: Approximate size of a message without its tail.
 _MESSAGE_BYTES = 20
-#: Room for one more read, or the buffer's rest is moved to its front.
+#: With less free space than this, the buffer's content is moved to its front.
 _ROOM_BYTES = 2**14
 
 _FLAGS = frozenset({"pre", "transfer", "granted", "refused", "installed", "probe"})
 _BYTES = frozenset({"membership", "data", "context"})
-#: In a message's word, flags stand above the number of its kind.
+#: In a message's word, the flags are above the number of its kind.
 _FLAG_SHIFT = 8
 _NUMBER_MASK = 2**_FLAG_SHIFT - 1
 #: In place of a kind: opaque node data, of no group.
 _NODE_DATA = 0
 
 Status = Literal["done", "refused", "unknown", "lost", "unsent"]
-#: Of an outcome that only the caller's own node can state.
+#: Outcomes that only the caller's own node may report.
 _LOCAL = frozenset({"lost", "unsent"})
 
 _Name = Annotated[str, Meta(min_length=1, max_length=NODE_ID_BYTES_MAX)]
@@ -128,19 +127,19 @@ _Natural = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 
 
 class Hello(msgspec.Struct, array_like=True, frozen=True):
-    """The first frame of either side of a connection, and said again when `about` changes.
+    """The first frame of each side of a connection.  Sent again when `about` changes.
 
     Attributes:
         protocol: the sender's `PROTOCOL`.
         cluster: the cluster's name.
         consensus: "raft" or "paxos".
         name: the sender.
-        to: whom the sender takes the receiver for.
+        to: the intended receiver.
         incarnation: grows with each start of the sender.
         wall_ms: the sender's clock, in milliseconds since 1970.
-        cluster_id: `Identity.cluster_id`: what the sender's cluster file says of shards and of the
-            nodes that hold them, in 16 bytes.
-        about: more of the sender.
+        cluster_id: `Identity.cluster_id`: 16 bytes that identify the shards and their nodes in the
+            sender's cluster file.
+        about: more facts about the sender.
     """
 
     protocol: _Natural
@@ -180,12 +179,12 @@ class Request(msgspec.Struct, array_like=True, gc=False):
 
     Attributes:
         id: the caller's number for it; `Peers.call` sets it.
-        shard: whose leader is asked.
+        shard: the shard's number.
         mode: "write"; "read": linearizable; "ordered": a read that goes through the log.
         args: the command and its arguments.
-        budget_ms: how long the caller waits, in milliseconds.  A node that stood still for so long
+        budget_ms: how long the caller waits, in milliseconds.  A node that was stalled for longer
             refuses the request.
-        epoch: of the caller's requests for this shard: it begins a new one after each refusal.
+        epoch: the caller's epoch for this shard.  A new one begins after each refusal.
     """
 
     id: _Natural
@@ -200,12 +199,12 @@ class Response(msgspec.Struct, array_like=True, gc=False):
     """The outcome of a request.
 
     Attributes:
-        id: the request's.
-        status: "done": `reply` is the answer; "refused": certainly not done; "unknown": it may
-            have been, or may yet be.  Said by the caller's own node only: "unsent": it never left;
-            "lost": it may have been executed, but no response will come.
+        id: the request's id.
+        status: "done": `reply` is the answer; "refused": certainly not executed; "unknown": it may
+            have been, or still may be.  Only from the caller's own node: "unsent": never sent;
+            "lost": possibly executed, but no response will come.
         reply: packed by `replies.pack`.
-        leader: whom to ask instead, or "".
+        leader: the node to ask instead, or "".
     """
 
     id: _Natural
@@ -244,7 +243,7 @@ def frame(
     """One frame of any kind but MESSAGES.
 
     Raises:
-        FormatError: it is too large, or a field has no form in msgpack.
+        FormatError: the frame is too large, or msgpack cannot encode a field.
     """
     try:
         control = _encoder.encode(value)
@@ -254,8 +253,8 @@ def frame(
 
 
 def frames(kind: int, values: Sequence[Any]) -> tuple[list[bytes], list[Any]]:
-    """REQUESTS or RESPONSES in frames of about `limits.PEER_FRAME_BYTES`, and those of `values`
-    that fit into none because they are too large by themselves.  O(bytes)."""
+    """Encode REQUESTS or RESPONSES in frames of about `limits.PEER_FRAME_BYTES`.  Returns the
+    frames, and the values that are too large for any frame.  O(bytes)."""
     made: list[bytes] = []
     too_large: list[Any] = []
     start = size = 0
@@ -306,10 +305,9 @@ class _Plan:
         self.flags = tuple((name, 1 << _FLAG_SHIFT + i) for i, name in enumerate(flags))
         self.mask = sum(bit for _, bit in self.flags)
         self.parts = tuple(name for name in names if _is_part(name))
-        #: Integers, and then a block: what most bytes travel in, so made and read without detours.
+        #: Only integers and then a block.  Most bytes travel like this, so it has a fast path.
         self.ends_with_block = not flags and names == [*numbers, "block"]
-        #: What to insert among the integers to have all fields: where, and a flag's bit or 0,
-        #: and a part's name.
+        #: The fields to insert among the integers: (position, a flag's bit or 0, name).
         bits = dict(self.flags)
         self.inserts = tuple(
             (position, bits.get(name, 0), name)
@@ -329,10 +327,10 @@ def _plans(codec: Codec) -> tuple[dict[type, _Plan], dict[int, _Plan]]:
 
 
 class MessagesWriter:
-    """The messages that wait for one peer, and the frame that they become.
+    """Collects the messages for one peer, and encodes them as frames.
 
     Args:
-        codec: the consensus core's, whose numbers of kinds are used.
+        codec: the consensus core's codec, which numbers the kinds of messages.
     """
 
     __slots__ = ("_core", "_done", "_ints", "_plans", "_tail", "_tail_bytes", "bytes", "count")
@@ -343,11 +341,11 @@ class MessagesWriter:
         self._ints: list[int] = []
         self._tail: list[bytes] = []
         self._done: list[bytes] = []
-        #: Bytes of the tail of the frame that is being made.
+        #: Size of the current frame's tail.
         self._tail_bytes = 0
         #: Messages and pieces of node data since `take`.
         self.count = 0
-        #: About how many bytes they are.
+        #: Their approximate size.
         self.bytes = 0
 
     def __len__(self) -> int:
@@ -357,8 +355,7 @@ class MessagesWriter:
         """Adds one message.  O(its fields); a block is not copied.
 
         Raises:
-            FormatError: it is of no kind that has a number here, or is too large for any frame;
-                nothing was added.
+            FormatError: its kind is unknown, or it is too large for any frame.  Nothing was added.
         """
         plan = self._plans.get(type(message))
         if plan is None:
@@ -437,7 +434,7 @@ class MessagesWriter:
         self.bytes += size
 
     def _make_room(self, size: int, ints: int) -> None:
-        """Closes the frame if another one is better for `size` bytes and so many integers more."""
+        """Closes the current frame if `size` more bytes or `ints` more integers overfill it."""
         if size > _TAIL_BYTES_MAX or ints > _INTS_MAX:
             raise FormatError(f"a message of {size} bytes in {ints} integers fits no frame")
         if self._tail_bytes + size > PEER_FRAME_BYTES or len(self._ints) + ints > _INTS_MAX:
@@ -528,10 +525,10 @@ def _read_messages(
 
 
 class _Tail:
-    """Takes runs of bytes from the tail, and never more than are there.
+    """Reads byte strings from a frame's tail, with bounds checks.
 
-    Each method reads a description from `ints` at `at`, puts what it says into `value` and returns
-    where the next description begins.
+    Each method reads a description from `ints` at `at`, stores the result in `value`, and returns
+    the position of the next description.
     """
 
     __slots__ = ("at", "data", "value")
@@ -583,14 +580,14 @@ class _Tail:
 class Frames:
     """The frames in a stream of bytes that comes in arbitrary pieces.
 
-    Either `feed(data)`, or let the socket write into `room()` and say `wrote(count)`; then call
-    `next()` until it returns None.  What it returns shares no memory with the stream.
+    Call `feed(data)`, or let the socket write into `room()` and call `wrote(count)`.  Then call
+    `next()` until it returns None.  The results share no memory with the stream.
 
-    The buffer never has more than twice the bytes of the frame that is arriving, or
-    `limits.PEER_READ_BYTES`; a frame that would be too large is refused at its head.
+    The buffer is at most twice as large as the arriving frame, or `limits.PEER_READ_BYTES`.  An
+    oversized frame is refused as soon as its head arrives.
 
     Args:
-        codec: the consensus core's.
+        codec: the consensus core's codec.
     """
 
     __slots__ = ("_buffer", "_bytes_max", "_end", "_names", "_plans", "_start", "_view", "_wanted")
@@ -601,19 +598,19 @@ class Frames:
         self._bytes_max = PEER_HELLO_BYTES_MAX
         self._buffer = bytearray(PEER_READ_BYTES)
         self._view = memoryview(self._buffer)
-        #: What has arrived and is not yet returned lies in buffer[start:end].
+        #: The unread bytes are buffer[start:end].
         self._start = 0
         self._end = 0
-        #: Bytes of the frame that begins at `start`, as far as they are known.
+        #: Size of the frame at `start`; `HEAD_BYTES` until its head is read.
         self._wanted = HEAD_BYTES
 
     def introduce(self, sender: NodeId, to: NodeId) -> None:
-        """Who is at the other end, and here: from now on all kinds and sizes of frames may come."""
+        """Set the names of both ends.  From now on, all kinds and sizes of frames are allowed."""
         self._names = sender, to
         self._bytes_max = PEER_FRAME_BYTES_MAX
 
     def room(self) -> memoryview:
-        """Where the next bytes are to be written: at least one byte."""
+        """The space for the next bytes; never empty."""
         if len(self._buffer) - self._end < _ROOM_BYTES or self._wanted > len(self._buffer):
             self._make_room()
         return self._view[self._end :]
@@ -623,7 +620,7 @@ class Frames:
         self._end += count
 
     def feed(self, data: bytes | bytearray | memoryview) -> None:
-        """More bytes of the stream, of any number.  Copies them; O(len(data))."""
+        """Append any number of bytes.  Copies them; O(len(data))."""
         rest = memoryview(data)
         while rest:
             room = self.room()
@@ -635,12 +632,12 @@ class Frames:
     def next(self) -> tuple[int, Any] | None:
         """The next frame's kind and value, or None when it has not arrived completely.
 
-        The value of MESSAGES is a list of (group, message) and a list of node data; of REQUESTS
-        and RESPONSES a list of them; of any other kind one object.
+        The value of MESSAGES is a list of (group, message) and a list of node data.  REQUESTS and
+        RESPONSES give a list, and other kinds one object.
 
         Raises:
             VersionError: a newer version wrote it.
-            FormatError: it is damaged, too large, or no frame.  The stream cannot be used any more.
+            FormatError: the frame is invalid, damaged or too large.  The stream is now unusable.
         """
         start = self._start
         have = self._end - start
@@ -697,15 +694,14 @@ class Frames:
         return kind, value
 
     def _reset(self) -> None:
-        """Nothing waits: begin at the front again, and give back what a long frame took."""
+        """Rewind the empty buffer, and shrink it if a long frame made it grow."""
         self._start = self._end = 0
         if len(self._buffer) > PEER_READ_BYTES:
             self._buffer = bytearray(PEER_READ_BYTES)
             self._view = memoryview(self._buffer)
 
     def _make_room(self) -> None:
-        """Moves what waits to the front; when the frame needs more than the buffer has and what
-        there is is full, doubles it."""
+        """Moves the unread bytes to the front.  If the buffer is still full, doubles it."""
         used = self._end - self._start
         if self._start:
             self._view[:used] = self._view[self._start : self._end]

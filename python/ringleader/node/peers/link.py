@@ -1,7 +1,7 @@
-"""One connection to another node: bytes in and out, and the wide area in between if wanted.
+"""One connection to another node, with optional simulated latency.
 
-A `Link` knows frames, not what they mean: it hands each to its `Peers`.  Outgoing bytes may be held
-back for a while, in their order: so a cluster on one machine has the distances of a real one.
+A `Link` decodes frames and passes them to its owner.  It can delay outgoing bytes, in order, so
+that a cluster on one machine has the latencies of a real one.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ if TYPE_CHECKING:
 
 __all__ = ["Link"]
 
-#: What is due so soon is due: timers of uvloop count whole milliseconds (and so does its clock,
-#: which is why times are taken from `time.monotonic`).
+#: Delayed bytes may leave this much early, because uvloop's timers count whole milliseconds.  So
+#: does its clock, which is why times come from `time.monotonic`.
 _EARLY_SECONDS = 0.0005
-#: Above so many bytes that the socket has not taken, the link counts as paused.
+#: With more unsent bytes than this, the link counts as paused.
 _HIGH_WATER_BYTES = 2**20
-#: How long a connection that is being closed may take to send what it has.
+#: How long a closing connection may take to send its last bytes.
 _CLOSE_SECONDS = 1.0
-#: What comes in the meantime is read in pieces of so many bytes, and ignored.
+#: A closing connection reads in pieces of this size, and discards them.
 _IGNORED_BYTES = 2**14
 
 
@@ -38,15 +38,14 @@ class Link(asyncio.BufferedProtocol):
     """One connection, dialled or accepted.
 
     Attributes:
-        peer: who is at the other end; of an accepted connection None until its HELLO came.
-        ready: whether both sides have said who they are.
+        peer: the other end.  On an accepted connection, None until its HELLO arrives.
+        ready: whether both sides have sent their HELLO.
         done: completes when the connection is closed.
-        quiet: ticks of `Peers` since something came.
-        was_ready: whether it ever was.
-        ended: whether `Peers` has drawn the conclusions of its end.
-        told: what this node said of itself on it last.
-        slow: whether it was closed for a reason that will still be there in a moment, so that
-            dialling again at once is of no use.
+        quiet: ticks of `Peers` since bytes last arrived.
+        was_ready: whether it was ever ready.
+        ended: whether the owner has handled the disconnect.
+        told: the last `About` that this node sent on it.
+        slow: whether it was closed for a lasting reason, so that the next dial should wait.
     """
 
     def __init__(self, peers: Peers, codec: Codec, dialled: Peer | None) -> None:
@@ -60,7 +59,7 @@ class Link(asyncio.BufferedProtocol):
         self.slow = False
         self.paused = False
         self.quiet = 0
-        #: When a ping of this number left, in seconds of `time.monotonic`; oldest first.
+        #: Ping number -> when it was sent, by `time.monotonic`; oldest first.
         self.pings: dict[int, float] = {}
         self.loop = peers.loop
         self.done: asyncio.Future[None] = self.loop.create_future()
@@ -68,14 +67,14 @@ class Link(asyncio.BufferedProtocol):
         self.transport: Any = None
         self._frames = Frames(codec)
         self._closing = False
-        #: What is held back: when it is due, its pieces, their bytes.
+        #: Delayed writes: (due time, pieces, size).
         self._held: deque[tuple[float, list[bytes], int]] = deque()
         self._held_bytes = 0
-        #: Bytes that were ever written.
+        #: Total bytes written.
         self.written_bytes = 0
         self._timer: asyncio.TimerHandle | None = None
 
-    # --- what asyncio calls -------------------------------------------------------------------
+    # --- called by asyncio --------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = transport
@@ -130,10 +129,10 @@ class Link(asyncio.BufferedProtocol):
     def resume_writing(self) -> None:
         self.paused = False
 
-    # --- what Peers calls -----------------------------------------------------------------------
+    # --- called by the owner --------------------------------------------------------------------
 
     def introduce(self, peer: Peer) -> None:
-        """Both sides have said who they are."""
+        """Mark the link as ready, after a valid HELLO."""
         self.peer = peer
         self.ready = True
         self._frames.introduce(peer.name, self.peers.name)
@@ -146,13 +145,13 @@ class Link(asyncio.BufferedProtocol):
         return self._closing
 
     def queued_bytes(self) -> int:
-        """Bytes that are held back, or that the socket has not taken."""
+        """Bytes that are delayed, or that the socket has not taken."""
         if self._closing:
             return 0
         return self._held_bytes + int(self.transport.get_write_buffer_size())
 
     def write(self, pieces: list[bytes], delay_seconds: float = 0.0) -> None:
-        """Sends the pieces behind everything written before, `delay_seconds` from now."""
+        """Sends the pieces after all earlier ones, `delay_seconds` from now."""
         if self._closing:
             return
         size = sum(map(len, pieces))
@@ -192,10 +191,10 @@ class Link(asyncio.BufferedProtocol):
             self._timer = None
 
     def close(self, *last: bytes) -> None:
-        """Closes after all that was written, and `last`, has left; nothing comes in any more.
+        """Sends all queued bytes and `last`, then closes.  Further input is ignored.
 
-        The other side is given the chance to close first, for a moment: a socket that is closed
-        with something unread in it takes what was written with it.
+        The other side gets `_CLOSE_SECONDS` to close first: closing a socket with unread input can
+        lose its last output.
         """
         if self._closing:
             return
@@ -215,7 +214,7 @@ class Link(asyncio.BufferedProtocol):
         self.deadline = self.loop.call_later(_CLOSE_SECONDS, self.abort)
 
     def abort(self) -> None:
-        """Closes at once; what was written and has not left is lost."""
+        """Closes at once.  Unsent bytes are lost."""
         self._closing = True
         self.ready = False
         self._forget_held()

@@ -1,20 +1,19 @@
 """The other nodes: consensus messages, requests and pings, over one connection per direction.
 
-Each node dials every other one.  On the connection that it dialled a node sends its messages,
-requests, responses and pings; on one that it accepted it sends pongs, and responses while its own
-connection is down.  So a pair of nodes has two connections, of which each carries one direction.
+Each node dials every other one, so a pair of nodes has two connections.  On the dialled one, a node
+sends its messages, requests, responses and pings.  On the accepted one it sends pongs, and also
+responses while the dialled one is down.
 
     flush()     once per loop turn: one frame of each kind to each peer with something waiting
     send()      never fails: a message that cannot leave now is dropped, as consensus allows
-    call()      tells the caller exactly once what came of a request
+    call()      reports the outcome of a request exactly once
 
-Both sides say who they are first (`codec.Hello`).  A connection is refused, with a `codec.Bye` that
-says why, an error in the log and a count, when the other side is of another cluster, protocol or
-consensus, has a cluster file that puts shards elsewhere, is not in ours, claims this node's name,
-is no longer the last incarnation of its name, does not know the level in force, or shows a
-certificate of another name.  Such a peer is tried again, slowly.
+Both sides first send a `codec.Hello`.  A peer is refused if it has another cluster name, protocol,
+consensus or shard layout, is not in the cluster file, claims this node's name, is an outdated
+incarnation, does not know the level in force, or has a certificate for another name.  The refusal
+is sent as a `codec.Bye` with the reason, logged and counted.  Such a peer is retried slowly.
 
-What a peer can make this node hold is bounded: `limits` has the numbers (PEER_*).
+The memory used for each peer is bounded by `limits.PEER_*`.
 """
 
 from __future__ import annotations
@@ -75,16 +74,16 @@ __all__ = ["Counters", "Peer", "PeerConfig", "PeerNode", "Peers", "Responder"]
 
 CODECS = {"raft": RAFT, "paxos": PAXOS}
 
-#: Round trips that are remembered of each peer.
+#: Number of round trips kept for each peer.
 _ROUND_TRIPS = 32
 #: Weight of a new round trip in the smoothed one (RFC 6298, section 2).
 _ALPHA = 0.125
-#: Pings without an answer that are remembered.
+#: Number of unanswered pings kept for each link.
 _PINGS_MAX = 64
 #: How long a closing node waits for its last bytes to leave.
 _STOP_SECONDS = 1.0
 _DROPPED = "message dropped"
-#: It is not known here whether the command was one that changes anything.
+#: UNCERTAIN, because this module does not know whether the command was a write.
 _TOO_LARGE = replies.pack(
     replies.ReplyError(
         "UNCERTAIN the command was executed, and its reply is too large to be passed on between "
@@ -92,25 +91,25 @@ _TOO_LARGE = replies.pack(
     )
 )
 _STRANGERS = "too many connections that have not said who they are"
-#: After so many turns of asyncio's loop a connection that it has accepted is a link.
+#: Turns of the event loop until an accepted connection has become a link.
 _ACCEPT_TURNS = 5
-#: Reasons to refuse a connection that will still be there in a moment.
+#: Reasons for refusal that an immediate retry would meet again.
 _LASTING = frozenset(
     {
         *("certificate", "cluster", "consensus", "disk", "duplicate", "layout", "misdirected"),
         *("record", "self", "unknown", "version"),
     }
 )
-#: The same trouble with the same peer is logged again after so long.
+#: The interval at which the same problem with the same peer is logged.
 _REPEAT_SECONDS = 60.0
-#: A request besides its arguments, about.
+#: Approximate size of a request without its arguments.
 _REQUEST_BYTES = 64
 
 Done = Callable[[Response], None]
 
 
 class PeerNode(Protocol):
-    """What is to be known of a node of the cluster; `config.NodeConfig` knows it."""
+    """The part of `config.NodeConfig` that connections need."""
 
     @property
     def name(self) -> str: ...
@@ -125,7 +124,7 @@ class PeerNode(Protocol):
 
 
 class PeerConfig(Protocol):
-    """What is to be known of the cluster; `config.ClusterConfig` knows it."""
+    """The part of `config.ClusterConfig` that connections need."""
 
     @property
     def name(self) -> str: ...
@@ -140,7 +139,7 @@ class PeerConfig(Protocol):
 
 @dataclass(slots=True)
 class Counters:
-    """What happened with one peer since the start; all of them only grow."""
+    """Totals for one peer since the start.  They only grow."""
 
     bytes_in: int = 0
     bytes_out: int = 0
@@ -152,16 +151,16 @@ class Counters:
     requests_out: int = 0
     requests_unsent: int = 0
     requests_lost: int = 0
-    #: Of its requests, those not executed because it does not take the responses.
+    #: Requests refused because the peer does not read its responses.
     requests_refused: int = 0
     responses_in: int = 0
     responses_out: int = 0
     responses_dropped: int = 0
-    #: Of requests that nobody waits for any more.
+    #: Responses to requests that were given up.
     responses_late: int = 0
     connects: int = 0
     failures: int = 0
-    #: Connections closed because nothing came.
+    #: Connections closed because nothing arrived.
     silent: int = 0
 
 
@@ -174,26 +173,26 @@ class Peer:
         self.delay_seconds = delay_seconds
         self.writer = writer
         self.counters = Counters()
-        #: The connection that we dialled, once both sides have said who they are.
+        #: The connection that this node dialled, after both HELLOs.
         self.out: Link | None = None
-        #: The one that it dialled.
+        #: The connection that the peer dialled.
         self.incoming: Link | None = None
-        #: Of the last HELLO that was accepted; -1: none yet.
+        #: The incarnation in its last accepted HELLO; -1: none yet.
         self.incarnation = -1
-        #: What it said of itself last.
+        #: The `About` in its last HELLO.
         self.about = About()
         self.respond: Responder | None = None
         self.requests: list[Request] = []
         self.responses: list[Response] = []
-        #: By the numbers of the requests that wait: whom to tell, and until when.
+        #: Unanswered requests: id -> (callback, deadline).
         self.calls: dict[int, tuple[Done, float]] = {}
-        #: Bytes that may still be queued, by what was known at the last look; 0: not connected.
+        #: Bytes that may still be queued, as of the last check; 0: not connected.
         self.room = 0
         #: Bytes of the requests, and of the responses, that wait for `flush`.
         self.request_bytes = 0
         self.response_bytes = 0
-        #: Responses that the socket has not taken: where in the link's stream they end, how many
-        #: bytes they are; and their sum.
+        #: Responses that the socket has not taken: (end offset in the link's stream, size); and
+        #: their total size.
         self.written_answers: deque[tuple[int, int]] = deque()
         self.written_answer_bytes = 0
         self.is_dirty = False
@@ -223,37 +222,37 @@ class Peer:
         return self.written_answer_bytes + self.response_bytes
 
     def forget_answers(self) -> None:
-        """Responses leave on another link from now on."""
+        """Reset the count of written responses, because `answering` changes."""
         self.written_answers.clear()
         self.written_answer_bytes = 0
 
     @property
     def skew_ms(self) -> float | None:
-        """How far its clock is ahead, by the fastest of the last round trips: the least in doubt
-        (half of that round trip)."""
+        """How far the peer's clock is ahead.  Uses the fastest recent round trip, because the error
+        is up to half of a round trip."""
         return min(self.round_trips)[1] if self.round_trips else None
 
 
 class Responder:
-    """Takes the responses to the requests of one life of one peer; each at most once.
+    """Sends responses to one incarnation of one peer, at most one for each request.
 
-    Requests for a shard are never executed in another order than they were sent: once one is
-    refused, so are all that were sent in its epoch or before, until the caller, which has to know
-    of the refusal for that, begins a new one.
+    Requests for a shard are executed in the order in which they were sent.  After a refusal, all
+    requests of that epoch or an earlier one are refused too.  The caller begins a new epoch only
+    when it has seen the refusal.
     """
 
     __slots__ = ("_incarnation", "_peer", "_peers", "_refused")
 
     def __init__(self, peers: Peers, peer: Peer, incarnation: int) -> None:
-        #: Shard -> the last epoch of which a request was refused.
+        #: Shard -> the last epoch with a refused request.
         self._refused: dict[int, int] = {}
         self._peers = peers
         self._peer = peer
         self._incarnation = incarnation
 
     def __call__(self, response: Response) -> None:
-        """Queues it; a reply longer than `limits.PEER_LONG_REPLY_BYTES` is left out, and the
-        outcome unknown, while `is_full`."""
+        """Queues a response.  While `is_full`, a reply longer than `limits.PEER_LONG_REPLY_BYTES`
+        is replaced by the status "unknown"."""
         self._peers._respond(self._peer, self._incarnation, response)
 
     def refuse(self, id: int, shard: int, epoch: int, leader: str = "") -> None:
@@ -263,13 +262,13 @@ class Responder:
         self(Response(id, "refused", b"", leader))
 
     def refuses(self, shard: int, epoch: int) -> bool:
-        """Whether a request has to be refused because one before it was."""
+        """Whether a request must be refused because an earlier one was."""
         return epoch <= self._refused.get(shard, -1)
 
     @property
     def is_full(self) -> bool:
-        """Whether the peer has not taken so many bytes of responses that no more long ones are sent
-        to it.  Who asks in time need not even make them."""
+        """Whether the peer has so many unread responses that long ones are dropped.  Callers can
+        check this to avoid encoding them."""
         return self._peer.answer_bytes() > PEER_UNTAKEN_BYTES_MAX
 
 
@@ -281,22 +280,22 @@ class Peers:
     Args:
         config: the cluster.
         name: this node.
-        loop: on which everything runs.
-        on_messages: consensus messages came: from whom, and [(group, message), ...].
-        on_requests: requests came: from whom, which, and a function for their responses, each to
-            be given to it at most once; they leave with the next `flush`.  A few requests at a
-            time: when responses pile up, the rest is refused before it gets here.
-        on_data: node data came: from whom, and what.
-        on_peer: a peer can now be reached (True), or not any more.
+        loop: the event loop.
+        on_messages: called with a peer's name and its consensus messages, [(group, message), ...].
+        on_requests: called with a peer's name, a few of its requests, and their `Responder`.
+            Responses leave with the next `flush`.  If they pile up, the remaining requests are
+            refused without a call.
+        on_data: called with a peer's name and its node data.
+        on_peer: called when a peer becomes reachable (True) or unreachable.
         on_call: called within `call`, when a request waits for `flush`.
-        level: the cluster's; it rises when a peer says so.
-        disks: which disk is whose; None: nobody asks.
+        level: the cluster's level.  It rises when a peer reports a higher one.
+        disks: the disk ids of all nodes; None: they are not checked.
         incarnation: grows with each start of this node; the default is the time in ms.
         server_ssl, client_ssl: for mutual TLS; both or none.
-        verify_names: with TLS, the peer's certificate must have its node's name, as a DNS name
-            of its subjectAltName, or without one as the common name.
-        queue_bytes_max: what may wait for one peer.
-        silent_seconds: after how long a connection on which nothing came is closed.
+        verify_names: with TLS, a peer's certificate must have its node's name as a DNS name in
+            subjectAltName or, if there is none, as the common name.
+        queue_bytes_max: limit of queued bytes for one peer.
+        silent_seconds: a connection is closed if nothing arrives for this long.
         listen: a socket to accept on, in place of the address in `config`.
         wall_ms: the clock, in ms since 1970.
 
@@ -364,7 +363,7 @@ class Peers:
                 self._peers[node.name] = Peer(node, delay_seconds, c.MessagesWriter(self._codec))
         self._dirty: list[Peer] = []
         self._links: set[Link] = set()
-        #: Accepted links whose other end has not said who it is, as they came.
+        #: Accepted links without a HELLO; oldest first.
         self._strangers: dict[Link, None] = {}
         self._next_request = 1
         self._next_ping = 1
@@ -377,7 +376,7 @@ class Peers:
         self._log = structlog.get_logger("ringleader.peers").bind(node=name)
         self._logged: dict[tuple[str, str], float] = {}
 
-    # --- life -----------------------------------------------------------------------------------
+    # --- start and stop -------------------------------------------------------------------------
 
     async def start(self) -> None:
         """Listens, and begins to dial the others; does not wait for them.
@@ -410,7 +409,7 @@ class Peers:
         self._ticking = self.loop.call_later(PEER_PING_SECONDS, self._tick)
 
     async def stop(self) -> None:
-        """Says goodbye, sends what waits, and closes everything; what is called hears "lost"."""
+        """Sends the queues and a BYE, and closes everything.  Unanswered calls end as "lost"."""
         if self._is_stopping:
             return
         self.flush()
@@ -439,10 +438,10 @@ class Peers:
             await self._server.wait_closed()
         for peer in self._peers.values():
             self._lose_calls(peer)
-        await asyncio.sleep(0)  # they are told
+        await asyncio.sleep(0)  # lets their callbacks run
 
     def drain(self) -> None:
-        """Tells the others that this node is being stopped: nobody is to hand leads to it."""
+        """Tells the peers that this node is stopping, so that none hands leadership to it."""
         self._is_draining = True
         for peer in self._peers.values():
             if peer.out is not None:
@@ -453,8 +452,7 @@ class Peers:
     def send(self, group: int, messages: Sequence[Message]) -> None:
         """Queues the messages of one group, each for the node that it names.
 
-        One that cannot leave -- its node is not connected, or too much waits for it -- is dropped
-        and counted.
+        If that node is not connected or its queue is full, the message is dropped and counted.
         """
         for message in messages:
             peer = self._peers.get(message.to)
@@ -476,7 +474,7 @@ class Peers:
                 self._dirty.append(peer)
 
     def send_data(self, peer_name: str, data: bytes) -> bool:
-        """Queues node data, which travels with the messages; False: dropped, as a message is.
+        """Queues node data, which travels with the messages.  Returns False if it was dropped.
 
         Raises:
             FormatError: it is too large for any frame.
@@ -491,11 +489,11 @@ class Peers:
         return True
 
     def call(self, peer_name: str, request: Request, done: Done) -> bool:
-        """Queues a request and numbers it (`request.id`); False: there is no room.
+        """Queues a request and sets `request.id`.  Returns False if it cannot be queued.
 
-        `done` is called exactly once, in a later turn of the loop: with the peer's response, or
-        with the status "unsent" (certainly not executed) or "lost" (it may have been): the
-        connection broke, or the request's budget is spent.
+        `done` is called exactly once, in a later turn of the loop, with the peer's response.  If
+        the connection breaks or the budget runs out, the status is "unsent" (certainly not
+        executed) or "lost" (possibly executed).
 
         Raises:
             NodeNotFound: there is no such peer.
@@ -516,8 +514,8 @@ class Peers:
         return True
 
     def flush(self) -> None:
-        """Sends what waits.  To be called once at the end of each turn of the loop in which
-        something was queued; O(peers with something waiting)."""
+        """Sends all queues.  Call it once at the end of each turn of the loop that queued
+        something.  O(peers with a non-empty queue)."""
         dirty, self._dirty = self._dirty, []
         for peer in dirty:
             peer.is_dirty = False
@@ -557,7 +555,7 @@ class Peers:
         if too_large:
             peer.counters.responses_dropped += len(too_large)
             self._complain(peer.name, "response", "it is too large for any frame", _DROPPED)
-            # Who asked must not wait for it, nor ask again.
+            # Send an error, so that the caller neither waits nor retries.
             more, _ = c.frames(
                 c.RESPONSES, [Response(each.id, "done", _TOO_LARGE) for each in too_large]
             )
@@ -580,7 +578,7 @@ class Peers:
             self._dirty.append(peer)
 
     def _find_room(self, peer: Peer) -> bool:
-        """Looks again how much may be queued: the socket has taken something since, perhaps."""
+        """Updates `peer.room`, as the socket may have drained.  Returns whether more fits."""
         if peer.out is None:
             return False
         peer.room = self._queue_bytes_max - peer.out.queued_bytes()
@@ -597,7 +595,7 @@ class Peers:
             return
         is_long = len(response.reply) > PEER_LONG_REPLY_BYTES
         if is_long and peer.answer_bytes() > PEER_UNTAKEN_BYTES_MAX:
-            # Those that went through the log come all at once, long after they were let in.
+            # Replies from the log come in bursts, long after `_serve` admitted their requests.
             peer.counters.responses_dropped += 1
             response = Response(response.id, "unknown")
         peer.responses.append(response)
@@ -605,7 +603,7 @@ class Peers:
         self._mark(peer)
 
     def _serve(self, peer: Peer, requests: list[Request]) -> None:
-        """Hands requests on, as long as the peer takes the responses."""
+        """Passes requests to `on_requests`, as long as the peer reads the responses."""
         assert peer.respond is not None
         for start in range(0, len(requests), PEER_REQUESTS_TOGETHER):
             if peer.answer_bytes() > PEER_ANSWER_BYTES_MAX:
@@ -618,7 +616,7 @@ class Peers:
                 peer.name, requests[start : start + PEER_REQUESTS_TOGETHER], peer.respond
             )
 
-    # --- what is known of a peer ----------------------------------------------------------------
+    # --- status of peers ------------------------------------------------------------------------
 
     def _peer(self, name: str) -> Peer:
         peer = self._peers.get(name)
@@ -637,14 +635,14 @@ class Peers:
         return peer is not None and peer.out is not None
 
     def silent(self, peer_name: str) -> bool:
-        """Whether nothing has come from the peer for a while: pings are answered, so that it is
-        cut off, or stands still."""
+        """Whether nothing has arrived for `PEER_QUIET_TICKS`.  A working peer answers pings, so
+        this one is cut off or stalled."""
         peer = self._peer(peer_name)
         links = [link for link in (peer.out, peer.incoming) if link is not None]
         return all(link.quiet >= PEER_QUIET_TICKS for link in links)
 
     def draining(self, peer_name: str) -> bool:
-        """Whether it said that it is being stopped, and has not come back."""
+        """Whether the peer said that it is stopping, and has not reconnected since."""
         return self._peer(peer_name).is_draining
 
     def rtt_ms(self, peer_name: str) -> float | None:
@@ -661,22 +659,22 @@ class Peers:
         return self._peer(peer_name).skew_ms
 
     def abouts(self) -> dict[str, About | None]:
-        """What all other nodes say of themselves; None of those that cannot be reached."""
+        """The last `About` of each peer; None if it is unreachable."""
         return {
             peer.name: None if peer.out is None else peer.about for peer in self._peers.values()
         }
 
     def tried(self, peer_name: str) -> bool:
-        """Whether a connection to this peer stands, or was tried in vain."""
+        """Whether this peer is connected, or an attempt to connect has failed."""
         peer = self._peer(peer_name)
         return peer.out is not None or bool(peer.trouble)
 
     def counters(self, peer_name: str) -> Counters:
-        """What happened with this peer so far."""
+        """The totals for this peer."""
         return self._peer(peer_name).counters
 
     def status(self) -> list[dict[str, Any]]:
-        """For operators: of each peer its state and its counters, ready for JSON."""
+        """The state and counters of each peer, ready for JSON."""
         return [
             {
                 "name": peer.name,
@@ -702,7 +700,7 @@ class Peers:
     # --- dialling -------------------------------------------------------------------------------
 
     async def _dial(self, peer: Peer) -> None:
-        """Keeps one connection to `peer`, for ever."""
+        """Keeps one connection to `peer` open, until cancelled."""
         wait_seconds = PEER_RETRY_SECONDS_MIN
         while True:
             peer.wake.clear()
@@ -721,13 +719,13 @@ class Peers:
 
     def _on_dial_end(self, task: asyncio.Task[None]) -> None:
         error = None if task.cancelled() else task.exception()
-        if error is not None:  # the peer will not be reached any more: nobody may overlook that
+        if error is not None:  # the peer is never dialled again, so report it
             self.loop.call_exception_handler(
                 {"message": f"{task.get_name()} ended", "exception": error, "task": task}
             )
 
     async def _connect(self, peer: Peer) -> Link:
-        """A connection; closed already if it could not be made."""
+        """Dials once.  If that fails, the returned link is already closed."""
         tls: dict[str, Any] = {}
         if self._client_ssl is not None:
             name = peer.name if self._verify_names else peer.node.host
@@ -745,18 +743,18 @@ class Peers:
                     )
         except asyncio.CancelledError:
             link.abort()
-            link.connection_lost(None)  # which uvloop may not say
+            link.connection_lost(None)  # uvloop may not call it
             raise
-        except Exception as error:  # a name that cannot be looked up is no OSError
+        except Exception as error:  # an invalid host name does not raise OSError
             peer.counters.failures += 1
             link.abort()
             link.connection_lost(error if str(error) else OSError("no connection in time"))
         return link
 
-    # --- what links tell ------------------------------------------------------------------------
+    # --- called by links ------------------------------------------------------------------------
 
     def on_link(self, link: Link) -> None:
-        """A connection stands; who is at its other end is not known yet."""
+        """A connection is open.  Its other end is not identified yet."""
         self._links.add(link)
         if not link.dialled:
             self._strangers[link] = None
@@ -769,11 +767,11 @@ class Peers:
             self._say_hello(link.peer, link)
             return
         if len(self._strangers) > PEER_STRANGERS_MAX:
-            link = next(iter(self._strangers))  # who says nothing must not keep peers out
+            link = next(iter(self._strangers))  # silent connections must not keep peers out
             self._refuse(link, "strangers", _STRANGERS)
 
     def _admits(self, handshakes_count: int) -> bool:
-        """Whether there may be one more connection of which nobody knows who it is."""
+        """Whether one more unidentified connection is allowed."""
         if len(self._strangers) + handshakes_count < PEER_STRANGERS_MAX:
             return True
         self.refused["strangers"] += 1
@@ -793,11 +791,11 @@ class Peers:
         self._end(link, why)
 
     def _on_no_handshake(self, address: Any, error: Exception) -> None:
-        """Who connected has not come through the handshake of TLS."""
+        """The TLS handshake of an accepted connection has failed."""
         self._judge(f"{address[0]} port {address[1]}", error)
 
     def _judge(self, where: str, error: Exception | None) -> tuple[str, str]:
-        """`verdict`, which is counted and logged as other refusals are."""
+        """Returns `verdict(error)`, and counts and logs it as a refusal."""
         reason, text = verdict(error)
         if reason:
             self.refused["by peer" if reason.startswith("by peer") else reason] += 1
@@ -805,7 +803,7 @@ class Peers:
         return reason, text
 
     def _end(self, link: Link, why: str) -> None:
-        """A link is of no use any more; done once for each."""
+        """Handles the end of a link, only once."""
         if link.ended:
             return
         link.ended = True
@@ -830,12 +828,12 @@ class Peers:
             self._trouble(peer, why)
 
     def on_bytes(self, link: Link, count: int) -> None:
-        """Bytes have come."""
+        """Counts received bytes."""
         if link.peer is not None:
             link.peer.counters.bytes_in += count
 
     def on_bad_bytes(self, link: Link, error: FormatError) -> None:
-        """What came is no frame, or a newer version's."""
+        """Refuses a link that sent an invalid frame, or one of a newer version."""
         self._refuse(link, "version" if isinstance(error, VersionError) else "format", str(error))
 
     def _on_deadline(self, link: Link) -> None:
@@ -843,7 +841,7 @@ class Peers:
         self._refuse(link, "timeout", "did not say who it is in time")
 
     def on_frame(self, link: Link, kind: int, value: Any) -> None:
-        """A frame has come."""
+        """Handles a received frame."""
         peer = link.peer
         if not link.ready:
             if kind == c.HELLO:
@@ -884,10 +882,10 @@ class Peers:
         else:
             self._on_news(link, peer, value)
 
-    # --- who is there ---------------------------------------------------------------------------
+    # --- HELLO and BYE --------------------------------------------------------------------------
 
     def _about(self, peer: Peer) -> About:
-        """What this node says of itself to a peer."""
+        """This node's `About` for a peer."""
         level, disks = self.level, self.disks
         more = {} if disks is None else disks.about(peer.name)
         return About(level.in_force, NEWEST, level.made_at, level.is_old, **more)
@@ -908,9 +906,8 @@ class Peers:
         link.write([c.frame(c.HELLO, hello)], peer.delay_seconds)
 
     def announce(self) -> None:
-        """Tell all who are connected what has changed in what this node says of itself, before
-        anything else is sent to them.  A release without levels reads none of it, and refuses a
-        second HELLO."""
+        """If this node's `About` has changed, send it to all connected peers before anything else.
+        Releases without levels are skipped: they refuse a second HELLO."""
         for peer in self._peers.values():
             if peer.about.knows == FIRST:
                 continue
@@ -947,7 +944,7 @@ class Peers:
             peer.room = self._queue_bytes_max
             peer.counters.connects += 1
             peer.trouble = ""
-            self.announce()  # what has changed since it was dialled
+            self.announce()  # changes since our HELLO
             clock_ms = hello.wall_ms - self._wall_ms()
             self._log.info("connected", peer=peer.name, clock_ms=clock_ms)
             self._ping(peer, link)
@@ -964,7 +961,7 @@ class Peers:
             peer.wake.set()
 
     def _on_news(self, link: Link, peer: Peer, hello: c.Hello) -> None:
-        """A peer says more of itself, on a connection that stands."""
+        """Handles a further HELLO on a ready link."""
         reason, text = self._problem(link, hello, peer)
         if not reason and hello.incarnation != peer.incarnation:
             reason, text = "format", "a second HELLO, of another process"
@@ -976,8 +973,8 @@ class Peers:
             self.announce()
 
     def _heed(self, peer: Peer, about: About) -> tuple[str, str]:
-        """Follow what a peer says of itself, durably, before anything else is read from it; or say
-        why that is not possible, as `_problem` does."""
+        """Record a peer's `About` durably, before anything else is read from it.  Returns a reason
+        for refusal, like `_problem`."""
         peer.about = about
         try:
             self.raise_level(about.level)
@@ -989,8 +986,8 @@ class Peers:
         return "", ""
 
     def raise_level(self, to: int) -> None:
-        """Put a higher level in force here, and tell all who are connected before anything else is
-        sent to them.  Whoever does not know it is refused from now on.
+        """Raise the level here, and tell all connected peers before anything else is sent to them.
+        From now on, peers that do not know this level are refused.
 
         Raises:
             RingleaderError, OSError: it could not be made durable; nothing has changed.
@@ -1009,7 +1006,7 @@ class Peers:
         return f"{name!r} knows levels up to {about.knows}, and {level} is in force: upgrade it"
 
     def _problem(self, link: Link, hello: c.Hello, peer: Peer | None) -> tuple[str, str]:
-        """Why this connection is refused: one word, and a sentence; two empty texts: it is not."""
+        """Why to refuse this connection: a word and a sentence.  Both are empty if it is fine."""
         config = self.config
         if hello.protocol != c.PROTOCOL:
             return "version", f"speaks protocol {hello.protocol}, and we {c.PROTOCOL}"
@@ -1075,8 +1072,8 @@ class Peers:
     # --- time -----------------------------------------------------------------------------------
 
     def _tick(self) -> None:
-        """Every PEER_PING_SECONDS.  A loop that stood still counts as one tick: what has come in
-        the meantime is read before anybody is taken for silent."""
+        """Runs every PEER_PING_SECONDS.  A stall of the loop counts as one tick, so pending input
+        is read before a peer is considered silent."""
         self._ticking = self.loop.call_later(PEER_PING_SECONDS, self._tick)
         now = self.loop.time()
         for link in list(self._links):
@@ -1129,7 +1126,7 @@ class Peers:
     def _tell(self, done: Done, response: Response) -> None:
         try:
             done(response)
-        except Exception as error:  # the others that wait must hear, too
+        except Exception as error:  # the other callbacks must still run
             self.loop.call_exception_handler(
                 {"message": "a call's `done` raised", "exception": error}
             )
@@ -1148,7 +1145,7 @@ class Peers:
         self.loop.call_soon(self._settle, peer, number, status)
 
     def _lose_calls(self, peer: Peer) -> None:
-        """No response will come for what was sent; what still waits never left."""
+        """Ends all calls to a peer: sent ones as "lost", queued ones as "unsent"."""
         unsent, peer.requests = peer.requests, []
         for request in unsent:
             self._settle_soon(peer, request.id, "unsent")
@@ -1160,7 +1157,7 @@ class Peers:
     # --- the log --------------------------------------------------------------------------------
 
     def _trouble(self, peer: Peer, why: str) -> None:
-        """Says once that a peer cannot be reached, and again when the reason changes."""
+        """Logs that a peer is unreachable: when the reason changes, or after a minute."""
         if self._is_stopping:
             return
         now = self.loop.time()
@@ -1170,7 +1167,7 @@ class Peers:
         peer.trouble = why
 
     def _complain(self, where: str, reason: str, text: str, event: str = "peer refused") -> None:
-        """Logs an error, but not the same one again and again."""
+        """Logs an error, but the same one at most once a minute."""
         now = self.loop.time()
         key = (where.partition(" port ")[0], reason)
         last = self._logged.get(key)
@@ -1188,5 +1185,5 @@ def _address(link: Link) -> str:
 
 
 def _clean(text: str) -> str:
-    """Of what others say, only what can be shown, and not too much."""
+    """A peer's text, made printable and cut to 300 characters."""
     return "".join(letter if letter.isprintable() else "?" for letter in text)[:300]
