@@ -1,4 +1,4 @@
-"""What a command answers: Python values, their bytes in RESP2 and RESP3, their form between nodes.
+"""Replies to commands: as Python values, in RESP2 and RESP3, and between nodes.
 
     bytes               bulk string             int      integer
     str                 simple string ("OK")    None     null
@@ -28,7 +28,7 @@ INT64_MAX: Final = 2**63 - 1
 
 
 def _one_line(text: str) -> str:
-    """Simple strings and errors end at the first line break: none may stand inside."""
+    """Replace line breaks, which would end a simple string or an error."""
     if "\r" in text or "\n" in text:
         return text.replace("\r", " ").replace("\n", " ")
     return text
@@ -74,13 +74,13 @@ class _NullArray:
         return "NULL_ARRAY"
 
 
-#: What an EXEC answers when a watched key was modified.
+#: The reply of EXEC if a watched key was modified.
 NULL_ARRAY: Final = _NullArray()
 
 
 @final
 class Push(list[Any]):
-    """Sent without having been asked for: the first element names what it is."""
+    """An unsolicited message.  Its first element names its kind."""
 
     __slots__ = ()
 
@@ -91,7 +91,7 @@ OK: Final = "OK"
 _CRLF: Final = b"\r\n"
 _NULLS: Final = {2: b"$-1\r\n", 3: b"_\r\n"}
 _SIMPLE: Final = {text: f"+{text}\r\n".encode() for text in ("OK", "QUEUED", "PONG")}
-#: What stands before a short bulk string, and the integers that are answered most.
+#: Precomputed headers of short bulk strings, and the most common integers.
 _BULK_HEADS: Final = [b"$%d\r\n" % size for size in range(1025)]
 _INTS: Final = {number: b":%d\r\n" % number for number in range(-2, 1025)}
 _SHORT: Final = len(_BULK_HEADS)
@@ -103,10 +103,10 @@ def encode(value: Reply, protocol: int, out: list[bytes]) -> None:
     Args:
         value: see the module's table.
         protocol: 2 or 3.
-        out: what stands before; the caller joins it.
+        out: the output so far; the caller joins it.
 
     Raises:
-        TypeError: `value` is none of the table's.
+        TypeError: the type of `value` is not in the table.
     """
     kind = value.__class__
     if kind is bytes:
@@ -190,10 +190,10 @@ _Ext = msgspec.msgpack.Ext
 
 
 def pack(value: Reply) -> bytes:
-    """A reply in msgpack, to travel to another node.
+    """A reply in msgpack, for another node.
 
     Raises:
-        TypeError: `value` is no reply, or a `Push`.
+        TypeError: `value` is not a reply, or is a `Push`.
     """
     if value.__class__ not in _PLAIN:
         value = _to_wire(value)
@@ -243,10 +243,10 @@ _decode = msgspec.msgpack.Decoder(ext_hook=_from_ext).decode
 
 
 def unpack(data: bytes) -> Reply:
-    """The reply that `pack` made these bytes of; tuples come back as lists.
+    """The inverse of `pack`.  Tuples come back as lists.
 
     Raises:
-        FormatError: they are not what `pack` makes.
+        FormatError: the bytes are not a packed reply.
     """
     try:
         value = _decode(data)
@@ -260,7 +260,7 @@ def unpack(data: bytes) -> Reply:
 
 
 def _check(value: Any, depth: int) -> None:
-    """Refuse what msgpack can say and no reply is."""
+    """Refuse values that are valid msgpack, but not valid replies."""
     kind = value.__class__
     if kind is bytes or value is None or kind is bool or kind is float or kind is ReplyError:
         return

@@ -1,1 +1,1 @@
-"""Redis clients: their connections, what they ask, and the answers."""
+"""Redis clients: their connections, commands and replies."""

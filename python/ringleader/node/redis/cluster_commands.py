@@ -1,10 +1,10 @@
 """CLUSTER: the cluster as clients of Redis Cluster see it.
 
-A node leads some shards and follows others, where one of Redis is a master or a replica.  CLUSTER
-SLOTS and SHARDS tell it shard by shard.  CLUSTER NODES has one role for each node: whoever leads a
-shard is a master, with the slots of all shards it leads; the others are replicas of one of those.
+A Redis node is a master or a replica, but our nodes lead some shards and follow others.  CLUSTER
+SLOTS and SHARDS show the roles by shard.  CLUSTER NODES has one role for each node.  There, a node
+that leads shards is the master of their slots, and any other is a replica of one such master.
 
-Any node answers any key, so nobody is ever redirected; the topology only shortens the way.
+Any node answers for any key, so clients are never redirected.  The topology only saves a hop.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from ringleader.node.store.commands import INTERNAL, Command
 if TYPE_CHECKING:
     from ringleader.node.redis.session import Session
 
-#: What Redis adds to a port for its bus, where a node does not say which one it has.
+#: Redis's offset of the bus port; used if a node's peer port is unknown.
 _BUS_OFFSET: Final = 10_000
 
 
 def _members(topology: Topology, shard: ShardView, dc: str) -> list[NodeView]:
-    """The nodes of a shard that a client in `dc` should ask: the leader first, then the replicas in
-    `dc`, or where there is none of the shard's nodes, the others; those that are down are left out
-    while others are there.  Clients take all that follow the leader for equally good."""
+    """The nodes of a shard that a client in `dc` should use: the leader, then the replicas in `dc`.
+    Remote replicas are listed only if the shard has no node in `dc`, because clients treat all
+    replicas alike.  Nodes that are down are left out, unless all are."""
     nodes = _nodes_of(topology, shard, dc)
     alive = [node for node in nodes if node.alive] or nodes
     near = [node for node in alive if node.dc == dc]
@@ -89,7 +89,7 @@ def _led(topology: Topology, name: str) -> list[ShardView]:
 
 
 def _ranges(led: Sequence[ShardView]) -> list[tuple[int, int]]:
-    """The slots of some shards, ranges that touch joined."""
+    """The slot ranges of some shards, with adjacent ranges merged."""
     joined: list[tuple[int, int]] = []
     for first, last in sorted(ends for shard in led for ends in shard.ranges):
         if joined and joined[-1][1] + 1 == first:
@@ -233,7 +233,7 @@ def getkeysinslot(session: Session, args: list[bytes], waiter: Waiting) -> Reply
 
 
 def level(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    """The level in force, or the wish for another: what `ringleader cluster upgrade` asks."""
+    """Return the level in force, or raise it.  `ringleader cluster upgrade` uses this."""
     cluster = session.service.cluster
     if len(args) == 2:
         return cluster.level.in_force

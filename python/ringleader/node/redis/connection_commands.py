@@ -1,4 +1,4 @@
-"""Commands about the connection that they come on: PING, HELLO, AUTH, CLIENT, READONLY ...
+"""Commands about the client's own connection: PING, HELLO, AUTH, CLIENT, READONLY ...
 
 Semantics and error texts are those of Redis 7 (https://redis.io/docs/latest/commands/).
 """
@@ -321,7 +321,7 @@ def client_kill(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
 
 
 def _kill(session: Session, other: Session) -> None:
-    """End a connection: another's at once, the own one after the reply."""
+    """Close a connection: another client's at once, the caller's after the reply."""
     if other is session:
         other.finish()
     else:

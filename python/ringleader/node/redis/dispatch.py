@@ -1,7 +1,7 @@
-"""The table of all commands that clients may send: those of data, and those answered here.
+"""The table of all client commands: data commands and local ones.
 
-A `Local` command is answered by the connection that it came on: it is not data (PING, CLIENT), or
-it has to be taken apart first (MGET over several shards, EXEC).
+The session itself handles a `Local` command.  Either it touches no data (PING, CLIENT), or it must
+be split or translated first (MGET over several shards, EXEC).
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ class Local:
 
     Attributes:
         name: in upper case.
-        arity: how many arguments, the name among them; -n: at least n.
+        arity: number of arguments, including the name; -n: at least n.
         run: returns a reply, or PENDING; may raise `CommandError`.
-        flags: as COMMAND INFO shows them, and besides, not shown:
-            "barrier": begins when all before it are answered.
+        flags: as in COMMAND INFO, plus these hidden ones:
+            "barrier": begins when all earlier commands are answered.
             "open": allowed before authentication.
             "immediate": within a transaction it is run at once, not queued.
             "alone": not allowed within a transaction.
-        is_slow: may take long; Redis does not call it fast.
+        is_slow: may take long: it lacks the flag "fast".
         command: the data command that does its work on one shard, or None.
-        translate: makes the data command and its arguments of those given, or None.
+        translate: turns the arguments into a data command and its arguments; or None.
     """
 
     __slots__ = (
@@ -81,14 +81,14 @@ class Local:
         """Refuse a wrong number of arguments.
 
         Raises:
-            CommandError: as Redis words it.
+            CommandError: with Redis's error text.
         """
         count = len(args)
         if count != self.arity if self.arity > 0 else count < -self.arity:
             raise wrong_arity(args[0])
 
     def translated(self, args: list[bytes]) -> tuple[Command, list[bytes]] | None:
-        """What a shard is to execute for it within a transaction; None: nothing.
+        """The data command that a transaction executes for it, or None.
 
         Raises:
             CommandError: the arguments are wrong.
@@ -98,19 +98,19 @@ class Local:
         return None if self.command is None else (self.command, args)
 
 
-#: A data command, or None; with how many arguments it goes straight to the shard of its one key,
-#: or -1; what answers it otherwise, or None: the shard of its keys.
+#: (The data command or None; the number of arguments for the single-key fast path, or -1; the
+#: `Local` for all other cases, or None to route by the keys.)
 Entry: TypeAlias = tuple[Any, int, Local | None]
 
 
 def wrong_arity(name: bytes) -> CommandError:
-    """The error of a wrong number of arguments; `name` may be "client|setname"."""
+    """The error for a wrong number of arguments; `name` may be "client|setname"."""
     text = name.decode(errors="surrogateescape").lower()
     return CommandError(f"ERR wrong number of arguments for '{text}' command")
 
 
 def unknown_subcommand(args: list[bytes]) -> CommandError:
-    """The error of a second argument that is none of those the command has."""
+    """The error for an unknown subcommand."""
     name = args[0].decode(errors="surrogateescape").upper()
     given = args[1][:128].decode(errors="surrogateescape")
     return CommandError(f"ERR unknown subcommand '{given}'. Try {name} HELP.")
@@ -134,13 +134,12 @@ def build_table(local_commands: Iterable[Local]) -> dict[bytes, Entry]:
 
 
 class Subcommands:
-    """A command of several, as CLIENT or CLUSTER: the second argument says which.
+    """A command such as CLIENT or CLUSTER, whose second argument names a subcommand.
 
     Args:
-        name: of the container.
-        table: name of each in upper case -> its arity (the container's name counts), and what runs
-            it.
-        lines: what HELP answers.
+        name: the command's name.
+        table: subcommand in upper case -> (arity including the command's name, function).
+        lines: the text of HELP.
     """
 
     def __init__(self, name: str, table: dict[str, tuple[int, Run]], lines: Iterable[str]) -> None:
@@ -157,7 +156,7 @@ class Subcommands:
         """Run the subcommand that the second argument names.
 
         Raises:
-            CommandError: there is none, or its number of arguments is wrong.
+            CommandError: the subcommand is unknown, or its number of arguments is wrong.
         """
         name = args[1].upper()
         if name == b"HELP" and len(args) == 2:

@@ -1,8 +1,8 @@
-"""Commands over several shards: MGET, MSET, DEL and the like taken apart, SCAN and KEYS over all.
+"""Commands over several shards: MGET, MSET, DEL and the like are split; SCAN and KEYS visit all.
 
-Within one shard these commands are atomic, as in Redis.  Over several shards each part is: another
-client may see some parts done and others not yet.  When parts fail, the answer is `-UNCERTAIN` if
-any part may have taken effect, or has; only if certainly none has, it is their first error.
+Within one shard these commands are atomic, as in Redis.  Across shards only each part is atomic, so
+other clients may see partial results.  If a part fails and any part may have taken effect, the
+reply is `-UNCERTAIN`.  If certainly none has, it is the first error.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _PARTLY: Final = "UNCERTAIN parts of this command on other shards took effect, t
 
 
 def _error_of(replies: list[Reply], is_write: bool) -> ReplyError | None:
-    """The error that several parts together answer, if any did."""
+    """The error for the whole command, if any part failed."""
     errors = [reply for reply in replies if reply.__class__ is ReplyError]
     if not errors:
         return None
@@ -67,7 +67,7 @@ def _merge_lists(replies: list[Reply]) -> Reply:
 
 
 def _splitter(name: bytes) -> Run:
-    """What runs a command of several keys."""
+    """The function that splits a command with several keys by shard."""
     command = DATA[name]
     step = command.step
     is_write = command.is_write
@@ -108,7 +108,7 @@ def _splitter(name: bytes) -> Run:
 
 
 def _everywhere(name: bytes, merge: Callable[[list[Reply]], Reply]) -> Run:
-    """What runs a command without keys on all shards."""
+    """The function that runs a command without keys on all shards."""
     command = DATA[name]
 
     def run(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
@@ -150,7 +150,7 @@ def _scanned(number: int, count: int, reply: Reply) -> Reply:
     if reply.__class__ is not list:
         return reply
     cursor, keys = int(reply[0]), reply[1]
-    # The shard's cursor is 0 when it has been walked through.
+    # The shard's cursor is 0 when its scan is complete.
     following = cursor * count + number if cursor else (number + 1) % count
     return [b"%d" % following, keys]
 

@@ -1,15 +1,14 @@
-"""From a client's bytes to commands.
+"""Parses a client's bytes into commands.
 
-`RequestParser.feed` takes what arrived and gives the first commands that are complete, each a list
-of `bytes`, never empty; `take` gives the next ones.  A command is an array of bulk strings, or a
+`RequestParser.feed` takes received bytes and returns the first complete commands, each a non-empty
+list of `bytes`.  `take` returns the next ones.  A command is an array of bulk strings, or an inline
 line.  Two parsers share the work:
 
-    kernels.requests    whole arrays of bulk strings, within the limits: nearly all that comes
-    strict              what it stops at: a command that is cut off at the end of what has arrived
-                        (until it is whole), lines, and whatever breaks the protocol
+    kernels.requests    complete arrays of bulk strings within the limits: nearly all input
+    strict              the rest: commands that arrive in pieces, lines, and protocol errors
 
-Neither makes room for what has not arrived.  Both have the limits and the error texts of Redis
-(networking.c: processInlineBuffer, processMultibulkBuffer).
+Neither allocates memory for bytes that have not arrived.  Both have the limits and error texts of
+Redis (networking.c: processInlineBuffer, processMultibulkBuffer).
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ _DOLLAR: Final = 0x24
 _NUMBER: Final = re.compile(rb"(?:0|-?[1-9][0-9]{0,18})\Z")
 _cut = kernels.requests.cut
 _cut_arguments = kernels.requests.cut_arguments
-#: Of a client that has not authenticated: commands, arguments, bytes of each, of all together.
+#: Limits before authentication: commands, arguments, bytes of an argument, bytes of a command.
 _STRANGERS_PORTION: Final = (
     1,
     CLIENT_STRANGER_ARGUMENTS_MAX,
@@ -46,17 +45,17 @@ _STRANGERS_PORTION: Final = (
 
 
 class ProtocolError(RingleaderError, ValueError):
-    """A client's bytes are no commands; its connection ends with this text."""
+    """A client has broken the protocol.  It gets this text, and is closed."""
 
 
 @dataclass(frozen=True, slots=True)
 class RequestLimits:
-    """What a command may be.
+    """The limits of one command.
 
     Attributes:
-        arguments_max: its name among them.
-        bulk_bytes_max: of each.
-        command_bytes_max: of all together, and what stands between them.
+        arguments_max: number of arguments, including the name.
+        bulk_bytes_max: size of one argument.
+        command_bytes_max: total size, including the framing.
     """
 
     arguments_max: int = CLIENT_ARGUMENTS_MAX
@@ -65,14 +64,14 @@ class RequestLimits:
 
 
 class RequestParser:
-    """One connection's bytes, cut into commands.
+    """Parses the input of one connection.
 
     Attributes:
-        large: among the arguments last given is one too long for a key.
-        more: bytes are held that nobody has looked at since they came: `take` goes on with them.
+        large: the commands last returned may have an argument too long for a key.
+        more: the buffer has unparsed bytes: call `take`.
         error: why no more commands will come ("Protocol error: ..."), or None.
-        trusted: the client has authenticated, or need not.  Until then, commands are given one by
-            one, and the limits are narrow.
+        trusted: the client has authenticated, or need not.  Until then, commands are returned one
+            at a time, and the limits are low.
     """
 
     __slots__ = (
@@ -101,34 +100,34 @@ class RequestParser:
         self.error: str | None = None
         self.large = False
         self.more = False
-        #: What has arrived, from the first byte on that is not taken.
+        #: Received bytes that are not consumed yet.
         self._buffer = bytearray()
-        #: Of the array under way: its arguments so far, and how many are missing.
+        #: The current array: its arguments so far, and how many are missing.
         self._args: list[bytes] = []
         self._missing = 0
-        #: Bytes of the argument under way; -1: its head has not been read.
+        #: Size of the current argument; -1: its header has not been read.
         self._bulk = -1
-        #: Bytes of the array under way that have left the buffer.
+        #: Bytes of the current array that have left the buffer.
         self._consumed = 0
 
     @property
     def partial(self) -> bool:
-        """Whether a command has begun to arrive, and the rest is the client's to send."""
+        """Whether the parser is waiting for the rest of a command."""
         return not self.more and (self._missing > 0 or len(self._buffer) > 0)
 
     @property
     def buffered_bytes(self) -> int:
-        """Bytes held of commands that have not been handed out."""
+        """Bytes of commands that have not been returned yet."""
         return self._consumed + len(self._buffer)
 
     def hold(self, data: bytes) -> None:
-        """Keep what has arrived for `take`."""
+        """Buffer received bytes for `take`."""
         if self.error is None:
             self._buffer += data
             self.more = True
 
     def clear(self) -> None:
-        """Forget what is held: nothing more is taken."""
+        """Discard all buffered input."""
         self._buffer.clear()
         self._args = []
         self._bulk = -1
@@ -136,7 +135,7 @@ class RequestParser:
         self.more = False
 
     def feed(self, data: bytes) -> list[list[bytes]]:
-        """Take in what has arrived; the first commands that are complete now."""
+        """Add received bytes, and return the first complete commands."""
         if self._buffer or self._missing or not self.trusted or self.error is not None:
             self.hold(data)
             return self.take()
@@ -150,10 +149,10 @@ class RequestParser:
         return commands
 
     def take(self) -> list[list[bytes]]:
-        """The next commands of what is held; after an `error` there are none.
+        """The next commands from the buffer; none after an `error`.
 
-        Looks at a portion at a time, `limits.CLIENT_PORTION_COMMANDS`: there may be `more` though
-        it gives none.  Arguments are copied once.
+        Parses at most `limits.CLIENT_PORTION_COMMANDS` at a time, so `more` may be true even if the
+        result is empty.  Arguments are copied once.
         """
         self.large = False
         if self._missing == 0:
@@ -168,8 +167,8 @@ class RequestParser:
         return self._strict()
 
     def _strict(self) -> list[list[bytes]]:
-        """The next commands of what is held, step by step: a line, a head, or some arguments each;
-        no array after the first command, as that may be a whole one."""
+        """Parse the buffer in steps of a line, a header, or some arguments.  After the first
+        command it stops at an array, which the kernel may be able to parse."""
         commands: list[list[bytes]] = []
         buffer = self._buffer
         size = len(buffer)
@@ -237,7 +236,7 @@ class RequestParser:
         return commands
 
     def _take_arguments(self, position: int) -> int:
-        """Take the whole arguments that follow in the buffer; where they end."""
+        """Consume the complete arguments at `position`.  Returns where they end."""
         _, _, bulk_max, _ = self._portion if self.trusted else _STRANGERS_PORTION
         room = self.limits.command_bytes_max - self._consumed
         known = len(self._args)
@@ -248,7 +247,7 @@ class RequestParser:
         return end
 
     def _finished(self) -> list[bytes]:
-        """The command under way, which is whole."""
+        """Return the completed command, and reset for the next."""
         if self._consumed > STORE_KEY_BYTES_MAX:
             self.large = True
         args, self._args = self._args, []
@@ -279,7 +278,7 @@ def _number(digits: bytes) -> int | None:
 
 
 def _line(buffer: bytearray, position: int, end: bytes, too_long: str) -> tuple[int, bytes]:
-    """What follows the line that begins at `position`, and the line; -1 while it has no end.
+    """The position after the line at `position`, and the line; -1 if it is incomplete.
 
     Raises:
         ProtocolError: with the text `too_long`.
@@ -296,7 +295,7 @@ def split_inline(line: bytes) -> list[bytes]:
     r"""The arguments of an inline command, quoted as in Redis: `SET "a b" 'it\'s' "\x00\n"`.
 
     Raises:
-        ProtocolError: a quotation mark has no partner, or text follows it.
+        ProtocolError: a quote is not closed, or text follows the closing quote.
     """
     args = kernels.requests.split(line)
     if args is None:

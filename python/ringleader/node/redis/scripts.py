@@ -1,8 +1,8 @@
 """EVAL, EVALSHA and SCRIPT, for the three scripts of redis-py's `Lock` and no others.
 
-A script in Lua would have to be replicated and bounded in time; what clients need of scripts most
-is a lock that is released only by its owner.  So the scripts of `redis.lock.Lock` are known by
-their SHA1, and stand for commands of the replicated state machine; they need not be loaded first.
+A Lua script would have to be replicated and bounded in time.  Clients mostly need scripts for a
+lock that only its owner can release.  So the scripts of `redis.lock.Lock` are recognised by their
+SHA1, and mapped to commands of the store.  They need not be loaded first.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ringleader.node.store.commands import INTERNAL, Command
 if TYPE_CHECKING:
     from ringleader.node.redis.session import Session
 
-#: SHA1 -> the command it stands for, and how many arguments the script takes besides its key.
+#: SHA1 -> the equivalent command, and the number of the script's arguments after its key.
 SCRIPTS: Final[dict[bytes, tuple[Command, int]]] = {
     b"c3f8721cbb97f72bc19e972846bd7aaf91901658": (INTERNAL[b"LOCK.RELEASE"], 1),
     b"a4e8783852e6b949f9ef3a97212805108459a890": (INTERNAL[b"LOCK.EXTEND"], 3),
@@ -28,7 +28,7 @@ SCRIPTS: Final[dict[bytes, tuple[Command, int]]] = {
     b"f335028e570b0f7f958d558097d9857b8dd9b09b": (INTERNAL[b"LOCK.EXTEND"], 3),
     b"86adac77e1e4eac7090cbbe12386ad98a2b4124c": (INTERNAL[b"LOCK.REACQUIRE"], 2),
 }
-#: Those that leave the lock as it is when the new time is not positive.  The others delete it.
+#: Scripts that keep the lock unchanged if the new time is not positive.  The others delete it.
 _KEEP_LOCK: Final = (
     b"f335028e570b0f7f958d558097d9857b8dd9b09b",
     b"86adac77e1e4eac7090cbbe12386ad98a2b4124c",
@@ -62,7 +62,7 @@ def translate(args: list[bytes]) -> tuple[Command, list[bytes]]:
     """The command that an EVAL or EVALSHA stands for, with its arguments.
 
     Raises:
-        CommandError: the script is none of the three, or its arguments are wrong.
+        CommandError: the script is unknown, or its arguments are wrong.
     """
     by_text = args[0].upper() == b"EVAL"
     sha1 = sha1_of(args[1]) if by_text else args[1].lower()
@@ -74,7 +74,7 @@ def translate(args: list[bytes]) -> tuple[Command, list[bytes]]:
     if len(keys) != 1 or len(args) - 4 < count:
         raise CommandError(f"ERR this script takes 1 key and {count} arguments")
     if sha1 in _KEEP_LOCK and args[6:7] != [b"0"] and integer(args[5]) <= 0:
-        command = INTERNAL[b"LOCK.EXTEND"]  # by nothing
+        command = INTERNAL[b"LOCK.EXTEND"]  # by 0 ms
         return command, [command.name, *args[3:5], b"0", b"0"]
     return command, [command.name, *args[3 : 4 + count]]
 
@@ -96,7 +96,7 @@ def script_exists(session: Session, args: list[bytes], waiter: Waiting) -> Reply
 
 
 def script_flush(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    """The known scripts cannot be forgotten."""
+    """Does nothing: the known scripts are built in."""
     if len(args) > 3 or (len(args) == 3 and args[2].upper() not in (b"ASYNC", b"SYNC")):
         raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
     return OK

@@ -1,20 +1,19 @@
 """The sockets of clients: asyncio Protocols around sessions, with limits and backpressure.
 
-The event loop may hand over bytes of a connection many times in one turn.  They go to its session
-as long as the turn has time for this client (`turn.py`); then they are held, nothing more is read,
-and `Server` goes on with it in the next turn, in the order of all that wait.  Replies that were
-waited for are written in `Server.flush`, for all connections together.
+The event loop may deliver a connection's bytes many times in one turn.  The session executes them
+while the turn has time for this client (`turn.py`).  Then they are buffered, reading pauses, and
+the client queues for the next turn.  `Server.flush` writes the deferred replies of all connections
+together.
 
-    no more is read from a connection   while it waits for its turn, too much of it is unanswered,
-                                        or its socket takes no more replies
-    a connection is closed              when replies that it does not read exceed a limit, or wait
-                                        too long; when a command does not get complete, or no
-                                        password comes, in time; when it breaks the protocol (after
-                                        an error reply)
+    reading pauses          while the client waits for its turn, has too many unanswered commands,
+                                        or its socket is full
+    a connection is closed  if unread replies exceed a limit or wait too long; if a command or the
+                                        password does not arrive in time; after the reply to a
+                                        protocol error
 
-What all connections together make the node hold is bounded, too (`_Crowd`).  Clients that have not
-authenticated are strangers: little is read of them at a time (`_Door`), and when there are too many
-of them, or of all clients, the one that has had the most time to authenticate makes room.
+The memory of all connections together is bounded too (`_Crowd`).  Clients that have not
+authenticated are *strangers*, and are read in small pieces (`_Door`).  At the limit of strangers or
+of all clients, the oldest stranger is closed.
 """
 
 from __future__ import annotations
@@ -66,15 +65,15 @@ _DENIED: Final = (
     b"write everything, set protected_mode = false there instead.\r\n"
 )
 _STOPPING: Final = b"-ERR this node is being stopped\r\n"
-#: What clients hold grows by what moves; so often it is looked at all the same, for who watches.
+#: Traffic triggers checks of client memory.  For monitoring, every Nth sweep does so too.
 _SWEEPS_A_LOOK: Final = 5
-#: What it costs to be given bytes, in bytes.
+#: The fixed cost of one `data_received`, counted as bytes.
 _RECEIPT_BYTES: Final = 128
 _SLOW: Final = b"-ERR Protocol error: the command did not get complete in time\r\n"
 
 
 class Logger(Protocol):
-    """What a server has to say; structlog's loggers are such."""
+    """The part of a structlog logger that a server uses."""
 
     def info(self, event: str, **fields: Any) -> Any: ...
     def warning(self, event: str, **fields: Any) -> Any: ...
@@ -86,23 +85,23 @@ class ClientSettings:
     """How a node serves clients.
 
     Attributes:
-        host, port: to listen on; port 0: any free one.
-        password: of the user "default"; "": none is needed.
-        is_protected: whether clients of other machines are refused as long as there is none.
-        tls: what connections are encrypted with, or None.
+        host, port: the address to listen on; port 0: any free one.
+        password: the password of the user "default"; "": none.
+        is_protected: whether remote clients are refused if there is no password.
+        tls: the server's TLS context, or None.
         readonly_lag_s: how old READONLY reads may be, unless a client sets another bound.
-        clients_max: connections at a time.
-        strangers_max: those of them that have not authenticated.
-        clients_bytes_max: what all of them together may make the node hold.
-        unanswered_max: commands of a connection that may be under way; then it is not read.
-        output_bytes_max: replies that wait for a client to read them; then it is closed.
-        idle_s_max: a client that says nothing for so long is closed; 0: never.
-        partial_s_max: within this a command that has begun must be complete; more for large ones.
-        stalled_s_max: a client that reads nothing of what waits for it, for so long, is closed.
-        handshake_s_max: within this a client must authenticate, if it has to.
-        patience_s: a command may be under way for so long when its client is gone.
-        drain_s_max: what is under way when the server drains is waited for so long.
-        sweep_s: how often clients are looked through for those that have run out of time.
+        clients_max: open connections.
+        strangers_max: open connections that have not authenticated.
+        clients_bytes_max: memory held for all clients together.
+        unanswered_max: commands in flight on one connection.  At the limit, reading pauses.
+        output_bytes_max: unread replies of one client.  Above it, the client is closed.
+        idle_s_max: a client that sends nothing for this long is closed; 0: never.
+        partial_s_max: time to finish sending a command.  Large commands get more.
+        stalled_s_max: a client that reads none of its replies for this long is closed.
+        handshake_s_max: time to authenticate, if there is a password.
+        patience_s: how long a command may stay in flight after its client is gone.
+        drain_s_max: how long `drain` waits for commands in flight.
+        sweep_s: the interval at which timeouts are checked.
         requests: limits of one command.
     """
 
@@ -150,19 +149,19 @@ class Connection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._is_paused = False
         self._turn = server.service.turn
-        #: It is in the line of those who go on in the next turn.
+        #: Whether it is queued for the next turn.
         self._waits = False
         #: When it was accepted, or last seen authenticated.
         self._since_s = 0.0
-        #: When the command that is not complete was first seen, and how many came before it.
+        #: When the incomplete command was first seen, and how many commands came before it.
         self._partial_s = 0.0
         self._partial_count = -1
-        #: How much the client had not read when it last read something, and when that was.
+        #: The unread bytes when the client last read something, and when that was.
         self._stalled_bytes = -1
         self._stalled_s = 0.0
         self.session: Session | None = None
 
-    # --- what the event loop calls --------------------------------------------------------------
+    # --- called by the event loop ---------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         sock = cast(asyncio.Transport, transport)
@@ -214,7 +213,7 @@ class Connection(asyncio.Protocol):
             return False
         session.end()
         self._settle(session)
-        # What is under way is still answered; TLS has no half-open connections.
+        # Commands in flight are still answered, but TLS has no half-open connections.
         return not session.is_finished and self._server.settings.tls is None
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -237,13 +236,13 @@ class Connection(asyncio.Protocol):
             self.session.set_blocked_output(False)
             self._resume()
 
-    # --- what the session and the server call ---------------------------------------------------
+    # --- called by the session and the server ---------------------------------------------------
 
     def _wake(self, session: Session) -> None:
         self._server.woken(self)
 
     def flush(self) -> None:
-        """Write the replies that have come."""
+        """Write the replies that are ready."""
         session = self.session
         if session is None:
             return
@@ -255,7 +254,7 @@ class Connection(asyncio.Protocol):
             self._fail(error)
 
     def go_on(self) -> None:
-        """Its next turn has come."""
+        """Continue in a new turn."""
         self._waits = False
         self._resume()
 
@@ -296,7 +295,7 @@ class Connection(asyncio.Protocol):
             self._pause(transport)
 
     def _pause(self, transport: asyncio.Transport) -> None:
-        """Stop reading, or begin again."""
+        """Toggle between paused and reading."""
         if transport.is_closing():
             return
         self._is_paused = not self._is_paused
@@ -318,7 +317,7 @@ class Connection(asyncio.Protocol):
         return self.session.waiting_bytes + self._transport.get_write_buffer_size()
 
     def crowd_out(self) -> None:
-        """Close it, because clients hold too much and this one most of it."""
+        """Close this client: all together use too much memory, and it is among the largest."""
         session = self.session
         if session is not None:
             self._server.service.crowded_connections += 1
@@ -328,31 +327,31 @@ class Connection(asyncio.Protocol):
         self.abort()
 
     def hold_up(self, is_held_up: bool) -> None:
-        """Read no more from it, because clients hold too much; or again."""
+        """Pause reading because clients use too much memory, or resume."""
         session = self.session
         if session is not None and session.is_held_up is not is_held_up:
             session.hold_up(is_held_up)
             self._settle(session)
 
     def _fail(self, error: Exception) -> None:
-        """A fault of ours must not reach the event loop, nor other connections."""
+        """Close after a bug, which must not reach the event loop or other connections."""
         logger = self._server.logger
         if logger is not None:
-            # As text: what a client sent must not get into the log.
+            # As text, so that the client's data cannot get into the log.
             where = "".join(traceback.format_tb(error.__traceback__))
             logger.error("client connection failed", error=repr(error), where=where)
         self._server.service.failed_connections += 1
         self.abort()
 
     def abort(self) -> None:
-        """Close at once; what is not written is lost."""
+        """Close at once.  Unsent replies are lost."""
         if self.session is not None:
             self.session.close()
         if self._transport is not None:
             self._transport.abort()
 
     def end(self) -> None:
-        """Read nothing more, answer what was read, then close."""
+        """Stop reading, answer the received commands, then close."""
         session, transport = self.session, self._transport
         if session is not None and transport is not None:
             if not self._is_paused:
@@ -361,16 +360,16 @@ class Connection(asyncio.Protocol):
             self._settle(session)
 
     def check(self, now_s: float) -> None:
-        """Close it if its time has run out."""
+        """Close the connection if a timeout has passed."""
         session, transport = self.session, self._transport
         if session is None or transport is None:
             return
         settings = self._server.settings
         if session.user:
-            self._since_s = now_s  # RESET makes a stranger of it again, who has as much time
+            self._since_s = now_s  # after RESET, it gets the full time to authenticate again
         elif now_s - self._since_s > settings.handshake_s_max:
             self._time_out(session, transport, b"")
-            self.abort()  # also when it does not read
+            self.abort()  # even if it has unread replies
             return
         if session.blocked_output or session.closing:
             unread_bytes = transport.get_write_buffer_size()
@@ -407,8 +406,7 @@ class Connection(asyncio.Protocol):
 
 @final
 class _Door(asyncio.BufferedProtocol):
-    """Reads little of a stranger at a time; steps aside for its `Connection` once it has
-    authenticated."""
+    """Reads from a stranger in small pieces.  After authentication, `Connection` takes over."""
 
     __slots__ = ("_buffer", "_connection", "_transport")
 
@@ -446,33 +444,32 @@ class _Door(asyncio.BufferedProtocol):
 
 @final
 class _Crowd:
-    """Bounds what all clients of a server make it hold.
+    """Bounds the memory that a server holds for all its clients.
 
-    Some of that is given back when commands are answered, which they will be: so above the limit
-    those that hold more than their share are not read.  The rest waits for the clients: commands
-    and transactions that are not complete, replies that are not read.  When that comes to more
-    than half of the limit, those that hold most of it are closed, as by Redis' maxmemory-clients,
-    and connections with CLIENT NO-EVICT ON come last.  What those have left under way who are gone
-    counts for as long as it may take.
+    *Working* bytes are freed when commands are answered.  So above the limit, clients that hold
+    more than their share are paused.  *Waiting* bytes depend on the client: incomplete commands and
+    transactions, and unread replies.  If these then exceed half of the limit, the clients with the
+    most are closed, as with Redis's maxmemory-clients.  CLIENT NO-EVICT ON puts a client last.  The
+    commands of a closed client count for `patience_s`.
     """
 
     def __init__(self, server: Server) -> None:
         self._server = server
         self._limit_bytes = server.settings.clients_bytes_max
-        #: Bytes that had moved in and out when it was looked at last.
+        #: Total traffic at the last check.
         self._seen_bytes = 0
         self._is_crowded = False
         self._timer: asyncio.TimerHandle | None = None
-        #: Those that are still to be looked at; None: no look is under way.
+        #: Connections still to be checked; None: no check is in progress.
         self._rest: deque[Connection] | None = None
-        #: Of those that hold anything: whether it may be closed, bytes that wait for it and for us.
+        #: Clients that hold memory: (evictable, waiting bytes, working bytes, connection).
         self._held: list[tuple[bool, int, int, Connection]] = []
-        #: When they count no more, and bytes, of commands of clients that are gone; and their sum.
+        #: Commands of closed clients: (when they stop counting, bytes); and their total.
         self._left: deque[tuple[float, int]] = deque()
         self._left_bytes = 0
 
     def leave(self, unanswered_bytes: int) -> None:
-        """A client is gone, and its commands are under way still."""
+        """Count the unanswered commands of a closed client."""
         if unanswered_bytes:
             until_s = self._server.loop.time() + self._server.settings.patience_s
             self._left.append((until_s, unanswered_bytes))
@@ -480,13 +477,13 @@ class _Crowd:
 
     @property
     def is_due(self) -> bool:
-        """Whether much has come and gone since the last look, or the counts began anew."""
+        """Whether there was much traffic since the last check, or the counters were reset."""
         service = self._server.service
         bytes_since = service.bytes_in + service.bytes_out - self._seen_bytes
         return not 0 <= bytes_since < self._limit_bytes // 16
 
     def look(self) -> None:
-        """Look through all clients, some in each turn, and do what is necessary."""
+        """Check all clients, some in each turn, then enforce the limit."""
         self._stop_timer()
         if self._rest is None:
             server = self._server
@@ -511,7 +508,7 @@ class _Crowd:
         self._judge()
 
     def _judge(self) -> None:
-        """Do what is necessary, when all have been looked at.  O(clients that hold anything)."""
+        """Pause, resume or close clients after a check.  O(clients that hold memory)."""
         server, limit_bytes, held = self._server, self._limit_bytes, self._held
         now_s = server.loop.time()
         while self._left and self._left[0][0] <= now_s:
@@ -529,7 +526,7 @@ class _Crowd:
                 if waiting_sum <= limit_bytes // 2:
                     break
                 if not waiting_bytes:
-                    continue  # those that are closed last come behind it
+                    continue  # NO-EVICT clients may follow
                 waiting_sum -= waiting_bytes
                 connection.crowd_out()
             share_bytes = max(0, limit_bytes - self._left_bytes) // (len(server.connections) or 1)
@@ -543,7 +540,7 @@ class _Crowd:
         held.clear()
 
     def stop(self) -> None:
-        """Look no more by itself."""
+        """Cancel the current and the scheduled check."""
         self._rest = None
         self._stop_timer()
 
@@ -564,11 +561,11 @@ class Server:
     Args:
         settings: see `ClientSettings`.
         router, cluster: the node.
-        logger: gets a line when a client is closed for what it did.
+        logger: gets a line when a client is closed for its behaviour.
 
     Attributes:
-        service: what its connections share, and their counts.
-        port: the one it listens on, once started.
+        service: the state and counters that the connections share.
+        port: the listening port, once started.
     """
 
     def __init__(
@@ -597,7 +594,7 @@ class Server:
         )
         self.connections: dict[int, Connection] = {}
         self.is_draining = False
-        #: Who goes on in the next turn: strangers, and clients with little and with much to do.
+        #: Queues for the next turn: strangers, and clients with little and with much input.
         self._strangers: deque[Connection] = deque()
         self._short: deque[Connection] = deque()
         self._long: deque[Connection] = deque()
@@ -641,11 +638,11 @@ class Server:
         self._sweep()
 
     def _admits(self, handshakes_count: int) -> bool:
-        """Whether one more client may come; those amid their handshake are clients, too."""
+        """Whether another client is allowed.  Unfinished handshakes count as clients."""
         service = self.service
         is_full = len(service.sessions) + handshakes_count >= service.clients_max
         if handshakes_count < self.settings.strangers_max and (
-            not is_full or service.strangers  # of which one will make room
+            not is_full or service.strangers  # one of them will be closed
         ):
             return True
         service.connections_count += 1
@@ -659,7 +656,7 @@ class Server:
         return connection
 
     def denies(self, peer: Any, local: Any) -> bool:
-        """Whether a client from this address is not served, as there is no password."""
+        """Whether protected mode refuses a client from this address."""
         if self.service.has_password:
             return False
         host = _host(peer)  # "" when it is gone already, though it may have sent something
@@ -667,7 +664,7 @@ class Server:
         return not is_here and self.settings.is_protected()
 
     def has_room(self) -> bool:
-        """Whether one more client may come; a stranger that has been here longest goes for it."""
+        """Whether another client is allowed.  At a limit, closes the oldest stranger."""
         service = self.service
         is_full = len(service.sessions) >= service.clients_max
         if not is_full and len(service.strangers) < self.settings.strangers_max:
@@ -682,7 +679,7 @@ class Server:
         self.loop.call_soon(call)
 
     def wait_for_turn(self, connection: Connection, session: Session) -> None:
-        """This client has more to do than its turn had time for."""
+        """Queue a client that has work left for the next turn."""
         if not session.user:
             self._strangers.append(connection)
         elif session.buffered_bytes <= CLIENT_SHORT_BYTES:
@@ -694,8 +691,8 @@ class Server:
             self.loop.call_soon(self._go_on)
 
     def _go_on(self) -> None:
-        """Let those who wait go on, each once, as far as this turn goes: those with little to do
-        first.  One of each kind goes on in any case."""
+        """Resume each queued client once while the turn has time, short inputs first.  At least one
+        client of each queue is resumed."""
         begin = self.service.turn.begin
         for waiting in (self._short, self._long, self._strangers):
             for number in range(len(waiting)):
@@ -707,13 +704,13 @@ class Server:
             self.loop.call_soon(self._go_on)
 
     def woken(self, connection: Connection) -> None:
-        """Replies have come for this connection; they are written by the next `flush`."""
+        """Note that this connection has replies for the next `flush`."""
         if not self._woken:
             self.loop.call_soon(self.flush)
         self._woken.append(connection)
 
     def flush(self) -> None:
-        """Write the replies that came in this turn; also called by itself, soon."""
+        """Write this turn's replies.  `woken` also schedules a call."""
         woken, self._woken = self._woken, []
         for connection in woken:
             connection.flush()
@@ -721,7 +718,7 @@ class Server:
             self._crowd.look()
 
     async def drain(self) -> None:
-        """Accept nobody any more, answer all that has been read, and close each connection.
+        """Stop accepting, answer all received commands, and close each connection.
 
         Returns when all are closed, at the latest after `drain_s_max`.
         """
@@ -756,7 +753,7 @@ class Server:
             await asyncio.sleep(0)
 
     def on_gone(self, unanswered_bytes: int) -> None:
-        """A connection is closed, with so many bytes of commands under way."""
+        """A connection has closed, with `unanswered_bytes` of commands in flight."""
         self._crowd.leave(unanswered_bytes)
         if self._all_gone is not None and not self.connections:
             self._all_gone.set()
@@ -771,7 +768,7 @@ class Server:
             self.logger.info(event, **fields)
 
     def _sweep(self) -> None:
-        # First of all, so that a fault of ours with one client does not end the time of others.
+        # Schedule first, so that a bug with one client does not disable all timeouts.
         self._sweeper = self.loop.call_later(self.settings.sweep_s, self._sweep)
         self._check(deque(self.connections.values()))
         self._sweeps_count += 1
@@ -779,7 +776,7 @@ class Server:
             self._crowd.look()
 
     def _check(self, rest: deque[Connection]) -> None:
-        """Close those that have run out of time, looking at some in each turn."""
+        """Close connections that have timed out, checking some in each turn."""
         now_s = self.loop.time()
         for connection in _some_of(rest):
             connection.check(now_s)
@@ -788,18 +785,18 @@ class Server:
 
 
 def _some_of(rest: deque[Connection]) -> Iterator[Connection]:
-    """Take out as many as are looked at in one turn."""
+    """Pop the connections to check in one turn."""
     for _ in range(min(len(rest), CLIENTS_LOOKED_AT)):
         yield rest.popleft()
 
 
 def _keep_alive(listener: Any) -> None:
-    """Have TCP find out when a client is gone without a word: as its port, so its connections."""
+    """Turn on TCP keepalive to detect dead clients.  Accepted connections inherit it."""
     interval_s = CLIENT_KEEPALIVE_SECONDS // 3
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in (
         ("TCP_KEEPIDLE", CLIENT_KEEPALIVE_SECONDS),
-        ("TCP_KEEPALIVE", CLIENT_KEEPALIVE_SECONDS),  # what macOS calls it
+        ("TCP_KEEPALIVE", CLIENT_KEEPALIVE_SECONDS),  # its name on macOS
         ("TCP_KEEPINTVL", interval_s),
         ("TCP_KEEPCNT", 3),
     ):
@@ -808,12 +805,12 @@ def _keep_alive(listener: Any) -> None:
 
 
 def _host(name: Any) -> str:
-    """The address without its port, an IPv4 one in its own form."""
+    """The address without its port, and without the prefix of an IPv4-mapped address."""
     return str(name[0]).removeprefix("::ffff:") if isinstance(name, tuple) else ""
 
 
 def _address(name: Any) -> str:
-    """As CLIENT LIST shows it."""
+    """The address as CLIENT LIST shows it."""
     if isinstance(name, tuple) and len(name) >= 2:
         host = f"[{name[0]}]" if ":" in str(name[0]) else name[0]
         return f"{host}:{name[1]}"

@@ -1,7 +1,7 @@
 """Commands about the node: COMMAND, INFO, CONFIG.
 
-INFO has the sections and fields that clients of Redis look at, and the node's own.  CONFIG GET
-answers what tools ask before they begin; settings are changed in the cluster file only.
+INFO has the sections and fields that Redis clients use, and the node's own.  CONFIG GET has the
+settings that tools ask for at their start.  Settings can be changed only in the cluster file.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def _names(service: Service) -> list[bytes]:
 
 
 def _described(service: Service, name: bytes) -> Reply:
-    """What COMMAND INFO answers for one command."""
+    """The reply of COMMAND INFO for one command."""
     entry = service.table.get(name.upper())
     if entry is None:
         return None
@@ -230,7 +230,7 @@ def _shown(value: Any) -> str:
 
 
 def _settings(service: Service) -> dict[bytes, bytes]:
-    """What CONFIG GET knows, in Redis's names."""
+    """The settings for CONFIG GET, under Redis's names."""
     settings = {
         "appendfsync": "always",
         "appendonly": "yes",

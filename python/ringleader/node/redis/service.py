@@ -1,4 +1,4 @@
-"""What all client connections of a node share: the router, the table of commands, who is there."""
+"""The state that a node's client connections share: router, command table, sessions, counters."""
 
 from __future__ import annotations
 
@@ -31,8 +31,7 @@ from ringleader.node.shards.routing import Cluster, Router
 if TYPE_CHECKING:
     from ringleader.node.redis.session import Session
 
-#: The release of Redis whose commands and replies are spoken; clients look at it to decide what
-#: they may send.
+#: The Redis release whose commands and replies the node has.  Clients choose their commands by it.
 REDIS_VERSION: Final = "7.2.4"
 
 #: All commands, by name in upper and in lower case; the same for every node.
@@ -49,31 +48,31 @@ TABLE: Final[dict[bytes, Entry]] = build_table(
 
 
 def _digest(password: bytes) -> bytes:
-    """Of one length: a comparison takes as long for any two."""
+    """A digest of fixed length, so that all comparisons take the same time."""
     return hashlib.sha256(plain(password)).digest()
 
 
 class Service:
-    """A node's side towards its clients.
+    """The shared state of a node's client connections.
 
     Args:
-        router: executes commands of data.
-        cluster: what INFO and CLUSTER tell.
-        password: of the user "default", or None: nobody need authenticate.
-        limits: of one command.
+        router: executes data commands.
+        cluster: the source for INFO and CLUSTER.
+        password: the password of the user "default"; None: no authentication.
+        limits: the limits of one command.
         lag_max_s: how old READONLY reads may be, unless the client sets another bound.
-        clients_max: connections at a time.
-        clients_bytes_max: what all of them together may make the node hold.
-        unanswered_max: commands of one connection that may be under way.
-        idle_s_max: a connection that says nothing for so long is closed; 0: never.
-        turn: of the loop that serves them; by default it never ends.
+        clients_max: open connections.
+        clients_bytes_max: memory held for all clients together.
+        unanswered_max: commands in flight on one connection.
+        idle_s_max: a connection that sends nothing for this long is closed; 0: never.
+        turn: shares the event loop's time; by default there is no limit.
         warn: writes a line to the log.
         clock_s: seconds since 1970.
 
     Attributes:
-        sessions: the connections there are, by id.
-        strangers: those of them that have not authenticated, as they came.
-        held_bytes: what they made the node hold when that was last looked at.
+        sessions: the open connections, by id.
+        strangers: the sessions that have not authenticated; oldest first.
+        held_bytes: memory held for all clients, as of the last check.
     """
 
     def __init__(
@@ -122,14 +121,14 @@ class Service:
         return self._password is not None
 
     def is_password(self, given: bytes) -> bool:
-        """Whether this is the password; any is where there is none.
+        """Whether this is the password.  Always true if none is set.
 
-        Takes as long whatever is wrong with it.
+        The comparison takes constant time.
         """
         return self._password is None or hmac.compare_digest(_digest(given), self._password)
 
     def refuse_web_page(self, address: str) -> None:
-        """A client that is closed because it speaks HTTP."""
+        """Count and log a client that is closed because it sent HTTP."""
         self.web_page_connections += 1
         now_s = self.clock_s()
         if now_s - self._warned_s >= WEB_PAGE_WARNING_SECONDS:
@@ -140,7 +139,7 @@ class Service:
             )
 
     def new_id(self) -> int:
-        """A number that no connection of this node has had."""
+        """A new, unique connection id."""
         self._last_id += 1
         return self._last_id
 
@@ -152,7 +151,7 @@ class Service:
         )
 
     def reset_counts(self) -> None:
-        """What INFO counts begins at 0 again."""
+        """Reset the counters of INFO."""
         self.gone_commands_count = 0
         self.errors_count = 0
         self.connections_count = 0

@@ -1,33 +1,31 @@
 """One client's connection, sans-IO: bytes in, reply bytes out, in the order of the commands.
 
     session = Session(service, wake)
-    session.receive(data)       commands are parsed and executed as far as possible
-    session.take()              what is to be written now
-    session.drain()             after `wake(session)` was called: replies came that were waited for
-    session.resume()            while `can_resume`: its turn was over, and this is the next one
+    session.receive(data)       parses commands, and begins as many as possible
+    session.take()              returns the bytes to write now
+    session.drain()             after `wake(session)`: encodes the deferred replies
+    session.resume()            while `can_resume`: continues in a new turn
 
 Rules:
 
-1. Replies leave in the order of their commands.  A reply that is there before an earlier one waits
-   behind it.
-2. A command is begun as soon as it is parsed, whether or not earlier ones are answered: so a
-   pipeline's writes share a log entry.  A few commands change how earlier ones are answered, or
-   answer about them (HELLO, CLIENT, RESET, WAIT): they are *barriers*, which begin when all before
-   them are answered.  Others need what a WATCH finds (EXEC, DISCARD, UNWATCH) and wait for that.
-3. Commands that cannot begin wait in `_backlog`, in order, and what came after them stays with the
-   parser; while there is any of it, `is_full` says that no more should be read.  It says so, too,
-   while too much is unanswered or unwritten.
-4. How long a reply will be is not known before it is there.  So the number of reads that are under
-   way begins small, grows while replies are short, and shrinks when they are long: what a client
-   has asked for and does not read stays within bounds, here and on the nodes that answer.
-5. After `close()`, replies that still come change nothing.
-6. Commands are begun in portions, and after slow ones it is asked whether the client's slice of the
-   loop's turn is over (`turn.py`).
+1. Replies are sent in the order of their commands, even if a later one is ready first.
+2. A command begins as soon as it is parsed, without waiting for earlier replies.  So a pipeline's
+   writes share a log entry.  HELLO, CLIENT, RESET and WAIT affect or depend on earlier replies.
+   They are *barriers*: they begin when all earlier commands are answered.  EXEC, DISCARD and
+   UNWATCH wait for the results of earlier WATCHes.
+3. Commands that cannot begin wait in `_backlog`, in order.  Later input stays in the parser.  While
+   either has any, or too much is unanswered or unwritten, `is_full` pauses reading.
+4. The size of a reply is not known in advance.  So the limit of reads in flight starts low, grows
+   while replies are short, and shrinks when they are long.  This bounds the memory for unread
+   replies, here and on the nodes that answer.
+5. After `close()`, late replies are ignored.
+6. Commands begin in portions.  After a portion or a slow command, the session checks whether its
+   slice of the loop's turn is over (`turn.py`).
 
-The loop of `_run` is the node's hottest code in Python.  A command with one key, called by its name
-all in upper or lower case and with as few arguments as it may have, goes straight through; all
-others, and all while a connection is not plain (a transaction, no authentication, CLIENT REPLY),
-take `_begin`.  A pipeline of the same write for one shard begins with one call (`_begin_alike`).
+The loop of `_run` is the node's hottest Python code.  Its fast path takes commands with one key,
+the minimum number of arguments, and a name all in upper or lower case.  The connection must be
+*plain*: authenticated, outside a transaction, with replies on.  Everything else takes `_begin`.  A
+pipeline of the same write for one shard begins with one call (`_begin_alike`).
 """
 
 from __future__ import annotations
@@ -69,7 +67,7 @@ class _Sign:
         return self._name
 
 
-#: Instead of a reply: the command has not begun, all before it must be answered first.
+#: Instead of a reply: the command has not begun, and waits for earlier replies.
 BLOCKED: Final = _Sign("BLOCKED")
 #: Instead of a reply: the client has asked for none.
 SILENCE: Final = _Sign("SILENCE")
@@ -77,7 +75,7 @@ SILENCE: Final = _Sign("SILENCE")
 _CRLF: Final = b"\r\n"
 _HEADS: Final = [b"$%d\r\n" % size for size in range(1025)]
 _SHORT: Final = len(_HEADS)
-#: What a browser sends when a web page talks to this port, in upper case.
+#: The "commands" in a browser's HTTP request to this port, in upper case.
 _HTTP: Final = frozenset({b"POST", b"HOST:"})
 _NO_ENTRY: Final[Entry] = (None, -1, None)
 NOAUTH: Final = ReplyError("NOAUTH Authentication required.")
@@ -95,7 +93,7 @@ class Waiter:
         self.reply: Reply = PENDING
 
     def resolve(self, reply: Reply) -> None:
-        """The reply is there.  O(1)."""
+        """Store the reply, and wake the session.  O(1)."""
         self.reply = reply
         session = self.session
         if not session.is_awake:
@@ -105,7 +103,7 @@ class Waiter:
 
 @final
 class _Muted:
-    """The place of a command whose reply the client does not want."""
+    """The waiter of a command whose reply the client does not want."""
 
     __slots__ = ("_waiter",)
 
@@ -121,16 +119,15 @@ class Session:
     """One connection.
 
     Args:
-        service: what all connections of the node share.
-        wake: called with the session when replies have come that were waited for, once until
-            `drain`.
-        address: the client's, for CLIENT LIST.
+        service: the state that all connections of the node share.
+        wake: called with the session when deferred replies are ready; only once until `drain`.
+        address: the client's address, for CLIENT LIST.
 
     Attributes:
-        id: of the connection, never used twice while the node runs.
+        id: unique while the node runs.
         protocol: 2 or 3.
-        user: has authenticated, or need not.
-        transaction: what MULTI began, or None.
+        user: whether the client has authenticated, or need not.
+        transaction: the open MULTI, or None.
         watched: keys and their versions.
         watches_under_way: WATCHes that are not answered yet.
         taken_count: commands that have arrived.
@@ -138,8 +135,8 @@ class Session:
         closing: nothing more is executed; the connection is to be closed when `is_finished`.
         is_awake: `wake` has been called, or need not be.
         is_full: no more should be read from the client.
-        is_held_up: nor should it because clients hold too much (set through `hold_up`).
-        blocked_output: its socket takes no more for now (set through `set_blocked_output`).
+        is_held_up: paused because all clients use too much memory (set by `hold_up`).
+        blocked_output: the socket's buffer is full (set by `set_blocked_output`).
     """
 
     __slots__ = (
@@ -214,17 +211,17 @@ class Session:
         self._out: list[bytes] = []
         self._out_bytes = 0
         self._backlog: deque[list[bytes]] = deque()
-        #: Of the chunks that it is a part of.
+        #: Size of the chunks of input that the backlog came from.
         self._backlog_bytes = 0
-        #: For each chunk that is not answered: how many commands are when it is, and its bytes.
+        #: For each unanswered chunk: (`_answered_count` when it is done, its size).
         self._chunks: deque[tuple[int, int]] = deque()
         self._unanswered_bytes = 0
         self._answered_count = 0
-        #: Reads that may be under way together, and how many more may begin now.
+        #: The limit of reads in flight, and how many more may begin now.
         self._reads_max = self._reads_left = CLIENT_READS_FIRST
-        #: The first command of the backlog waits for those that are under way.
+        #: The first command of the backlog waits for the commands in flight.
         self._is_blocked = False
-        #: Among the commands at hand may be one whose key is too long.
+        #: One of the current commands may have a key that is too long.
         self._large = False
         self.origin = Origin(service.lag_max_s)
         self.protocol = 2
@@ -249,10 +246,10 @@ class Session:
         self.touches = True
         self._forget_user()
 
-    # --- what the transport calls ---------------------------------------------------------------
+    # --- called by the transport ----------------------------------------------------------------
 
     def receive(self, data: bytes) -> None:
-        """Take in what has arrived, and begin its commands, as far as this turn goes."""
+        """Parse received bytes, and begin their commands while the turn has time."""
         if self.closing:
             return
         parser = self._parser
@@ -268,33 +265,33 @@ class Session:
         self._settle()
 
     def hold(self, data: bytes) -> None:
-        """Keep what has arrived for the next turn."""
+        """Buffer received bytes for the next turn."""
         if not self.closing:
             self.last_s = self.service.clock_s()
             self._parser.hold(data)
             self._settle()
 
     def _count_taken(self, taken: int) -> None:
-        """So many bytes have become commands."""
+        """Count `taken` bytes that were parsed into commands."""
         if self._backlog:
             self._backlog_bytes += taken
         elif self._pending:
             self._count_unanswered(taken)
 
     def _count_unanswered(self, taken: int) -> None:
-        """So many bytes are held until all that is under way is answered."""
+        """Count `taken` bytes as held until all commands now in flight are answered."""
         self._chunks.append((self._answered_count + len(self._pending), taken))
         self._unanswered_bytes += taken
 
     def _begin_all(self, commands: list[list[bytes]]) -> None:
-        """Begin a portion of commands; those that cannot begin now are the backlog."""
+        """Begin a portion of commands.  Those that must wait go to the backlog."""
         self.taken_count += len(commands)
         self._large = self._parser.large
         self._backlog.extend(self._run(commands))
 
     def _go_on(self) -> None:
-        """Begin what the parser holds, as far as this turn goes.  A protocol error is answered
-        after all that came before it."""
+        """Begin buffered commands while the turn has time.  A protocol error is answered after all
+        earlier commands."""
         parser = self._parser
         turn = self.service.turn
         while parser.more and not self._backlog and self._has_room:
@@ -308,7 +305,7 @@ class Session:
 
     @property
     def _has_room(self) -> bool:
-        """Whether nothing but its turn keeps the client from having more commands begun."""
+        """Whether more commands may begin, if the turn has time."""
         return not (
             self.closing
             or self.blocked_output
@@ -319,13 +316,13 @@ class Session:
         )
 
     def drain(self, begins: bool = True) -> None:
-        """Encode the replies that have come, as far as the order allows, and go on with commands
-        that waited for them, if this turn has time for that.  O(replies)."""
+        """Encode the ready replies, in order.  If `begins`, also begin the commands that waited for
+        them.  O(replies)."""
         self.is_awake = False
         self.resume(begins)
 
     def resume(self, begins: bool = True) -> None:
-        """Encode replies and begin commands, as far as they may."""
+        """Encode ready replies, and begin waiting commands."""
         self._answer()
         self._is_blocked = False
         chunks = self._chunks
@@ -336,7 +333,7 @@ class Session:
         self._settle()
 
     def _begin_waiting(self) -> None:
-        """Begin commands that had to wait, as far as this turn goes."""
+        """Begin waiting commands while the turn has time."""
         backlog = self._backlog
         is_over = False
         while backlog and self._has_room and not is_over:
@@ -355,25 +352,24 @@ class Session:
             self._count_taken(held - parser.buffered_bytes)
 
     def take(self) -> bytes:
-        """The replies that are to be written now."""
+        """Remove and return the encoded replies."""
         data = b"".join(self._out)
         self._out.clear()
         self._out_bytes = 0
         return data
 
     def hold_up(self, is_held_up: bool) -> None:
-        """All clients hold too much, and this one more than others; or no more."""
+        """Pause this client because it holds more than its share of memory, or resume it."""
         self.is_held_up = is_held_up
         self._settle()
 
     def set_blocked_output(self, blocked: bool) -> None:
-        """The transport's buffer is full, or no more; then `resume` goes on."""
+        """Note whether the transport's buffer is full.  Call `resume` when it has drained."""
         self.blocked_output = blocked
         self._settle()
 
     def close(self) -> None:
-        """The connection is gone, or to be cut off: nothing more is executed, replies that still
-        come are dropped."""
+        """End the session at once.  Nothing more is executed, and late replies are dropped."""
         self.closing = True
         self.origin.is_closed = True
         self.service.strangers.pop(self.id, None)
@@ -391,7 +387,7 @@ class Session:
 
     @property
     def can_resume(self) -> bool:
-        """Whether replies or commands wait that nothing but their turn keeps from going on."""
+        """Whether replies or commands are waiting only for the next turn."""
         if self.blocked_output:
             return False
         if self._pending and self._pending[0].reply is not PENDING:
@@ -402,7 +398,7 @@ class Session:
 
     @property
     def is_finished(self) -> bool:
-        """Whether a connection that is closing has nothing more to say."""
+        """Whether the session is closing and has no replies left."""
         return self.closing and not self._pending and not self._out
 
     @property
@@ -412,24 +408,23 @@ class Session:
 
     @property
     def buffered_bytes(self) -> int:
-        """Bytes held of commands that are not complete."""
+        """Bytes in the parser's buffer."""
         return self._parser.buffered_bytes
 
     @property
     def unanswered_bytes(self) -> int:
-        """Bytes of commands that are under way; they stay with whoever executes them, even when
-        the connection is closed."""
+        """Bytes of commands in flight.  The router holds them even after the session closes."""
         return self._unanswered_bytes
 
     @property
     def working_bytes(self) -> int:
-        """Bytes held until commands are begun and answered, which they will be."""
+        """Bytes that are freed without the client's help, when commands are answered."""
         size = self._unanswered_bytes + self._backlog_bytes
         return size + self._parser.buffered_bytes if self._parser.more else size
 
     @property
     def waiting_bytes(self) -> int:
-        """Bytes held until the client does something: what it has begun, and not ended."""
+        """Bytes held until the client reads, or completes a command or transaction."""
         size = self._out_bytes
         if not self._parser.more:
             size += self._parser.buffered_bytes
@@ -441,12 +436,11 @@ class Session:
 
     @property
     def unanswered_count(self) -> int:
-        """Commands that are begun, or wait to be, and not answered; what has not been looked at
-        counts as one."""
+        """Commands in flight or in the backlog.  Unparsed input counts as one."""
         return len(self._pending) + len(self._backlog) + self._parser.more
 
     def finish(self) -> None:
-        """Begin nothing more, answer what is under way, then be finished (QUIT)."""
+        """Begin nothing more, answer the commands in flight, then finish (QUIT)."""
         self.closing = True
         self._drop_input()
 
@@ -456,15 +450,15 @@ class Session:
         self._parser.clear()
 
     def end(self) -> None:
-        """No more input will come: execute and answer all there is, then be finished."""
+        """End of input: execute and answer all received commands, then finish."""
         self._ending = True
         self._settle()
 
     # --- the hot loop ---------------------------------------------------------------------------
 
     def _begin_alike(self, commands: list[list[bytes]]) -> bool:
-        """Begin commands that are one and the same write on one shard, all by one call: most
-        pipelines are such.  False: they are not, or cannot begin so; nothing was done."""
+        """Begin a pipeline of the same write on one shard with one call.  Most pipelines are like
+        this.  Returns False, and does nothing, if that is not possible."""
         first = commands[0]
         name = first[0]
         command, count, _ = self._table.get(name, _NO_ENTRY)
@@ -473,7 +467,7 @@ class Session:
         shards = self._shards
         number = shards[slot_of(first[1])]
         if shards[slot_of(commands[-1][1])] != number:
-            return False  # found out early: keys of several shards are usually mixed
+            return False  # early exit: keys of several shards are usually mixed
         for args in commands:
             if args[0] != name or len(args) != count or shards[slot_of(args[1])] != number:
                 return False
@@ -484,9 +478,9 @@ class Session:
         return True
 
     def _run(self, commands: list[list[bytes]]) -> list[list[bytes]]:
-        """Begin commands until one must wait, and encode what is answered at once.
+        """Begin commands until one must wait, and encode the immediate replies.
 
-        Returns those that could not begin.
+        Returns the commands that could not begin.
         """
         if len(commands) > 1 and self.is_plain and not self._large and self._begin_alike(commands):
             return []
@@ -565,7 +559,7 @@ class Session:
         return list(remaining)
 
     def _answer(self) -> None:
-        """Encode the replies at the head of the order, as many as there is room for."""
+        """Encode the ready replies at the front of the queue, up to the output limit."""
         pending = self._pending
         if not pending:
             return
@@ -590,7 +584,7 @@ class Session:
             self._pace(answered, self._out_bytes - bytes_before)
 
     def _pace(self, answered: int, size: int) -> None:
-        """Let more reads be under way, or fewer, after so many replies of so many bytes."""
+        """Adjust the limit of reads in flight, after `answered` replies of `size` bytes."""
         aim = CLIENT_READS_BYTES_AIM * answered // (size + 1)
         widest = min(self._reads_max + answered, aim, CLIENT_READS_MAX)
         self._reads_max = max(widest, CLIENT_READS_MIN)
@@ -598,7 +592,7 @@ class Session:
         self._reads_left = min(left, self._reads_max)
 
     def _put(self, reply: Reply) -> None:
-        """A reply that comes after all others under way."""
+        """Queue a reply after those of all commands in flight."""
         if self._pending:
             waiter = Waiter(self)
             waiter.reply = reply
@@ -690,7 +684,7 @@ class Session:
         """Execute a data command on the shard of its keys.
 
         Raises:
-            CommandError: they are in several shards, or an argument is too long.
+            CommandError: the keys are in several shards, or an argument is too long.
         """
         shards = self._shards
         if command.first_key and command.first_key == command.last_key:
@@ -728,7 +722,7 @@ class Session:
         self.settle_plain()
 
     def settle_plain(self) -> None:
-        """Work out `is_plain` again, after any of what it depends on has changed."""
+        """Recompute `is_plain`.  Call it after changing any of its inputs."""
         self.is_plain = (
             self.user and self.transaction is None and self.replying and not self.skips_next
         )
@@ -765,7 +759,7 @@ class Session:
         return SILENCE
 
     def cut_off(self) -> None:
-        """End the connection from outside (CLIENT KILL): what is under way is not answered."""
+        """Close from outside (CLIENT KILL).  Commands in flight are not answered."""
         self.close()
         self.wake(self)
 
@@ -788,7 +782,7 @@ class Session:
 
 
 def unknown_command(args: list[bytes]) -> ReplyError:
-    """The error of a name that no command has, with the first arguments, as Redis words it."""
+    """Redis's error for an unknown command, with its first arguments."""
     shown = ""
     for arg in args[1:]:
         if len(shown) >= 128:

@@ -1,10 +1,9 @@
 """MULTI, EXEC, DISCARD, WATCH, UNWATCH: transactions on the keys of one slot.
 
-What a MULTI queues travels to the shard as one command, EXEC, and is executed there as one step of
-the replicated state machine: nothing comes between its commands, and after a crash all of them
-have taken effect or none.  WATCH goes through the log as well, and answers a version; EXEC takes it
-along and does nothing when a watched key has been modified since.  So both hold across changes of
-leaders.
+The commands that MULTI queues go to the shard as one command, EXEC, which is one step of the state
+machine.  Nothing runs between them, and after a crash all or none have taken effect.  WATCH also
+goes through the log, and returns a version.  EXEC carries that version, and does nothing if a
+watched key was modified since.  So both survive leader changes.
 """
 
 from __future__ import annotations
@@ -30,13 +29,13 @@ if TYPE_CHECKING:
 
 _EXEC: Final = INTERNAL[b"EXEC"]
 _WATCH: Final = INTERNAL[b"WATCH"]
-#: What an argument takes besides its bytes, at least: an empty one is not for nothing.
+#: Minimum overhead of an argument, so that empty ones count too.
 _ARGUMENT_BYTES: Final = 8
 _NOT_HERE: Final = "ERR Command not allowed inside a transaction"
 
 
 class Transaction:
-    """What a MULTI has queued.
+    """The commands queued since MULTI.
 
     Attributes:
         failed: a command was refused; EXEC will be, too.
@@ -49,7 +48,7 @@ class Transaction:
         self._session = session
         #: Commands for the shard.
         self._data: list[list[bytes]] = []
-        #: In the client's order: what the session answers itself, or None for the shard's next.
+        #: All commands in order: a local one, or None for the next one of `_data`.
         self._order: list[tuple[Local, list[bytes]] | None] = []
         self._slot = -1
         self._bytes = 0
@@ -63,7 +62,7 @@ class Transaction:
         return self._bytes
 
     def queue(self, command: Command | None, local: Local | None, args: list[bytes]) -> Reply:
-        """Take a command whose arity is right.
+        """Queue a command whose arity was checked.
 
         Raises:
             CommandError: it cannot be part of a transaction, or not of this one.
@@ -114,7 +113,7 @@ class Transaction:
         return mapped.answer(session.execute(_EXEC, args, shard, mapped))
 
     def _answered(self, waiter: Waiting, reply: Reply) -> Reply:
-        """What the shard answered, with what the session answers itself in between."""
+        """Merge the shard's replies with those of the local commands."""
         return self._merge(reply, waiter) if reply.__class__ is list else reply
 
     def _merge(self, replies: list[Reply], waiter: Waiting) -> Reply:
@@ -127,7 +126,7 @@ class Transaction:
                 merged.append(next(left))
                 continue
             local, args = queued
-            if local.run is unwatch:  # EXEC has forgotten them already
+            if local.run is unwatch:  # EXEC has already cleared the watches
                 merged.append(OK)
                 continue
             try:
@@ -202,7 +201,7 @@ def watch(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
 
 
 def _watching(session: Session, keys: list[bytes], reply: Reply) -> Reply:
-    """The keys are armed since the version `reply`; those watched before keep their older one."""
+    """Record the version `reply` for the keys.  Keys already watched keep their older one."""
     session.watches_under_way -= 1
     if reply.__class__ is not int:
         return reply

@@ -1,17 +1,16 @@
-"""A turn of the event loop, shared out among clients.
+"""Shares each turn of the event loop among clients.
 
-Whatever one client sends, a turn stays short, and others get theirs: all clients together have a
-part of each turn, and each of them a slice of it.  Who has not authenticated gets a short slice,
-and few of these are had in a turn.  Who needs more goes on in the next turn.
+No client can make a turn long or starve others.  All clients together get a part of each turn, and
+each gets a *slice* of that.  Unauthenticated clients get short slices, and only a few in a turn.  A
+client with more work continues in the next turn.
 
-    begin()      a client's slice begins, if this turn has one left for it
-    is_over()    asked between two portions of its work
+    begin()      begins a client's slice, if this turn has time left
+    is_over()    checked between two portions of the client's work
 
-What commands cost later, when they are logged and applied, grows with their bytes: so these are
-bounded for a turn, too.
+The bytes in a turn are bounded too, because the cost of logging and applying grows with them.
 
-Most turns are over long before.  So nobody looks at a clock, or asks to be told of the next turn,
-until clients have sent `CLIENTS_UNTIMED_BYTES`, or a command was slow.
+Most turns end long before these limits.  So no clock is read and no callback is scheduled until
+clients have sent `CLIENTS_UNTIMED_BYTES`, or a command was slow.
 """
 
 from __future__ import annotations
@@ -33,15 +32,14 @@ from ringleader.limits import (
 
 @final
 class Turn:
-    """See the module's text.
+    """The time budget of the current turn; see the module's docstring.
 
     Args:
         call_soon: calls a function in the next turn; None: this turn has no end.
         clock_s: the time in seconds.
 
     Attributes:
-        untimed_bytes: that may come before slices have to begin: they do when it is below 0.  Who
-            receives bytes takes them off.
+        untimed_bytes: the receiver subtracts all received bytes.  Below 0, slices must begin.
     """
 
     __slots__ = (
@@ -75,8 +73,8 @@ class Turn:
         """Begin a client's slice; False: it has to wait for the next turn.
 
         Args:
-            is_late: it goes on from the last turn, and leaves time to those who only come.
-            is_due: it has its slice whatever others have taken of this turn.
+            is_late: the client continues from the last turn, and must leave time for new input.
+            is_due: the client gets a slice even if the turn's time is used up.
         """
         if self._call_soon is None:
             return True
