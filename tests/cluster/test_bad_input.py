@@ -279,7 +279,7 @@ def test_many_connections(cluster: Cluster, asked: Asked) -> None:
     [
         ({"name": "stranger"}, "belongs to the cluster 'stranger', not 'test'"),
         ({"shards": 7}, "'eu-1' has a cluster file that puts shards elsewhere"),
-        ({"consensus": "paxos"}, "runs paxos, and we raft"),
+        ({"consensus": "paxos"}, "runs paxos, not raft"),
     ],
     ids=["name", "shards", "consensus"],
 )

@@ -35,7 +35,7 @@ def test_nodes_trust_each_other_by_certificates(tmp_path: Path) -> None:
             silent = socket.create_connection((node.host, node.peer_port))
             strangers.enter_context(silent)
         wait_until(
-            lambda: "too many connections that have not said who they are" in node.log.read_text(),
+            lambda: "too many connections without a HELLO" in node.log.read_text(),
             "strangers are refused",
         )
         for name in names:

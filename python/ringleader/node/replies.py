@@ -159,7 +159,7 @@ def _encode_rare(value: Reply, protocol: int, out: list[bytes]) -> None:
         for item in value:
             encode(item, protocol, out)
     else:
-        raise TypeError(f"{kind.__name__} is no reply")
+        raise TypeError(f"{kind.__name__} is not a reply")
 
 
 def encoded(value: Reply, protocol: int) -> bytes:
@@ -216,7 +216,7 @@ def _to_wire(value: Reply) -> Any:
         return _Ext(_EXT_NULL_ARRAY, b"")
     if kind is set or kind is frozenset:
         return _Ext(_EXT_SET, _encode([_to_wire(item) for item in value]))
-    raise TypeError(f"{kind.__name__} is no reply that travels")
+    raise TypeError(f"{kind.__name__} cannot be sent to another node")
 
 
 def _from_ext(code: int, data: memoryview) -> Reply:
@@ -230,13 +230,13 @@ def _from_ext(code: int, data: memoryview) -> Reply:
     if code == _EXT_SET:
         items = _decode(bytes(data))
         if items.__class__ is not list:
-            raise FormatError("a set reply that is no list of elements")
+            raise FormatError("a set reply that is not a list")
         _check(items, REPLY_DEPTH_MAX)
         try:
             return set(items)
         except TypeError:
-            raise FormatError("a set reply with an element that has no hash") from None
-    raise FormatError(f"extension {code} of {len(data)} bytes is no reply")
+            raise FormatError("a set reply with an unhashable element") from None
+    raise FormatError(f"extension {code} of {len(data)} bytes is not a reply")
 
 
 _decode = msgspec.msgpack.Decoder(ext_hook=_from_ext).decode
@@ -253,7 +253,7 @@ def unpack(data: bytes) -> Reply:
     except FormatError:
         raise
     except (msgspec.DecodeError, ValueError, TypeError, OverflowError, RecursionError) as error:
-        raise FormatError(f"no packed reply: {error}") from None
+        raise FormatError(f"invalid packed reply: {error}") from None
     if value.__class__ is not bytes and value is not None:
         _check(value, REPLY_DEPTH_MAX)
     return value
@@ -284,4 +284,4 @@ def _check(value: Any, depth: int) -> None:
             _check(key, 0)
             _check(item, depth - 1)
     else:
-        raise FormatError(f"{kind.__name__} is no reply")
+        raise FormatError(f"{kind.__name__} is not a reply")

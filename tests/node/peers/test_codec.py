@@ -478,9 +478,9 @@ DATA_CRC = crc32c(b"data")
         (sealed(c.PING, pack(1), magic=b"RLPG"), "does not begin with 'RLPF'"),
         (sealed(c.PING, pack(1), version=0), "version 0"),
         (sealed(c.PING, pack(1), zero=1), "flags 0x1"),
-        (sealed(0, pack(1)), "no kind 0 of frame"),
-        (sealed(8, pack(1)), "no kind 8 of frame"),
-        (sealed(c.PING, pack(1), b"tail"), "has no tail"),
+        (sealed(0, pack(1)), "unknown frame kind 0"),
+        (sealed(8, pack(1)), "unknown frame kind 8"),
+        (sealed(c.PING, pack(1), b"tail"), "must have no tail"),
         (sealed(c.PING, b""), "malformed"),
         (sealed(c.PING, pack(-1)), "malformed"),
         (sealed(c.PING, pack(1.5)), "malformed"),
@@ -492,31 +492,34 @@ DATA_CRC = crc32c(b"data")
         (sealed(c.RESPONSES, msgspec.msgpack.encode([[1, "good"]])), "malformed"),
         (sealed(c.RESPONSES, msgspec.msgpack.encode([[1, "lost"]])), "only this node can"),
         (sealed(c.RESPONSES, msgspec.msgpack.encode([[1, "unsent"]])), "only this node can"),
-        (sealed(c.MESSAGES, pack(1, 2)), "amid a message"),
+        (sealed(c.MESSAGES, pack(1, 2)), "inside a message"),
         (sealed(c.MESSAGES, pack(-1, 7, 1)), "no group -1"),
         (sealed(c.MESSAGES, pack(2**32, 7, 1)), "no group 4294967296"),
-        (sealed(c.MESSAGES, pack(1, 33, 1)), "kind 33 is no message of this cluster's algorithm"),
-        (sealed(c.MESSAGES, pack(1, -7, 1)), "no message"),
+        (
+            sealed(c.MESSAGES, pack(1, 33, 1)),
+            "kind 33 is not a message of this cluster's algorithm",
+        ),
+        (sealed(c.MESSAGES, pack(1, -7, 1)), "not a message"),
         (sealed(c.MESSAGES, pack(1, 7 + 256, 1)), "flags that its kind does not have"),
         (sealed(c.MESSAGES, pack(1, 2 + 1024, 1)), "flags that its kind does not have"),
         (sealed(c.MESSAGES, pack(1, 7 + 2**40, 1)), "flags that its kind does not have"),
-        (sealed(c.MESSAGES, pack(1, 1, 5, 5)), "amid a message"),
+        (sealed(c.MESSAGES, pack(1, 1, 5, 5)), "inside a message"),
         (sealed(c.MESSAGES, pack(1, 7, True)), "malformed"),
         (sealed(c.MESSAGES, pack(1, 7, 2**63)), "malformed"),
         (sealed(c.MESSAGES, pack(1, 7, "1")), "malformed"),
         (sealed(c.MESSAGES, pack(1, 7, 1), b"tail"), "4 bytes that no message describes"),
-        (sealed(c.MESSAGES, pack(1, 3, 1, 0, 0, 0, 0)), "amid a message"),
-        (sealed(c.MESSAGES, pack(1, 3, 1, 0, 0, 0, 0, 9)), "does not lie in a frame's tail"),
-        (sealed(c.MESSAGES, pack(1, 3, 1, 0, 0, 0, 0, -1), b"x"), "does not lie"),
+        (sealed(c.MESSAGES, pack(1, 3, 1, 0, 0, 0, 0)), "inside a message"),
+        (sealed(c.MESSAGES, pack(1, 3, 1, 0, 0, 0, 0, 9)), "is outside the frame's tail"),
+        (sealed(c.MESSAGES, pack(1, 3, 1, 0, 0, 0, 0, -1), b"x"), "is outside"),
         (sealed(c.MESSAGES, pack(1, 3, 1, 0, 0, 0, 0, 4), b"data"), "a damaged block"),
-        (sealed(c.MESSAGES, pack(1, 9, 1, 4, DATA_CRC + 1), b"data"), "was altered on the way"),
-        (sealed(c.MESSAGES, pack(1, 9, 1, 4), b"data"), "amid a message"),
-        (sealed(c.MESSAGES, pack(0, 0, 5, DATA_CRC), b"data"), "does not lie"),
-        (sealed(c.MESSAGES, pack(0, 256, 4, DATA_CRC), b"data"), "no message"),
-        (sealed(c.MESSAGES, pack(1, 11, 1, 1)), "amid its payloads"),
-        (sealed(c.MESSAGES, pack(1, 11, 1, 1, -1)), "amid its payloads"),
-        (sealed(c.MESSAGES, pack(1, 11, 1, 1, 2**62)), "amid its payloads"),
-        (sealed(c.MESSAGES, pack(1, 11, 1, 1, 1, 4)), "amid its payloads"),
+        (sealed(c.MESSAGES, pack(1, 9, 1, 4, DATA_CRC + 1), b"data"), "byte string is damaged"),
+        (sealed(c.MESSAGES, pack(1, 9, 1, 4), b"data"), "inside a message"),
+        (sealed(c.MESSAGES, pack(0, 0, 5, DATA_CRC), b"data"), "is outside"),
+        (sealed(c.MESSAGES, pack(0, 256, 4, DATA_CRC), b"data"), "not a message"),
+        (sealed(c.MESSAGES, pack(1, 11, 1, 1)), "inside its payloads"),
+        (sealed(c.MESSAGES, pack(1, 11, 1, 1, -1)), "inside its payloads"),
+        (sealed(c.MESSAGES, pack(1, 11, 1, 1, 2**62)), "inside its payloads"),
+        (sealed(c.MESSAGES, pack(1, 11, 1, 1, 1, 4)), "inside its payloads"),
     ],
 )
 def test_refused(frame: bytes, why: str) -> None:
@@ -567,7 +570,7 @@ def test_a_stranger_may_say_little() -> None:
     frames.feed(sealed(c.HELLO, bytes(PEER_HELLO_BYTES_MAX)))
     with pytest.raises(FormatError, match=f"at most {PEER_HELLO_BYTES_MAX}"):
         frames.next()
-    with pytest.raises(FormatError, match="has not said who it is"):
+    with pytest.raises(FormatError, match="before its HELLO"):
         read(written(raft_wire, [b"data"]), introduced=False)
 
 
@@ -580,7 +583,7 @@ def test_a_control_part_of_messages_is_bounded() -> None:
 
 def test_the_other_algorithms_messages_are_refused() -> None:
     data = written(paxos_wire, [(1, paxos_messages.Fetch("eu-1", "us-1", 1, 1))])
-    with pytest.raises(FormatError, match="kind 38 is no message of this cluster's algorithm"):
+    with pytest.raises(FormatError, match="kind 38 is not a message of this cluster's algorithm"):
         read(data, raft_wire)
 
 

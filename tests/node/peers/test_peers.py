@@ -1120,7 +1120,7 @@ def test_a_second_process_of_one_name(run: Callable[[Test], None]) -> None:
                 old.hello(incarnation=6)
                 bye = await old.bye()
                 assert bye.reason == "duplicate"
-                assert "newer process is 'us-1'" in bye.text
+                assert "newer process is already connected as 'us-1'" in bye.text
                 assert eu.refused == {"duplicate": 1}
                 # The same process again: its first connection broke, and only it knows.
                 again.hello(incarnation=7)
@@ -1272,7 +1272,7 @@ def test_misuse() -> None:
 
             with pytest.raises(NodeNotFound, match="no node 'zz-1'"):
                 peers("zz-1", config)
-            with pytest.raises(SettingError, match="no consensus 'zab'"):
+            with pytest.raises(SettingError, match="unknown consensus 'zab'"):
                 peers("eu-1", replace(config, consensus="zab"))
             with pytest.raises(SettingError, match="two contexts"):
                 peers("eu-1", config, server_ssl=ssl.create_default_context())
@@ -1700,7 +1700,7 @@ def test_a_common_name_counts_only_where_there_is_no_other(
             eu = await made.start("eu-1", **tls(certificates, "eu-1"))
             await made.start("us-1", **tls(certificates, "renamed"))
             await until(lambda: eu.refused["certificate"])
-            assert "'us-1' shows a certificate of elsewhere" in {each.get("why") for each in logged}
+            assert "'us-1' has a certificate for elsewhere" in {each.get("why") for each in logged}
 
     run(test)
 

@@ -367,7 +367,7 @@ class TestLimits:
                             await asyncio.sleep(0.03)
                             await steady.send(b"$4\r\nPING\r\n")
                         position += 1
-                    assert b"did not get complete in time" in await farewell
+                    assert b"was not completed in time" in await farewell
                     assert time.monotonic() - begun_s > 0.9
                     assert position > 1
                     await steady.send(encoded("ECHO", "still here"))

@@ -364,7 +364,7 @@ def test_damaged_batches(batch: tuple[int, list[list[bytes]]], data: st.DataObje
     ],
 )  # fmt: skip
 def test_what_is_no_batch(payload: bytes) -> None:
-    with pytest.raises(FormatError, match="no batch"):
+    with pytest.raises(FormatError, match="invalid batch"):
         decode_batch(payload)
     refuse_or_apply(payload)
 
@@ -403,7 +403,7 @@ def test_every_damaged_byte_of_a_snapshot_is_seen() -> None:
         store.restore(BytesSource(good + b"\0"))
     with pytest.raises(VersionError):
         store.restore(BytesSource(SNAPSHOT_MAGIC + b"\x02" + good[8:]))
-    with pytest.raises(FormatError, match="never was"):
+    with pytest.raises(FormatError, match="invalid snapshot version"):
         store.restore(BytesSource(SNAPSHOT_MAGIC + b"\x00" + good[8:]))
     assert state(store) == before
 
@@ -437,20 +437,20 @@ def test_damage_with_a_right_checksum_is_seen_or_harmless(at: int, byte: int) ->
 @pytest.mark.parametrize(
     ("parts", "why"),
     [
-        ([5, 1, 0, {}, {b"k": 9}, {}, {}], "not there expires"),
+        ([5, 1, 0, {}, {b"k": 9}, {}, {}], "missing key has an expiry"),
         ([5, 1, 0, {b"k": {}}, {}, {}, {}], "empty hash"),
-        ([5, 1, 0, {}, {}, {b"k": 0}, {}], "without an end"),
-        ([5, 1, 0, {}, {}, {b"k": 1}, {b"k": 9}], "mark of the future"),
+        ([5, 1, 0, {}, {}, {b"k": 0}, {}], "without a deadline"),
+        ([5, 1, 0, {}, {}, {b"k": 1}, {b"k": 9}], "mark is above"),
         ([5, 1, 0, {}, {}, {b"k": 0, b"l": 0}, {b"k": 9, b"l": 8}], "out of order"),
-        ([-1, 1, 0, {}, {}, {}, {}], "no snapshot"),
-        ([1, 1, 0, {b"k": 1}, {}, {}, {}], "no snapshot"),
-        ([1, 1, 0, {}, {}, {}, {}, {}], "no snapshot"),
-        ([1, 1, 0, {}, {}, {}], "no snapshot"),
-        ([1, 1, 0, {b"k": {b"f": {b"g": b"v"}}}, {}, {}, {}], "no snapshot"),
-        ([1, 1, 0, {b"k": b""}, {b"k": 2**63}, {}, {}], "no snapshot"),
-        ([1, 1, 0, {b"k": b""}, {b"k": -1}, {}, {}], "no snapshot"),
-        ([1, 1, 0, {}, {}, {b"k": -1}, {b"k": 9}], "no snapshot"),
-        ([1, 1, 0, {}, {}, {b"k": 0}, {b"k": 2**63}], "no snapshot"),
+        ([-1, 1, 0, {}, {}, {}, {}], "not a snapshot"),
+        ([1, 1, 0, {b"k": 1}, {}, {}, {}], "not a snapshot"),
+        ([1, 1, 0, {}, {}, {}, {}, {}], "not a snapshot"),
+        ([1, 1, 0, {}, {}, {}], "not a snapshot"),
+        ([1, 1, 0, {b"k": {b"f": {b"g": b"v"}}}, {}, {}, {}], "not a snapshot"),
+        ([1, 1, 0, {b"k": b""}, {b"k": 2**63}, {}, {}], "not a snapshot"),
+        ([1, 1, 0, {b"k": b""}, {b"k": -1}, {}, {}], "not a snapshot"),
+        ([1, 1, 0, {}, {}, {b"k": -1}, {b"k": 9}], "not a snapshot"),
+        ([1, 1, 0, {}, {}, {b"k": 0}, {b"k": 2**63}], "not a snapshot"),
     ],
 )
 def test_snapshots_that_contradict_themselves(parts: list[Any], why: str) -> None:

@@ -474,7 +474,7 @@ def _read_messages(
     data: list[bytes] = []
     while at < end:
         if end - at < 3:
-            raise FormatError("a frame ends amid a message")
+            raise FormatError("a frame ends inside a message")
         group, word = ints[at], ints[at + 1]
         at += 2
         if not 0 <= group <= GROUP_ID_MAX:
@@ -482,13 +482,13 @@ def _read_messages(
         plan = plans.get(word & _NUMBER_MASK)
         if plan is None:
             if word != _NODE_DATA:
-                raise FormatError(f"kind {word} is no message of this cluster's algorithm")
+                raise FormatError(f"kind {word} is not a message of this cluster's algorithm")
             at = reader.bytes(ints, at)
             data.append(reader.value)
             continue
         stop = at + plan.count
         if stop > end:
-            raise FormatError("a frame ends amid a message")
+            raise FormatError("a frame ends inside a message")
         if not plan.inserts:
             if word != plan.word:
                 raise FormatError(f"{word:#x} has flags that its kind does not have")
@@ -497,7 +497,7 @@ def _read_messages(
             continue
         if plan.ends_with_block and word == plan.word:
             if stop == end:
-                raise FormatError("a frame ends amid a message")
+                raise FormatError("a frame ends inside a message")
             size = ints[stop]
             block = Block(reader.take(size)) if size else None
             messages.append((group, plan.kind(sender, to, *ints[at:stop], block)))
@@ -541,23 +541,23 @@ class _Tail:
     def take(self, size: int) -> bytes:
         start, end = self.at, self.at + size
         if size < 0 or end > len(self.data):
-            raise FormatError(f"a run of {size} bytes does not lie in a frame's tail")
+            raise FormatError(f"a string of {size} bytes is outside the frame's tail")
         self.at = end
         return bytes(self.data[start:end])
 
     def block(self, ints: list[int], at: int) -> int:
         if at >= len(ints):
-            raise FormatError("a frame ends amid a message")
+            raise FormatError("a frame ends inside a message")
         size = ints[at]
         self.value = Block(self.take(size)) if size else None
         return at + 1
 
     def bytes(self, ints: list[int], at: int) -> int:
         if at + 2 > len(ints):
-            raise FormatError("a frame ends amid a message")
+            raise FormatError("a frame ends inside a message")
         value = self.take(ints[at])
         if hashing.crc32c(value) != ints[at + 1]:
-            raise FormatError("a run of bytes was altered on the way: its checksum differs")
+            raise FormatError("a byte string is damaged: its checksum differs")
         self.value = value
         return at + 2
 
@@ -565,7 +565,7 @@ class _Tail:
         count = ints[at] if at < len(ints) else -1
         at += 1
         if not 0 <= count <= min(BLOCK_ENTRIES_MAX, (len(ints) - at) // 2):
-            raise FormatError("a frame ends amid its payloads, or they are too many")
+            raise FormatError("a frame ends inside its payloads, or has too many")
         payloads = []
         for _ in range(count):
             at = self.bytes(ints, at)
@@ -649,13 +649,13 @@ class Frames:
             self._buffer, start
         )
         if magic != MAGIC:
-            raise FormatError("what came is no frame: it does not begin with 'RLPF'")
+            raise FormatError("not a frame: it does not begin with 'RLPF'")
         if version > VERSION:
             raise VersionError(
                 f"a frame of version {version}; this ringleader reads up to {VERSION}: upgrade it"
             )
         if version != VERSION or zero:
-            raise FormatError(f"version {version}, flags {zero:#x}: no frame")
+            raise FormatError(f"version {version}, flags {zero:#x}: not a frame")
         total = HEAD_BYTES + control_bytes + tail_bytes
         bytes_max = PEER_HELLO_BYTES_MAX if kind == HELLO else self._bytes_max
         if total > bytes_max:
@@ -668,29 +668,29 @@ class Frames:
         (crc,) = _CRC.unpack_from(self._buffer, start + _HEAD.size)
         head_crc = hashing.crc32c(self._view[start : start + _HEAD.size])
         if hashing.crc32c(control, head_crc) != crc:
-            raise FormatError("a frame was altered on the way: its checksum differs")
+            raise FormatError("a frame is damaged: its checksum differs")
         self._start = start + total
         self._wanted = HEAD_BYTES
         try:
             if kind == MESSAGES:
                 if self._names is None:
-                    raise FormatError("messages came from a peer that has not said who it is")
+                    raise FormatError("a peer sent messages before its HELLO")
                 if control_bytes > PEER_CONTROL_BYTES_MAX:
                     raise FormatError(f"a control part of {control_bytes} bytes")
                 tail = self._view[after : start + total]
                 return kind, _read_messages(self._plans, *self._names, control, tail)
             decode = _DECODE.get(kind)
             if decode is None:
-                raise FormatError(f"there is no kind {kind} of frame")
+                raise FormatError(f"unknown frame kind {kind}")
             if tail_bytes:
-                raise FormatError(f"a frame of kind {kind} has no tail")
+                raise FormatError(f"a frame of kind {kind} must have no tail")
             value = decode(control)
         except BlockError as error:
             raise FormatError(f"a message with a damaged block: {error}") from error
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise FormatError(f"a frame of kind {kind} is malformed: {error}") from error
         if kind == RESPONSES and any(response.status in _LOCAL for response in value):
-            raise FormatError("a peer states an outcome that only this node can")
+            raise FormatError("a peer sent a status that only this node can set")
         return kind, value
 
     def _reset(self) -> None:

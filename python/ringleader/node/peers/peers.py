@@ -90,7 +90,7 @@ _TOO_LARGE = replies.pack(
         "nodes: ask the leader of the shard itself"
     )
 )
-_STRANGERS = "too many connections that have not said who they are"
+_STRANGERS = "too many connections without a HELLO"
 #: Turns of the event loop until an accepted connection has become a link.
 _ACCEPT_TURNS = 5
 #: Reasons for refusal that an immediate retry would meet again.
@@ -327,9 +327,9 @@ class Peers:
         wall_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
     ) -> None:
         if config.consensus not in CODECS:
-            raise SettingError(f"there is no consensus {config.consensus!r}: it is raft or paxos")
+            raise SettingError(f"unknown consensus {config.consensus!r}: use raft or paxos")
         if (server_ssl is None) != (client_ssl is None):
-            raise SettingError("TLS between nodes takes two contexts: of the server, of the client")
+            raise SettingError("TLS between nodes needs two contexts: server_ssl and client_ssl")
         own = next((node for node in config.nodes if node.name == name), None)
         if own is None:
             raise NodeNotFound(f"the cluster {config.name!r} has no node {name!r}")
@@ -748,7 +748,7 @@ class Peers:
         except Exception as error:  # an invalid host name does not raise OSError
             peer.counters.failures += 1
             link.abort()
-            link.connection_lost(error if str(error) else OSError("no connection in time"))
+            link.connection_lost(error if str(error) else OSError("connection timed out"))
         return link
 
     # --- called by links ------------------------------------------------------------------------
@@ -838,7 +838,7 @@ class Peers:
 
     def _on_deadline(self, link: Link) -> None:
         link.deadline = None
-        self._refuse(link, "timeout", "did not say who it is in time")
+        self._refuse(link, "timeout", "sent no HELLO in time")
 
     def on_frame(self, link: Link, kind: int, value: Any) -> None:
         """Handles a received frame."""
@@ -849,7 +849,7 @@ class Peers:
             elif kind == c.BYE and link.dialled:
                 self._on_bye(link, value)
             else:
-                self._refuse(link, "format", f"the first frame is of kind {kind}, and no HELLO")
+                self._refuse(link, "format", f"the first frame is of kind {kind}, not a HELLO")
             return
         assert peer is not None
         counters = peer.counters
@@ -933,7 +933,7 @@ class Peers:
             for old in (peer.out, peer.incoming):  # to a process that is gone
                 if old is not None:
                     old.abort()
-                    self._end(old, "was started again")
+                    self._end(old, "was restarted")
         self._strangers.pop(link, None)
         link.was_ready = True
         link.introduce(peer)
@@ -964,7 +964,7 @@ class Peers:
         """Handles a further HELLO on a ready link."""
         reason, text = self._problem(link, hello, peer)
         if not reason and hello.incarnation != peer.incarnation:
-            reason, text = "format", "a second HELLO, of another process"
+            reason, text = "format", "a second HELLO, from another process"
         if not reason:
             reason, text = self._heed(peer, hello.about)
         if reason:
@@ -980,7 +980,7 @@ class Peers:
             self.raise_level(about.level)
             problem = self.disks.hear(peer.name, about) if self.disks is not None else ""
         except (OSError, RingleaderError) as error:
-            return "record", f"what {peer.name!r} says cannot be recorded here: {error}"
+            return "record", f"cannot record the HELLO of {peer.name!r}: {error}"
         if problem:
             return "disk", f"{peer.name!r} {problem}"
         return "", ""
@@ -1009,11 +1009,11 @@ class Peers:
         """Why to refuse this connection: a word and a sentence.  Both are empty if it is fine."""
         config = self.config
         if hello.protocol != c.PROTOCOL:
-            return "version", f"speaks protocol {hello.protocol}, and we {c.PROTOCOL}"
+            return "version", f"speaks protocol {hello.protocol}, not {c.PROTOCOL}"
         if hello.cluster != config.name:
             return "cluster", f"belongs to the cluster {hello.cluster!r}, not {config.name!r}"
         if hello.consensus != config.consensus:
-            return "consensus", f"runs {hello.consensus}, and we {config.consensus}"
+            return "consensus", f"runs {hello.consensus}, not {config.consensus}"
         if hello.cluster_id != config.identity().cluster_id:
             return "layout", f"{hello.name!r} has a cluster file that puts shards elsewhere"
         if hello.name == self.name:
@@ -1023,15 +1023,15 @@ class Peers:
         if link.peer is not None and link.peer is not peer:
             return "misdirected", f"{hello.name!r} answers at the address of {link.peer.name!r}"
         if hello.to != self.name:
-            return "misdirected", f"takes this node for {hello.to!r}"
+            return "misdirected", f"expects {hello.to!r} at this address"
         if self._verify_names:
             names = names_of(link.transport.get_extra_info("peercert"))
             if hello.name not in names:
                 listed = ", ".join(sorted(names)) or "no name"
-                return "certificate", f"{hello.name!r} shows a certificate of {listed}"
+                return "certificate", f"{hello.name!r} has a certificate for {listed}"
         alive = peer.incoming or peer.out
         if alive is not None and hello.incarnation < peer.incarnation:
-            return "duplicate", f"another, newer process is {hello.name!r} already"
+            return "duplicate", f"a newer process is already connected as {hello.name!r}"
         if hello.about.knows < self.level.in_force:
             return "version", self._outdated(hello.name, hello.about)
         if hello.about.level > NEWEST:
@@ -1085,7 +1085,7 @@ class Peers:
             if link.quiet > self._quiet_ticks_max:
                 peer.counters.silent += 1
                 link.abort()
-                self._end(link, "nothing came any more")
+                self._end(link, "stopped responding")
             elif peer.out is link:
                 self._ping(peer, link)
         for peer in self._peers.values():

@@ -34,7 +34,7 @@ _KEEP_LOCK: Final = (
     b"86adac77e1e4eac7090cbbe12386ad98a2b4124c",
 )
 _UNSUPPORTED: Final = (
-    "ERR scripts are not supported, but for the three of redis-py's Lock (release, extend, "
+    "ERR scripts are not supported, except the three of redis-py's Lock (release, extend, "
     "reacquire), which are recognised by their SHA1"
 )
 _NOSCRIPT: Final = "NOSCRIPT No matching script. Please use EVAL."

@@ -61,7 +61,7 @@ _FULL: Final = b"-ERR max number of clients reached\r\n"
 _DENIED: Final = (
     b"-DENIED ringleader is running in protected mode because no password is set. In this mode "
     b"only clients on the node's own machine are served. To serve others, set password_file in the "
-    b"cluster file on all nodes and restart them. Only if whoever reaches this port may read and "
+    b"cluster file on all nodes and restart them. Only if all who reach this port may read and "
     b"write everything, set protected_mode = false there instead.\r\n"
 )
 _STOPPING: Final = b"-ERR this node is being stopped\r\n"
@@ -69,7 +69,7 @@ _STOPPING: Final = b"-ERR this node is being stopped\r\n"
 _SWEEPS_A_LOOK: Final = 5
 #: The fixed cost of one `data_received`, counted as bytes.
 _RECEIPT_BYTES: Final = 128
-_SLOW: Final = b"-ERR Protocol error: the command did not get complete in time\r\n"
+_SLOW: Final = b"-ERR Protocol error: the command was not completed in time\r\n"
 
 
 class Logger(Protocol):
@@ -520,7 +520,7 @@ class _Crowd:
         self._is_crowded = held_bytes > (limit_bytes * 3 // 4 if was_crowded else limit_bytes)
         if self._is_crowded:
             if not was_crowded:
-                server.say("clients hold too much", held_bytes=held_bytes)
+                server.say("clients use too much memory", held_bytes=held_bytes)
             held.sort(key=_most_first)
             for _, waiting_bytes, _, connection in held:
                 if waiting_sum <= limit_bytes // 2:
@@ -534,7 +534,7 @@ class _Crowd:
                 connection.hold_up(working_bytes + waiting_bytes > share_bytes)
             self._timer = server.loop.call_later(CLIENTS_CROWDED_SECONDS, self.look)
         elif was_crowded:
-            server.say("clients hold less again", held_bytes=held_bytes)
+            server.say("client memory is below the limit again", held_bytes=held_bytes)
             for *_, connection in held:
                 connection.hold_up(False)
         held.clear()
@@ -618,7 +618,7 @@ class Server:
             OSError: the address cannot be listened on.
         """
         if self._listener is not None:
-            raise MisuseError("the server was started before")
+            raise MisuseError("the server is already started")
         self.loop = asyncio.get_running_loop()
         host, port, tls = self.settings.host, self.settings.port, self.settings.tls
         listener: asyncio.Server | TlsListener

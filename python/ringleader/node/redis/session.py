@@ -538,7 +538,7 @@ class Session:
                 self._spare = spare
                 self._is_blocked = True
                 if not pending:  # nothing would ever end its wait
-                    raise MisuseError(f"{args[0][:64]!r} waits for earlier commands, and none is")
+                    raise MisuseError(f"{args[0][:64]!r} waits for earlier commands, but has none")
                 return [args, *remaining]
             elif pending:
                 spare.reply = reply

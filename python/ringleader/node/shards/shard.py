@@ -557,7 +557,7 @@ class Shard:
 
     def on_fault(self, waiter: Waiter, error: Exception) -> None:
         """Log that a waiter raised.  That is a bug, but no reason to stop the shard."""
-        _log.error("a reply could not be given", shard=self.number, exc_info=error)
+        _log.error("could not deliver a reply", shard=self.number, exc_info=error)
         with contextlib.suppress(Exception):
             waiter.resolve(UNSPEAKABLE)
 

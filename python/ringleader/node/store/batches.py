@@ -41,4 +41,4 @@ def decode_batch(payload: bytes) -> tuple[int, list[list[bytes]]]:
     try:
         return decoded(payload)
     except BAD_BATCH as error:
-        raise FormatError(f"no batch of commands: {error}") from None
+        raise FormatError(f"invalid batch of commands: {error}") from None

@@ -60,7 +60,7 @@ def exec_parts(args: Sequence[bytes]) -> tuple[list[tuple[bytes, int]], list[lis
     try:
         watches, commands = _decode_watches(args[1]), _decode_commands(args[2])
     except (msgspec.DecodeError, ValueError, IndexError, RecursionError) as error:
-        raise FormatError(f"no transaction: {error}") from None
+        raise FormatError(f"invalid transaction: {error}") from None
     return watches, commands
 
 

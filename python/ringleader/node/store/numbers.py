@@ -100,7 +100,7 @@ def parse_long_double(text: bytes) -> LongDouble:
         ValueError: `text` is invalid, NaN, or out of range.
     """
     if not text or len(text) > FLOAT_TEXT_BYTES_MAX:
-        raise ValueError("no number")
+        raise ValueError("invalid number")
     found = _DECIMAL.match(text)
     base, point = 10, 1
     if found is None:
@@ -108,7 +108,7 @@ def parse_long_double(text: bytes) -> LongDouble:
             return None
         found = _HEX.match(text)
         if found is None:
-            raise ValueError("no number")
+            raise ValueError("invalid number")
         base, point = 2, 4
     sign, whole, part, only_part, power_text = found.groups()
     part = only_part if whole is None else part

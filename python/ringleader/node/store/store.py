@@ -157,7 +157,7 @@ class Store:
             now, commands = decoded(payload)
         except BAD_BATCH:
             self.faults += 1
-            return [ReplyError("ERR the log entry is no batch of commands")]
+            return [ReplyError("ERR the log entry is not a batch of commands")]
         self._advance(now)
         now = self.now
         heap = self._heap
@@ -269,7 +269,7 @@ class Store:
     def _read(self, args: list[bytes]) -> Reply:
         command = _known(args[0]) or find(args[0])
         if command is None or command.is_write:
-            return ReplyError("ERR this command does not only read")
+            return ReplyError("ERR this command is not read-only")
         arity = command.arity
         if len(args) != arity and (arity > 0 or len(args) < -arity):
             return wrong_arity(args).reply
@@ -551,12 +551,12 @@ class Store:
         """
         data = source.read(0, source.total_bytes)
         if len(data) < _HEAD_BYTES or not data.startswith(SNAPSHOT_MAGIC):
-            raise FormatError("no snapshot of a store")
+            raise FormatError("not a snapshot of a store")
         version = data[len(SNAPSHOT_MAGIC)]
         if version > SNAPSHOT_VERSION:
             raise VersionError(f"a snapshot of version {version}; this reads {SNAPSHOT_VERSION}")
         if version != SNAPSHOT_VERSION:
-            raise FormatError(f"a snapshot of version {version}, which there never was")
+            raise FormatError(f"invalid snapshot version {version}")
         body = memoryview(data)[_HEAD_BYTES:]
         checksum = int.from_bytes(data[_HEAD_BYTES - 4 : _HEAD_BYTES], "little")
         if hashing.crc32c(body) != checksum:
@@ -565,7 +565,7 @@ class Store:
             state = _decode_state(body)
             keys = keyspace.Keyspace.unpack(state.data)
         except BAD_BATCH as error:
-            raise FormatError(f"no snapshot of a store: {error}") from None
+            raise FormatError(f"not a snapshot of a store: {error}") from None
         _check_state(state, keys)
         self.now = self.clock = state.now
         self.applied = state.applied
@@ -591,13 +591,13 @@ def _hash_size(value: Value | None) -> int:
 def _check_state(state: _State, keys: keyspace.Keyspace) -> None:
     """Check the invariants of `Store` before a snapshot replaces the state."""
     if not all(key in keys for key in state.expires):
-        raise FormatError("a damaged snapshot: a key that is not there expires")
+        raise FormatError("a damaged snapshot: a missing key has an expiry")
     if not all(keys.dicts()):
         raise FormatError("a damaged snapshot: an empty hash")
     if state.armed.keys() != state.armed_until.keys():
-        raise FormatError("a damaged snapshot: watched keys without an end")
+        raise FormatError("a damaged snapshot: watched keys without a deadline")
     if max(state.armed.values(), default=0) > state.mark:
-        raise FormatError("a damaged snapshot: a mark of the future")
+        raise FormatError("a damaged snapshot: a key's mark is above the store's")
     moments = list(state.armed_until.values())
     if moments != sorted(moments):
         raise FormatError("a damaged snapshot: watched keys out of order")
