@@ -26,7 +26,7 @@ from ringleader.cli.cluster.status import state_of
 from ringleader.cli.tables import console
 from ringleader.errors import LocalClusterError
 from ringleader.node.cluster import local
-from ringleader.node.cluster.config import ClusterConfig
+from ringleader.node.cluster.parse import load_config
 from ringleader.node.monitor.watch import is_serving, merged, watch
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="processes are run as on POSIX")
@@ -279,7 +279,7 @@ def test_serve_checks_before_it_starts(
     assert result.exit_code == 0
     assert "eu-1 holds 6 of them" in result.stdout
     assert not (tmp_path / "c" / "data").exists()
-    config = ClusterConfig.load(file)
+    config = load_config(file)
     config.check_identity(config.directory("eu-1"), "eu-1")
     assert "the node was 'eu-1', now it is 'us-1'" in refused(
         *("serve", "--config", file, "--node", "us-1", "--check"),
@@ -427,7 +427,7 @@ def test_another_node_at_the_port_is_told(
     text = (directory / "cluster.toml").read_text().replace('"us-1"', '"us-9"')
     moved = directory / "moved.toml"
     moved.write_text(text)
-    seen = asyncio.run(watch(ClusterConfig.load(moved)))
+    seen = asyncio.run(watch(load_config(moved)))
     assert "is another node, 'us-1'" in seen["nodes"][1]["trouble"]
 
 

@@ -17,6 +17,7 @@ from ringleader.errors import ClusterFileError
 from ringleader.node import serve
 from ringleader.node.certificates import Findings, examined
 from ringleader.node.cluster.config import ClusterConfig
+from ringleader.node.cluster.parse import parse_config
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "operations.md"
 SAN = "subjectAltName=DNS:eu-1,IP:10.0.1.1"
@@ -38,7 +39,7 @@ def configured(of: Authority, cert: Path, *, nodes: int = 3, **tls: Any) -> Clus
             "peers": True, "clients": True, **tls,
         },
     }  # fmt: skip
-    return ClusterConfig.parse(given)
+    return parse_config(given)
 
 
 def found(of: Authority, cert: Path, **given: Any) -> Findings:
@@ -132,7 +133,7 @@ def test_the_recipe_of_the_page(tmp_path: Path) -> None:
     tls = {"cert": "eu-1.pem", "key": "eu-1.key", "ca": "ca.pem", "peers": True, "clients": True}
     given = {"name": "orders", "shards": 1, "replicas": 1, "tls": tls}
     nodes = [{"name": f"eu-{n}", "host": f"10.0.1.{n}"} for n in (1, 2)]
-    config = ClusterConfig.parse({**given, "nodes": nodes}, path=str(tmp_path / "cluster.toml"))
+    config = parse_config({**given, "nodes": nodes}, path=str(tmp_path / "cluster.toml"))
     assert examined(config, "eu-1") == Findings()
     assert "is for eu-1, not for eu-2" in examined(config, "eu-2").fatal[0]
 

@@ -23,6 +23,7 @@ from ringleader.errors import IdentityError, LogDamagedError, SettingError, Stor
 from ringleader.node.cluster import checked, identity
 from ringleader.node.cluster.about import About
 from ringleader.node.cluster.config import ClusterConfig
+from ringleader.node.cluster.parse import parse_config
 from ringleader.node.cluster.refetch import Refetch
 from ringleader.node.node import Node
 from ringleader.node.peers.codec import Request, Response
@@ -49,7 +50,7 @@ class Quiet:
 
 
 def config(nodes: int = 3, consensus: str = "raft") -> ClusterConfig:
-    return ClusterConfig.parse(
+    return parse_config(
         {
             "name": "orchard",
             "shards": 2,

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from ringleader.node.cluster.config import ClusterConfig, Limits
+from ringleader.node.cluster.config import Limits
+from ringleader.node.cluster.parse import load_config, parse_config
 from ringleader.node.monitor.metrics import Metrics
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
@@ -27,7 +28,7 @@ def test_the_cluster_file_is_one(tmp_path: Path) -> None:
     path = tmp_path / "cluster.toml"
     path.write_text(first)
     (tmp_path / "password").write_text("x\n")
-    config = ClusterConfig.load(path)
+    config = load_config(path)
     assert config.password == "x"
     assert config.directory("eu-1") == Path("/var/lib/ringleader/eu-1")
     assert (config.node("eu-1").peer_port, config.node("eu-1").http_port) == (16379, 26379)
@@ -35,7 +36,7 @@ def test_the_cluster_file_is_one(tmp_path: Path) -> None:
         if isinstance(name, str):
             (tmp_path / name).write_text("pem")
     path.write_text(first + tls)
-    assert ClusterConfig.load(path).tls.peers
+    assert load_config(path).tls.peers
 
 
 def test_every_key_is_told(page: str) -> None:
@@ -49,7 +50,7 @@ def test_every_key_is_told(page: str) -> None:
         {**given, "nodes": [{"name": "a", "host": "h", "zzz": 1}]},
     ):
         with pytest.raises(ValueError, match="unknown key") as caught:
-            ClusterConfig.parse(wrong, secrets=False)
+            parse_config(wrong, secrets=False)
         for line in str(caught.value).splitlines():
             listed = line.partition("the keys are ")[2].partition(" and ")[0]
             known |= {name for name in listed.split(", ") if name}

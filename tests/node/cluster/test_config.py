@@ -14,7 +14,9 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from ringleader.errors import ClusterFileError, IdentityError
-from ringleader.node.cluster.config import ClusterConfig, advisable_election_ms
+from ringleader.node.cluster.config import ClusterConfig
+from ringleader.node.cluster.parse import load_config, parse_config, to_toml
+from ringleader.node.cluster.timing import advisable_election_ms
 
 
 def cluster(dcs: str = "eu us ap", per_dc: int = 3, **settings: Any) -> dict[str, Any]:
@@ -42,7 +44,7 @@ def cluster(dcs: str = "eu us ap", per_dc: int = 3, **settings: Any) -> dict[str
 
 def refused(given: dict[str, Any]) -> str:
     with pytest.raises(ClusterFileError) as caught:
-        ClusterConfig.parse(given, path="cluster.toml")
+        parse_config(given, path="cluster.toml")
     text = str(caught.value)
     assert all(line.startswith("cluster.toml: ") for line in text.splitlines())
     return text
@@ -51,7 +53,7 @@ def refused(given: dict[str, Any]) -> str:
 def test_the_least_file(tmp_path: Path) -> None:
     path = tmp_path / "cluster.toml"
     path.write_text('name = "x"\nshards = 4\nreplicas = 1\n[[nodes]]\nname = "a"\nhost = "::1"\n')
-    config = ClusterConfig.load(path)
+    config = load_config(path)
     node = config.node("a")
     assert (node.port, node.peer_port, node.http_port, node.weight) == (6379, 16379, 26379, 1.0)
     assert (config.consensus, config.leaders, config.password) == ("raft", (), "")
@@ -84,13 +86,13 @@ def test_it_reads_again_what_it_writes(tmp_path: Path) -> None:
     )
     given["nodes"][0] |= {"weight": 2.5, "bind": "0.0.0.0"}
     path = tmp_path / "cluster.toml"
-    config = ClusterConfig.parse(given, path=str(path))
+    config = parse_config(given, path=str(path))
     assert config.password == "hush"
-    assert "hush" not in repr(config) + config.to_toml()
-    path.write_text(config.to_toml())
-    again = ClusterConfig.load(path)
+    assert "hush" not in repr(config) + to_toml(config)
+    path.write_text(to_toml(config))
+    again = load_config(path)
     assert again == config
-    assert again.to_toml() == config.to_toml()
+    assert to_toml(again) == to_toml(config)
     assert again.wan[frozenset(("us", "ap"))] == 150.5
     assert again.identity() == config.identity()
 
@@ -99,11 +101,11 @@ def test_passwords_come_from_the_environment(monkeypatch: pytest.MonkeyPatch) ->
     given = cluster(password_env="RINGLEADER_TEST_PASSWORD")
     assert "is not set" in refused(given)
     monkeypatch.setenv("RINGLEADER_TEST_PASSWORD", "hush")
-    assert ClusterConfig.parse(given).password == "hush"
+    assert parse_config(given).password == "hush"
     monkeypatch.setenv("RINGLEADER_TEST_PASSWORD", "")
     assert "empty" in refused(given)
     monkeypatch.delenv("RINGLEADER_TEST_PASSWORD")
-    assert ClusterConfig.parse(given, secrets=False).password == ""
+    assert parse_config(given, secrets=False).password == ""
 
 
 @pytest.mark.parametrize("written", ["hush", "hush\n", "hush\r\n", "\ufeffhush\r\n", "\ufeffhush"])
@@ -114,14 +116,14 @@ def test_what_editors_add_is_no_part_of_a_password(
     monkeypatch.setenv("RINGLEADER_TEST_PASSWORD", written)
     for key, value in (("file", "secret"), ("env", "RINGLEADER_TEST_PASSWORD")):
         given = cluster(**{f"password_{key}": value})
-        assert ClusterConfig.parse(given, path=str(tmp_path / "cluster.toml")).password == "hush"
+        assert parse_config(given, path=str(tmp_path / "cluster.toml")).password == "hush"
 
 
 def test_a_file_as_windows_writes_it(tmp_path: Path) -> None:
     path = tmp_path / "cluster.toml"
-    text = ClusterConfig.parse(cluster(), path=str(path)).to_toml()
+    text = to_toml(parse_config(cluster(), path=str(path)))
     path.write_bytes(b"\xef\xbb\xbf" + text.replace("\n", "\r\n").encode())
-    assert ClusterConfig.load(path).to_toml() == text
+    assert to_toml(load_config(path)) == text
 
 
 Change = Callable[[dict[str, Any]], Any]
@@ -254,10 +256,10 @@ def test_all_faults_are_told_at_once_but_not_without_end() -> None:
 def test_files_that_are_none(tmp_path: Path, content: bytes, words: str) -> None:
     path = tmp_path / "cluster.toml"
     with pytest.raises(ClusterFileError, match="No such file"):
-        ClusterConfig.load(path)
+        load_config(path)
     path.write_bytes(content)
     with pytest.raises(ClusterFileError, match=words):
-        ClusterConfig.load(path)
+        load_config(path)
 
 
 JSON = st.recursive(
@@ -293,10 +295,10 @@ def test_anything_else_is_refused_in_words(
     if isinstance(given["nodes"], list) and given["nodes"] and isinstance(given["nodes"][0], dict):
         given["nodes"][0] |= in_node
     try:
-        config = ClusterConfig.parse(given, secrets=False)
+        config = parse_config(given, secrets=False)
     except ClusterFileError:
         return
-    assert ClusterConfig.parse(tomllib.loads(config.to_toml()), secrets=False) == config
+    assert parse_config(tomllib.loads(to_toml(config)), secrets=False) == config
 
 
 @st.composite
@@ -339,8 +341,8 @@ def valid(draw: st.DrawFn) -> dict[str, Any]:
 @given(valid())
 @settings(max_examples=60, deadline=None)
 def test_every_right_file_reads_again_what_it_writes(given: dict[str, Any]) -> None:
-    config = ClusterConfig.parse(given, secrets=False)
-    again = ClusterConfig.parse(tomllib.loads(config.to_toml()), secrets=False)
+    config = parse_config(given, secrets=False)
+    again = parse_config(tomllib.loads(to_toml(config)), secrets=False)
     assert again == config
     assert again.identity().digest == config.identity().digest
     assert all(isinstance(words, str) for words in config.warnings())
@@ -354,18 +356,16 @@ def times(config: ClusterConfig) -> tuple[int, int, int]:
 
 
 def test_auto_timing() -> None:
-    assert times(ClusterConfig.parse(cluster("eu"))) == (10, 50, 150)
-    assert times(ClusterConfig.parse(cluster())) == (10, 100, 500)
+    assert times(parse_config(cluster("eu"))) == (10, 50, 150)
+    assert times(parse_config(cluster())) == (10, 100, 500)
     wan = {"eu": {"us": 80, "ap": 180}, "us": {"ap": 150}}
     for key in ("wan", "round_trips"):
         # A leader in ap waits 150 ms for its nearest other datacenter.
-        assert times(ClusterConfig.parse(cluster(**{key: wan}))) == (10, 50, 400)
+        assert times(parse_config(cluster(**{key: wan}))) == (10, 50, 400)
     near = {"eu": {"us": 1, "ap": 1}, "us": {"ap": 1}}
-    assert times(ClusterConfig.parse(cluster(wan=near))) == (10, 50, 150)
+    assert times(parse_config(cluster(wan=near))) == (10, 50, 150)
     # Two of three replicas in eu: its leaders need no other, but one in us does.
-    config = ClusterConfig.parse(
-        cluster("eu us", replicas={"eu": 2, "us": 1}, wan={"eu": {"us": 30}})
-    )
+    config = parse_config(cluster("eu us", replicas={"eu": 2, "us": 1}, wan={"eu": {"us": 30}}))
     assert times(config) == (10, 50, 160)
 
 
@@ -375,13 +375,13 @@ def test_a_lease_outlasts_a_round_trip_and_a_heartbeat(rtt: float, tick: int) ->
     given = cluster(
         "eu us", replicas={"eu": 1, "us": 1}, wan={"eu": {"us": rtt}}, timing={"tick_ms": tick}
     )
-    config = ClusterConfig.parse(given)
+    config = parse_config(given)
     assert config.election_ms >= advisable_election_ms(rtt, tick)
     assert config.lease_ms > rtt + config.heartbeat_ms
 
 
 def test_measured_round_trips_are_advice() -> None:
-    config = ClusterConfig.parse(cluster(leaders=["eu"]))
+    config = parse_config(cluster(leaders=["eu"]))
     others = {node.name: 80.0 if node.dc == "us" else 300.0 for node in config.nodes[3:]}
     assert config.quorum_round_trip_ms("eu-0", others) == 80.0
     assert config.timing_warning("eu-0", others) is None
@@ -394,7 +394,7 @@ def test_measured_round_trips_are_advice() -> None:
 
 
 def test_a_short_timeout_between_near_nodes_suits_them() -> None:
-    config = ClusterConfig.parse(cluster("eu", timing={"election_ms": 100}))
+    config = parse_config(cluster("eu", timing={"election_ms": 100}))
     others = {node.name: 0.2 for node in config.nodes[1:]}
     assert config.advisable_election_ms("eu-0", others) < 100
     assert config.timing_warning("eu-0", others) is None
@@ -415,7 +415,7 @@ def test_a_short_timeout_between_near_nodes_suits_them() -> None:
 @settings(deadline=None)
 def test_who_takes_the_advice_is_not_warned_again(rtt: float, timing: dict[str, int]) -> None:
     def warning(timing: dict[str, int]) -> str | None:
-        config = ClusterConfig.parse(cluster("eu", timing=timing))
+        config = parse_config(cluster("eu", timing=timing))
         return config.timing_warning("eu-0", {node.name: rtt for node in config.nodes[1:]})
 
     said = warning(timing)
@@ -431,7 +431,7 @@ def test_who_takes_the_advice_is_not_warned_again(rtt: float, timing: dict[str, 
 
 
 def advice(*args: Any, **settings: Any) -> str:
-    return "\n".join(ClusterConfig.parse(cluster(*args, **settings)).warnings())
+    return "\n".join(parse_config(cluster(*args, **settings)).warnings())
 
 
 def test_a_good_cluster_has_no_warnings() -> None:
@@ -466,7 +466,7 @@ def test_other_warnings() -> None:
     assert "election_ms is 200" in advice(wan=wan, timing={"election_ms": 200})
     given = cluster("eu")
     given["nodes"][0]["host"] = "10.0.0.1"
-    text = "\n".join(ClusterConfig.parse(given).warnings())
+    text = "\n".join(parse_config(given).warnings())
     assert "password: none: set password_file" in text
     assert "protected_mode = false" in text
     assert "tls.peers: off" in text
@@ -477,7 +477,7 @@ def test_readable_secrets_are_warned_of(tmp_path: Path) -> None:
     secret.write_text("hush")
     secret.chmod(0o600)
     path = str(tmp_path / "cluster.toml")
-    config = ClusterConfig.parse(cluster("eu", password_file="secret"), path=path)
+    config = parse_config(cluster("eu", password_file="secret"), path=path)
     assert config.warnings() == []
     secret.chmod(0o640)
     assert f"run chmod 600 {secret}" in config.warnings()[0]
@@ -487,14 +487,14 @@ def test_delays_between_machines_are_warned_of() -> None:
     wan = {"eu": {"us": 80, "ap": 180}, "us": {"ap": 150}}
     given = cluster(wan=wan)
     given["nodes"][0]["host"] = "10.0.0.1"
-    assert any(text.startswith("wan: delays") for text in ClusterConfig.parse(given).warnings())
+    assert any(text.startswith("wan: delays") for text in parse_config(given).warnings())
 
 
 # --- identity -----------------------------------------------------------------------------------
 
 
 def identity(*args: Any, **settings: Any) -> Any:
-    return ClusterConfig.parse(cluster(*args, **settings)).identity()
+    return parse_config(cluster(*args, **settings)).identity()
 
 
 def test_a_directory_belongs_to_one_node_of_one_cluster(tmp_path: Path) -> None:

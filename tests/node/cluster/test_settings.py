@@ -12,10 +12,11 @@ import pytest
 
 import ringleader
 from ringleader.node.cluster.config import ClusterConfig, Limits, NodeConfig, Tls
+from ringleader.node.cluster.parse import parse_config
 from ringleader.node.cluster.tables import Table
 
 SOURCE = Path(ringleader.__file__).parent
-CONFIG = SOURCE / "node" / "cluster" / "config.py"
+CONFIG = [SOURCE / "node" / "cluster" / name for name in ("config.py", "parse.py")]
 #: What `ClusterConfig` keeps for the file that it writes, and for nobody else.
 ONLY_WRITTEN = {"password_env"}
 
@@ -83,7 +84,7 @@ def parsed(folder: Path, key: str | None = None) -> ClusterConfig:
         where = given["nodes"][0] if table == "nodes" else given.setdefault(table, {})
         (where if table else given)[name] = VALUES[key]
         given.pop("", None)
-    return ClusterConfig.parse(given, path=str(folder / "cluster.toml"))
+    return parse_config(given, path=str(folder / "cluster.toml"))
 
 
 def test_all_keys_are_tried_here(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -103,7 +104,7 @@ def test_all_keys_are_tried_here(monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 @pytest.mark.parametrize("key", VALUES)
 def test_each_key_arrives(key: str, tmp_path: Path) -> None:
     with_it = parsed(tmp_path, key)
-    without = ClusterConfig.parse(
+    without = parse_config(
         {**PLAIN, **({"tls": PEM} if key.startswith("tls.") else {})},
         path=str(tmp_path / "cluster.toml"),
     )
@@ -111,14 +112,15 @@ def test_each_key_arrives(key: str, tmp_path: Path) -> None:
 
 
 def test_somebody_reads_each_setting() -> None:
-    """What only config.py reads decides nothing, unless the function that reads it is called."""
+    """A setting that only `CONFIG` reads has no effect, unless that function is called."""
     used: set[str] = set()
     for path in SOURCE.rglob("*.py"):
-        if path != CONFIG:
+        if path not in CONFIG:
             used |= read_in(ast.parse(path.read_text(encoding="utf-8")), ast.Attribute)
     functions = {
         node.name: node
-        for node in ast.walk(ast.parse(CONFIG.read_text(encoding="utf-8")))
+        for path in CONFIG
+        for node in ast.walk(ast.parse(path.read_text(encoding="utf-8")))
         if isinstance(node, ast.FunctionDef) and node.name != "to_toml"
     }
     waiting = [name for name in functions if name in used]

@@ -31,10 +31,10 @@ from ringleader.errors import NodeNotFound, SettingError
 from ringleader.limits import PEER_STRANGERS_MAX
 from ringleader.node import replies
 from ringleader.node.cluster.about import About
-from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.cluster.disks import Disks
 from ringleader.node.cluster.identity import Identity
 from ringleader.node.cluster.level import NEWEST, Level
+from ringleader.node.cluster.parse import parse_config
 from ringleader.node.cluster.refetch import Refetch
 from ringleader.node.handshake import Context
 from ringleader.node.peers import codec as c
@@ -1219,7 +1219,7 @@ def test_what_makes_cluster_files_contradict_each_other(change: str) -> None:
         return {"name": "orders", "shards": 8, "replicas": 3, "nodes": nodes} | changes
 
     def cluster_id(given: dict[str, Any]) -> bytes:
-        return ClusterConfig.parse(given).identity().cluster_id
+        return parse_config(given).identity().cluster_id
 
     other = given()
     if change == "weights":

@@ -204,9 +204,9 @@ def _nodes(
     """The servers' addresses, their password, and their TLS authority (None: no TLS)."""
     if directory is not None or file is not None:
         with needed("node", "ringleader bench"):
-            from ringleader.node.cluster.config import ClusterConfig
+            from ringleader.node.cluster.parse import load_config
         path = Path(directory) / "cluster.toml" if directory is not None else Path(file or "")
-        config = ClusterConfig.load(path)
+        config = load_config(path)
         return (
             [(node.host, node.port) for node in config.nodes],
             config.password,

@@ -47,12 +47,12 @@ def upgrade(directory: str | None, file: str | None, finish: bool) -> None:
         raise click.UsageError("Give --dir or --config.")
     with needed("node", "ringleader cluster"):
         from ringleader.cli.tables import console
-        from ringleader.node.cluster.config import ClusterConfig
         from ringleader.node.cluster.local import FILE_NAME
+        from ringleader.node.cluster.parse import load_config
         from ringleader.node.monitor.watch import watch
 
     path = Path(directory) / FILE_NAME if directory is not None else Path(file or "")
-    config = ClusterConfig.load(path, secrets=finish)
+    config = load_config(path, secrets=finish)
     seen = asyncio.run(watch(config))
     newest = max((node["knows"] or 0 for node in seen["nodes"]), default=0)
     out = console()

@@ -90,9 +90,9 @@ def serve(
     with needed("node", "a node"):
         from ringleader.node import certificates
         from ringleader.node.cluster import identity
-        from ringleader.node.cluster.config import ClusterConfig
+        from ringleader.node.cluster.parse import load_config
 
-    config = ClusterConfig.load(file)
+    config = load_config(file)
     node = config.node(name)
     data = Path(directory) if directory is not None else config.directory(name)
     if check:

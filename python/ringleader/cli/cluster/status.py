@@ -49,7 +49,7 @@ def status(
         import asyncio
 
         from ringleader.node.cluster import local
-        from ringleader.node.cluster.config import ClusterConfig
+        from ringleader.node.cluster.parse import load_config
         from ringleader.node.monitor.watch import is_serving, watch
 
     pids: dict[str, int] = {}
@@ -58,7 +58,7 @@ def status(
         pids = local.running(Path(directory))
     else:
         assert file is not None
-        config = ClusterConfig.load(file, secrets=False)
+        config = load_config(file, secrets=False)
     seen = asyncio.run(watch(config, pids=pids, seconds=seconds))
     if as_json:
         click.echo(json.dumps(seen, indent=1))

@@ -29,6 +29,7 @@ from ringleader import limits
 from ringleader.errors import ClusterFileError, LocalClusterError
 from ringleader.node.cluster import child
 from ringleader.node.cluster.config import ClusterConfig
+from ringleader.node.cluster.parse import load_config, parse_config
 from ringleader.node.cluster.tables import toml, toml_key
 from ringleader.placement import Replicas
 from ringleader.storage import durable
@@ -85,10 +86,10 @@ def prepared(directory: Path, options: Options) -> ClusterConfig:
     path = directory / FILE_NAME
     text = written(options)
     if path.exists():
-        config = ClusterConfig.load(path)
+        config = load_config(path)
         _check_same(config, options, directory)
         return config
-    config = ClusterConfig.parse(tomllib.loads(text), path=str(path))
+    config = parse_config(tomllib.loads(text), path=str(path))
     durable.make_directory(directory)
     durable.replace(path, text.encode())
     return config
@@ -451,4 +452,4 @@ def found(directory: Path) -> ClusterConfig:
         raise ClusterFileError(
             f"{path}: not found: create a cluster with `ringleader up --dir {directory}`"
         )
-    return ClusterConfig.load(path, secrets=False)
+    return load_config(path, secrets=False)

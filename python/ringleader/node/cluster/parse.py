@@ -1,0 +1,552 @@
+"""Reads and writes the cluster file: one TOML file that all nodes of a cluster share.
+
+    name = "orders"                     # the cluster's name
+    consensus = "raft"                  # or "paxos"
+    shards = 24
+    replicas = { eu = 2, us = 2, ap = 1 }    # or a number: spread evenly over the datacenters
+    leaders = ["eu", "us"]              # preferred datacenters for leaders, best first
+    data_dir = "data"                   # a node's data is in data_dir/NAME
+    password_file = "password"          # or password_env = "NAME"
+    protected_mode = true               # without a password, serve only clients on this machine
+
+    [timing]                            # each "auto" (the default) or milliseconds
+    [round_trips]                       # expected ms between datacenters: eu.us = 80
+    [wan]                               # the same, simulated by the transport
+    [tls]                               # cert, key, ca; clients, peers
+    [limits]                            # see `Limits`
+    [log]                               # level, format
+
+    [[nodes]]
+    name = "eu-1"
+    dc = "eu"
+    zone = "eu-a"
+    host = "10.0.1.1"
+    port = 6379
+
+The whole file is checked before anything starts: unknown keys, types, ranges, contradictions and
+missing files.  Paths are relative to the file.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import tomllib
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import fields
+from itertools import combinations
+from pathlib import Path
+from types import MappingProxyType
+from typing import Any
+
+from ringleader import limits
+from ringleader.errors import ClusterFileError, RingleaderError
+from ringleader.node.cluster.config import ClusterConfig, Limits, NodeConfig, Tls
+from ringleader.node.cluster.layout import Layout
+from ringleader.node.cluster.password import plain_text
+from ringleader.node.cluster.slots import SLOTS
+from ringleader.node.cluster.tables import Faults, Table, kind_of, listed, nearest, toml
+from ringleader.node.cluster.timing import (
+    FAR_ELECTION_MS,
+    TICK_MS,
+    advisable_election_ms,
+    auto_heartbeat_ms,
+    expected_quorum_ms,
+    in_ticks,
+    lease_ms,
+    with_lease_ms,
+)
+
+CONSENSUS = ("raft", "paxos")
+LOG_LEVELS = ("debug", "info", "warning", "error")
+LOG_FORMATS = ("auto", "json", "console")
+AUTO = "auto"
+
+#: Default ports: `port` plus these.
+PEER_PORT_OFFSET = 10_000
+HTTP_PORT_OFFSET = 20_000
+
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
+_DC = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
+_HOST = re.compile(r"[A-Za-z0-9_.:%-]{1,255}")
+_ENV = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+
+#: Commands that wait for a leader are retried at each tick.
+_PATIENCE_TICKS_MIN = 5
+#: Lowest and highest value of each limit.
+_LIMIT_RANGES: dict[str, tuple[int, int]] = {
+    "clients_max": (1, 10**6),
+    "clients_bytes_max": (2**20, 2**50),
+    "client_output_bytes_max": (2**16, 2**40),
+    "client_idle_s_max": (0, 10**9),
+    "client_pending_max": (1, 10**7),
+    "command_bytes_max": (2**10, limits.COMMAND_BYTES_MAX),
+    "command_args_max": (16, limits.COMMAND_ARGS_MAX),
+    "value_bytes_max": (1, limits.STORE_VALUE_BYTES_MAX),
+    "patience_ms": (100, 10**6),
+    "uncommitted_bytes_max": (2**20, 2**40),
+    "peer_queue_bytes_max": (2**20, 2**40),
+    "memory_bytes_max": (0, 2**50),
+}
+
+
+def load_config(path: str | os.PathLike[str], *, secrets: bool = True) -> ClusterConfig:
+    """Read and check a cluster file.
+
+    Args:
+        secrets: also read the password and check the TLS files, which only nodes need.
+
+    Raises:
+        ClusterFileError: the file is missing, is not TOML, or describes no usable cluster.  The
+            message lists all errors.
+    """
+    where = os.fspath(path)
+    try:
+        with open(where, "rb") as file:
+            content = file.read(limits.CLUSTER_FILE_BYTES_MAX + 1)
+    except OSError as error:
+        raise ClusterFileError(f"{where}: {error.strerror}") from error
+    if len(content) > limits.CLUSTER_FILE_BYTES_MAX:
+        raise ClusterFileError(
+            f"{where}: not a cluster file: larger than {limits.CLUSTER_FILE_BYTES_MAX} bytes"
+        )
+    try:
+        given = tomllib.loads(content.decode("utf-8-sig"))
+    except UnicodeDecodeError as error:
+        raise ClusterFileError(f"{where}: invalid UTF-8 at byte {error.start}") from None
+    except tomllib.TOMLDecodeError as error:
+        raise ClusterFileError(f"{where}: invalid TOML: {error}") from None
+    except RecursionError:
+        raise ClusterFileError(f"{where}: not a cluster file: nested too deeply") from None
+    return parse_config(given, path=where, secrets=secrets)
+
+
+def parse_config(
+    given: Mapping[str, Any], *, path: str = "cluster.toml", secrets: bool = True
+) -> ClusterConfig:
+    """Check the content of a cluster file.
+
+    Raises:
+        ClusterFileError: as `load_config`.
+    """
+    faults = Faults(path)
+    made = _parsed(given, faults, path, secrets)
+    faults.raise_if_any()
+    assert made is not None
+    return made
+
+
+def to_toml(config: ClusterConfig) -> str:
+    """An equivalent cluster file.  The password itself is never written."""
+    lines = [
+        f"name = {toml(config.name)}",
+        f"consensus = {toml(config.consensus)}",
+        f"shards = {config.shards}",
+        f"replicas = {toml(config.replicas)}",
+        f"leaders = {toml(list(config.leaders))}",
+        f"data_dir = {toml(config.data_dir)}",
+    ]
+    for key in ("password_file", "password_env"):
+        if value := getattr(config, key):
+            lines.append(f"{key} = {toml(value)}")
+    if not config.protected_mode:
+        lines.append("protected_mode = false")
+    lines += ["", "[timing]"]
+    for key in ("tick_ms", "heartbeat_ms", "election_ms"):
+        lines.append(f"{key} = {toml(AUTO if key in config.auto else getattr(config, key))}")
+    lines += [f"{key} = {getattr(config, key)}" for key in ("readonly_bound_ms", "settle_ms")]
+    for title, pairs in (("round_trips", config.round_trips), ("wan", config.wan)):
+        if pairs:
+            lines += ["", f"[{title}]"]
+            lines += [
+                f"{'.'.join(sorted(pair))} = {toml(pairs[pair])}"
+                for pair in sorted(pairs, key=sorted)
+            ]
+    for title, table in (("limits", config.limits), ("tls", config.tls)):
+        if table != type(table)():
+            lines += ["", f"[{title}]"]
+            lines += [
+                f"{each.name} = {toml(getattr(table, each.name))}"
+                for each in fields(table)
+                if getattr(table, each.name) != each.default
+            ]
+    lines += ["", "[log]", f"level = {toml(config.log_level)}"]
+    lines.append(f"format = {toml(config.log_format)}")
+    for node in config.nodes:
+        lines += ["", "[[nodes]]"]
+        lines += [
+            f"{each.name} = {toml(getattr(node, each.name))}"
+            for each in fields(node)
+            if getattr(node, each.name) != each.default
+        ]
+    return "\n".join(lines) + "\n"
+
+
+# --- reading ------------------------------------------------------------------------------------
+
+
+def _parsed(
+    given: Mapping[str, Any], faults: Faults, path: str, secrets: bool
+) -> ClusterConfig | None:
+    folder = Path(path).absolute().parent
+    top = Table(given, "", faults)
+    name = top.text(
+        "name", "", needed='name the cluster, such as name = "orders"', pattern=_NAME, of=_NAMES
+    )
+    consensus = top.text("consensus", "raft", among=CONSENSUS)
+    shards = top.number(
+        "shards", 1, 1, min(limits.SHARDS_MAX, SLOTS),
+        needed="set it, for example to 24; it cannot change later",
+    )  # fmt: skip
+    nodes = _nodes(top.take("nodes", needed="add a [[nodes]] table for each node"), faults)
+    dcs = list(dict.fromkeys(node.dc for node in nodes))
+    replicas = _replicas(top, dcs)
+    leaders = _leaders(top, dcs)
+    data_dir = str(folder / top.text("data_dir", "data"))
+    password_file = top.text("password_file")
+    password_env = top.text(
+        "password_env", pattern=_ENV, of="use the name of an environment variable"
+    )
+    protected_mode = top.flag("protected_mode", True)
+    if "password" in given:
+        top.take("password")
+        top.fault("password", "not allowed here: use password_file or password_env")
+    timing = Table(top.take("timing", {}), "timing", faults)
+    round_trips = _pairs(top.take("round_trips", {}), "round_trips", dcs, faults)
+    wan = _pairs(top.take("wan", {}), "wan", dcs, faults)
+    if wan and round_trips:
+        faults.add("wan", "cannot be combined with [round_trips]: remove one of them")
+    tls = _tls(Table(top.take("tls", {}), "tls", faults), folder, secrets)
+    bounds = _limits(Table(top.take("limits", {}), "limits", faults))
+    log = Table(top.take("log", {}), "log", faults)
+    log_level = log.text("level", "info", among=LOG_LEVELS)
+    log_format = log.text("format", "auto", among=LOG_FORMATS)
+    log.done()
+    password = _password(top, folder, password_file, password_env) if secrets else ""
+    times, auto = _timing(timing)
+    top.done()
+    layout = _layout(nodes, shards, replicas, leaders, faults)
+    if layout is None:
+        return None
+    tick, heartbeat, election = _settled(times, nodes, layout, round_trips or wan, faults)
+    if bounds.patience_ms < _PATIENCE_TICKS_MIN * tick:
+        faults.add(
+            "limits.patience_ms",
+            f"{bounds.patience_ms} ms is less than {_PATIENCE_TICKS_MIN} ticks of {tick} ms: "
+            "raise it, or lower timing.tick_ms",
+        )
+    return ClusterConfig(
+        name=name, consensus=consensus, shards=shards, replicas=replicas, leaders=leaders,
+        nodes=nodes, tick_ms=tick, heartbeat_ms=heartbeat, election_ms=election,
+        readonly_bound_ms=times["readonly_bound_ms"], settle_ms=times["settle_ms"],
+        wan=wan, round_trips=round_trips,
+        limits=bounds, tls=tls, password=password, password_file=password_file,
+        password_env=password_env, protected_mode=protected_mode, data_dir=data_dir,
+        log_level=log_level, log_format=log_format, auto=auto, path=path,
+    )  # fmt: skip
+
+
+_NAMES = "up to 64 letters, digits, '_', '-' and '.', with a letter or digit first"
+_DC_NAMES = "up to 64 letters, digits, '_' and '-', with a letter or digit first"
+
+
+def _nodes(given: Any, faults: Faults) -> tuple[NodeConfig, ...]:
+    if given is None:
+        return ()
+    if not isinstance(given, list) or not given:
+        faults.add("nodes", "must be [[nodes]] tables, one for each node")
+        return ()
+    if len(given) > limits.CLUSTER_NODES_MAX:
+        faults.add("nodes", f"{len(given)} nodes: the maximum is {limits.CLUSTER_NODES_MAX}")
+        return ()
+    nodes = []
+    for number, each in enumerate(given):
+        called = each.get("name") if isinstance(each, Mapping) else None
+        where = f"nodes[{called if isinstance(called, str) and called else number}]"
+        table = Table(each, where, faults)
+        port = table.number("port", 6379, 1, 65_535)
+        peer_port = table.number("peer_port", port + PEER_PORT_OFFSET, 1, 65_535)
+        http_port = table.number("http_port", port + HTTP_PORT_OFFSET, 1, 65_535)
+        for key, value in (("peer_port", peer_port), ("http_port", http_port)):
+            if value > 65_535:
+                table.fault(key, f"set it: its default, {value}, is not a valid port")
+        nodes.append(
+            NodeConfig(
+                name=table.text("name", "", needed="name the node", pattern=_NAME, of=_NAMES),
+                dc=table.text("dc", "", pattern=_DC, of=_DC_NAMES),
+                zone=table.text("zone", "", pattern=_NAME, of=_NAMES),
+                host=table.text(
+                    "host", "", needed="set the address at which others reach the node",
+                    pattern=_HOST, of="use a host name or address, without a port",
+                ),
+                port=port,
+                peer_port=peer_port,
+                http_port=http_port,
+                weight=table.real("weight", 1.0, 0.0, 10**6),
+                bind=table.text("bind", "", pattern=_HOST, of="use the address to listen on"),
+            )
+        )  # fmt: skip
+        for key in ("host", "bind"):
+            if not _is_host(host := getattr(nodes[-1], key)):
+                table.fault(key, f"invalid host name {host!r}: 1 to 63 characters between dots")
+        table.done()
+    _check_distinct(nodes, faults)
+    return tuple(nodes)
+
+
+def _is_host(name: str) -> bool:
+    """Whether this can be a host name."""
+    try:
+        name.encode("idna")
+    except UnicodeError:
+        return False
+    return True
+
+
+def _check_distinct(nodes: Iterable[NodeConfig], faults: Faults) -> None:
+    names: set[str] = set()
+    folded: dict[str, str] = {}
+    ports: dict[tuple[str, int], str] = {}
+    for node in nodes:
+        if node.name and node.name in names:
+            faults.add("nodes", f"two nodes are named {node.name!r}: names must be unique")
+        elif folded.setdefault(node.name.casefold(), node.name) != node.name:
+            faults.add(
+                "nodes", f"{node.name!r} and {folded[node.name.casefold()]!r} differ only in case: "
+                "some file systems would give both the same directory",
+            )  # fmt: skip
+        names.add(node.name)
+        for kind in ("port", "peer_port", "http_port"):
+            mine = f"{node.name}'s {kind}"
+            other = ports.setdefault((node.host, getattr(node, kind)), mine)
+            if other is not mine and node.host:
+                faults.add(
+                    f"nodes[{node.name}].{kind}",
+                    f"{node.host}:{getattr(node, kind)} is already {other}",
+                )
+
+
+def _replicas(top: Table, dcs: list[str]) -> int | Mapping[str, int]:
+    value = top.take("replicas", needed="set it, for example to 3 or { eu = 2, us = 2, ap = 1 }")
+    if value is None:
+        return 1
+    if isinstance(value, Mapping):
+        if not value:
+            top.fault("replicas", "the table is empty: give a number for each datacenter")
+            return 1
+        table = Table(value, "replicas", top.faults)
+        counts = {}
+        for dc in list(value):
+            counts[dc] = table.number(dc, 1, 1, limits.VOTERS_MAX)
+            if dcs and dc not in dcs:
+                top.fault(f"replicas.{dc}", f"unknown datacenter{nearest(dc, dcs)}: {_there(dcs)}")
+        if sum(counts.values()) > limits.VOTERS_MAX:
+            top.fault("replicas", f"the sum is more than {limits.VOTERS_MAX}")
+        return MappingProxyType(counts)
+    if isinstance(value, bool) or not isinstance(value, int):
+        top.fault("replicas", f"must be a number or a table, not {kind_of(value)}")
+        return 1
+    if not 1 <= value <= limits.VOTERS_MAX:
+        top.fault("replicas", f"{value} is not between 1 and {limits.VOTERS_MAX}")
+        return 1
+    return value
+
+
+def _leaders(top: Table, dcs: list[str]) -> tuple[str, ...]:
+    value = top.take("leaders", [])
+    if not isinstance(value, list) or not all(isinstance(dc, str) for dc in value):
+        top.fault("leaders", 'must be a list of datacenters, such as ["eu", "us"]')
+        return ()
+    for at, dc in enumerate(value):
+        if dcs and dc not in dcs:
+            top.fault("leaders", f"unknown datacenter {dc!r}{nearest(dc, dcs)}: {_there(dcs)}")
+        if dc in value[:at]:
+            top.fault("leaders", f"{dc!r} is listed twice")
+    return tuple(value)
+
+
+def _pairs(
+    given: Any, where: str, dcs: list[str], faults: Faults
+) -> Mapping[frozenset[str], float]:
+    """`eu.us = 80` as {frozenset({"eu", "us"}): 80.0}: each pair of datacenters once."""
+    table = Table(given, where, faults)
+    pairs: dict[frozenset[str], float] = {}
+    for one in list(given) if isinstance(given, Mapping) else []:
+        inner = Table(table.take(one), f"{where}.{one}", faults)
+        others = given[one]
+        for other in list(others) if isinstance(others, Mapping) else []:
+            value = inner.real(other, 0.0, 0.0, 60_000.0)
+            key = f"{where}.{one}.{other}"
+            unknown = [dc for dc in (one, other) if dcs and dc not in dcs]
+            pair = frozenset((one, other))
+            if unknown:
+                dc = unknown[0]
+                faults.add(key, f"unknown datacenter {dc!r}{nearest(dc, dcs)}: {_there(dcs)}")
+            elif len(pair) == 1:
+                faults.add(key, "name two different datacenters")
+            elif pairs.setdefault(pair, value) != value:
+                faults.add(key, f"the other direction says {pairs[pair]:g} ms: remove one")
+    if pairs:
+        for one, other in combinations(dcs, 2):
+            if frozenset((one, other)) not in pairs:
+                faults.add(
+                    f"{where}.{one}.{other}", "is missing: give every pair a round trip in ms"
+                )
+    return MappingProxyType(pairs)
+
+
+def _tls(table: Table, folder: Path, secrets: bool) -> Tls:
+    files = {key: table.text(key) for key in ("cert", "key", "ca")}
+    clients = table.flag("clients", False)
+    peers = table.flag("peers", False)
+    table.done()
+    for key, value in files.items():
+        if value:
+            files[key] = str(folder / value)
+            if secrets:
+                _check_readable(table, key, files[key])
+        elif (clients or peers) and key != "ca":
+            table.fault(key, "is missing: name the PEM file")
+        elif peers:
+            table.fault(key, "is missing: nodes check each other's certificates against it")
+    if any(files.values()) and not (clients or peers):
+        table.fault("", "set clients or peers to true, or remove the files")
+    return Tls(**files, clients=clients, peers=peers)
+
+
+def _check_readable(table: Table, key: str, path: str) -> bytes:
+    """The first bytes of a small file; reports an error if it cannot be read."""
+    try:
+        with open(path, "rb") as file:
+            return file.read(limits.CLUSTER_FILE_BYTES_MAX)
+    except OSError as error:
+        table.fault(key, f"{path}: {error.strerror}")
+        return b""
+
+
+def _limits(table: Table) -> Limits:
+    default = Limits()
+    made = Limits(
+        **{
+            key: table.number(key, getattr(default, key), low, high)
+            for key, (low, high) in _LIMIT_RANGES.items()
+        }
+    )
+    table.done()
+    needed = made.value_bytes_max + limits.STORE_KEY_BYTES_MAX
+    if needed > made.command_bytes_max:
+        table.fault(
+            "command_bytes_max",
+            f"{made.command_bytes_max} is less than {needed}, the largest key and value together: "
+            "raise it, or lower value_bytes_max",
+        )
+    if made.clients_bytes_max < 2 * made.command_bytes_max:
+        table.fault(
+            "clients_bytes_max",
+            f"{made.clients_bytes_max} is less than twice command_bytes_max: raise it, or lower "
+            f"command_bytes_max, which is {made.command_bytes_max}",
+        )
+    return made
+
+
+def _password(top: Table, folder: Path, file: str, env: str) -> str:
+    if file and env:
+        top.fault("password_env", "cannot be combined with password_file: remove one of them")
+    elif env:
+        if env not in os.environ:
+            top.fault("password_env", f"{env} is not set in the environment")
+        return _checked_password(top, "password_env", os.environ.get(env, ""))
+    elif file:
+        found = _check_readable(top, "password_file", str(folder / file))
+        if not top.faults:
+            try:
+                return _checked_password(top, "password_file", found.decode())
+            except UnicodeDecodeError:
+                top.fault("password_file", "is not valid UTF-8")
+    return ""
+
+
+def _checked_password(top: Table, key: str, given: str) -> str:
+    password = plain_text(given)
+    if not top.faults and not password:
+        top.fault(key, "the password is empty")
+    if len(password.encode(errors="surrogateescape")) > limits.PASSWORD_BYTES_MAX:
+        top.fault(key, f"the password is longer than {limits.PASSWORD_BYTES_MAX} bytes")
+    if "\n" in password or "\0" in password:
+        top.fault(key, "the password contains a line break or a NUL character")
+    return password
+
+
+def _layout(
+    nodes: tuple[NodeConfig, ...],
+    shards: int,
+    replicas: int | Mapping[str, int],
+    leaders: tuple[str, ...],
+    faults: Faults,
+) -> Layout | None:
+    if faults:
+        return None
+    try:
+        return Layout.of_nodes([node.placed for node in nodes], shards, replicas, leaders)
+    except RingleaderError as error:
+        faults.add("replicas", str(error))
+        return None
+
+
+# --- timing -------------------------------------------------------------------------------------
+
+
+def _timing(table: Table) -> tuple[dict[str, int], frozenset[str]]:
+    """The times in the table, and the keys that are "auto"."""
+    times = {}
+    auto = set()
+    for key, low, high in (
+        ("tick_ms", 1, 1_000),
+        ("heartbeat_ms", 1, 60_000),
+        ("election_ms", 2, 300_000),
+    ):
+        if table.peek(key, AUTO) == AUTO:
+            table.take(key)
+            auto.add(key)
+        else:
+            times[key] = table.number(key, low, low, high, unit="ms")
+    times["settle_ms"] = table.number("settle_ms", 2_000, 0, 10**9, unit="ms")
+    times["readonly_bound_ms"] = table.number("readonly_bound_ms", 5_000, 1, 10**9, unit="ms")
+    table.done()
+    return times, frozenset(auto)
+
+
+def _settled(
+    times: Mapping[str, int],
+    nodes: tuple[NodeConfig, ...],
+    layout: Layout,
+    between: Mapping[frozenset[str], float],
+    faults: Faults,
+) -> tuple[int, int, int]:
+    """Tick, heartbeat and election timeout in ms, with "auto" replaced by its value."""
+    tick = times.get("tick_ms", TICK_MS)
+    expected = expected_quorum_ms({node.name: node.dc for node in nodes}, layout, between)
+    given = in_ticks(times["heartbeat_ms"], tick) if "heartbeat_ms" in times else None
+    if "election_ms" in times:
+        election = in_ticks(times["election_ms"], tick)
+        most = max(1, lease_ms(election, tick) // 2)
+        heartbeat = given or in_ticks(min(auto_heartbeat_ms(election, tick), most), tick)
+    else:
+        if len({node.dc for node in nodes}) > 1 and not between:
+            election = with_lease_ms(FAR_ELECTION_MS, expected, given, tick)
+        else:
+            election = advisable_election_ms(expected, tick, given)
+        heartbeat = given or auto_heartbeat_ms(election, tick)
+    if lease_ms(election, tick) <= heartbeat:
+        faults.add(
+            "timing.heartbeat_ms",
+            f"{heartbeat} ms is not shorter than a leader's lease, {lease_ms(election, tick)} ms "
+            f'with election_ms={election} and tick_ms={tick}: lower it, or set it to "auto"',
+        )
+    elif election // tick > limits.TIMER_TICKS_MAX // 4:
+        faults.add("timing.election_ms", f"{election} is {election // tick} ticks: raise tick_ms")
+    return tick, heartbeat, election
+
+
+def _there(dcs: Collection[str]) -> str:
+    return f"the datacenters are {listed(dcs)}"
