@@ -106,7 +106,6 @@ CYCLES: list[tuple[str, str]] = [
         "cluster_commands connection_commands dispatch keyspace_commands scripts server_commands "
         "service session transactions",
     ),
-    ("node.store", "commands generic hashes internal store strings"),
     ("placement", "bounded located movement plan points"),
     ("shardsim", "clients watched"),
     ("sim", "cluster groups nemesis workload"),

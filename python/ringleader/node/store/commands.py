@@ -7,7 +7,7 @@ A session checks a command (`has_arity`, `check_sizes`), a router sends it to th
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, final
+from typing import Any, Final, TypeAlias, final
 
 from ringleader.errors import FormatError
 from ringleader.limits import (
@@ -18,12 +18,10 @@ from ringleader.limits import (
 )
 from ringleader.node.replies import CommandError, Reply
 from ringleader.node.store import generic, hashes, internal, strings
+from ringleader.node.store.keys import Keys
 from ringleader.node.store.strings import wrong_arity
 
-if TYPE_CHECKING:
-    from ringleader.node.store.store import Store
-
-Run: TypeAlias = "Callable[[Store, list[bytes]], Reply]"
+Run: TypeAlias = Callable[[Keys, list[bytes]], Reply]
 
 
 @final

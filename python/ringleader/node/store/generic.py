@@ -4,25 +4,23 @@ from __future__ import annotations
 
 import random
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ringleader.limits import SCAN_COUNT_MAX
 from ringleader.node.replies import INT64_MAX, INT64_MIN, CommandError, Reply
 from ringleader.node.store.globs import matcher
+from ringleader.node.store.keys import Keys
 from ringleader.node.store.strings import SYNTAX, integer
-
-if TYPE_CHECKING:
-    from ringleader.node.store.store import Store
 
 #: Default of SCAN's COUNT.
 SCAN_COUNT: Final = 10
 
 
-def delete(store: Store, args: list[bytes]) -> Reply:
+def delete(store: Keys, args: list[bytes]) -> Reply:
     return sum(map(store.remove, args[1:]))
 
 
-def exists(store: Store, args: list[bytes]) -> Reply:
+def exists(store: Keys, args: list[bytes]) -> Reply:
     return sum(map(store.data.__contains__, args[1:]))
 
 
@@ -32,14 +30,14 @@ def type_name(value: bytes | dict[bytes, bytes] | None) -> str:
     return "string" if value.__class__ is bytes else "hash"
 
 
-def type_(store: Store, args: list[bytes]) -> Reply:
+def type_(store: Keys, args: list[bytes]) -> Reply:
     return type_name(store.data.get(args[1]))
 
 
 # --- expiry ------------------------------------------------------------------------------------
 
 
-def _expire(store: Store, args: list[bytes], absolute: bool, unit_ms: int) -> Reply:
+def _expire(store: Keys, args: list[bytes], absolute: bool, unit_ms: int) -> Reply:
     """EXPIRE key time [NX | XX] [GT | LT], and its variants."""
     options = set()
     for text in args[3:]:
@@ -73,44 +71,44 @@ def _expire(store: Store, args: list[bytes], absolute: bool, unit_ms: int) -> Re
     return 1
 
 
-def expire(store: Store, args: list[bytes]) -> Reply:
+def expire(store: Keys, args: list[bytes]) -> Reply:
     return _expire(store, args, False, 1000)
 
 
-def pexpire(store: Store, args: list[bytes]) -> Reply:
+def pexpire(store: Keys, args: list[bytes]) -> Reply:
     return _expire(store, args, False, 1)
 
 
-def expireat(store: Store, args: list[bytes]) -> Reply:
+def expireat(store: Keys, args: list[bytes]) -> Reply:
     return _expire(store, args, True, 1000)
 
 
-def pexpireat(store: Store, args: list[bytes]) -> Reply:
+def pexpireat(store: Keys, args: list[bytes]) -> Reply:
     return _expire(store, args, True, 1)
 
 
-def persist(store: Store, args: list[bytes]) -> Reply:
+def persist(store: Keys, args: list[bytes]) -> Reply:
     return int(store.persist(args[1]))
 
 
-def pexpiretime(store: Store, args: list[bytes]) -> Reply:
+def pexpiretime(store: Keys, args: list[bytes]) -> Reply:
     moment = store.expires.get(args[1])
     if moment is not None:
         return moment
     return -1 if args[1] in store.data else -2
 
 
-def expiretime(store: Store, args: list[bytes]) -> Reply:
+def expiretime(store: Keys, args: list[bytes]) -> Reply:
     moment: int = pexpiretime(store, args)
     return (moment + 500) // 1000 if moment >= 0 else moment
 
 
-def pttl(store: Store, args: list[bytes]) -> Reply:
+def pttl(store: Keys, args: list[bytes]) -> Reply:
     moment: int = pexpiretime(store, args)
     return max(moment - store.clock, 0) if moment >= 0 else moment
 
 
-def ttl(store: Store, args: list[bytes]) -> Reply:
+def ttl(store: Keys, args: list[bytes]) -> Reply:
     left: int = pttl(store, args)
     return (left + 500) // 1000 if left >= 0 else left
 
@@ -118,17 +116,17 @@ def ttl(store: Store, args: list[bytes]) -> Reply:
 # --- all keys ----------------------------------------------------------------------------------
 
 
-def dbsize(store: Store, args: list[bytes]) -> Reply:
+def dbsize(store: Keys, args: list[bytes]) -> Reply:
     return len(store.data) - store.hidden_count()
 
 
-def keys(store: Store, args: list[bytes]) -> Reply:
+def keys(store: Keys, args: list[bytes]) -> Reply:
     pattern = args[1]
     found = list(store.data) if pattern == b"*" else list(filter(matcher(pattern), store.data))
     return found if store.hide_ms is None else [key for key in found if not store.is_hidden(key)]
 
 
-def randomkey(store: Store, args: list[bytes]) -> Reply:
+def randomkey(store: Keys, args: list[bytes]) -> Reply:
     """A random key.  Only one node answers a read, so replicas cannot diverge.  O(keys)."""
     count = len(store.data) - store.hidden_count()
     if not count:
@@ -137,7 +135,7 @@ def randomkey(store: Store, args: list[bytes]) -> Reply:
     return next(islice(seen, random.randrange(count), None))
 
 
-def scan(store: Store, args: list[bytes]) -> Reply:
+def scan(store: Keys, args: list[bytes]) -> Reply:
     """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]
 
     A cursor is a position in the order of the keys' 48-bit hashes, so it is valid on every replica.

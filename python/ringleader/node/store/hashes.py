@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ringleader.node.replies import INT64_MAX, INT64_MIN, OK, CommandError, Reply
 from ringleader.node.store import strings
+from ringleader.node.store.keys import Keys
 from ringleader.node.store.numbers import parse_int
 from ringleader.node.store.strings import OVERFLOW, integer, long_double, sum_of_floats, wrong_arity
-
-if TYPE_CHECKING:
-    from ringleader.node.store.store import Store
 
 NOT_INTEGER: Final = "ERR hash value is not an integer"
 NOT_FLOAT: Final = "ERR hash value is not a float"
 
 
-def _set_pairs(store: Store, args: list[bytes]) -> int:
+def _set_pairs(store: Keys, args: list[bytes]) -> int:
     """Set the fields of HSET and HMSET.  Returns the number of new ones."""
     if len(args) % 2:
         raise wrong_arity(args)
@@ -28,16 +26,16 @@ def _set_pairs(store: Store, args: list[bytes]) -> int:
     return len(fields) - before
 
 
-def hset(store: Store, args: list[bytes]) -> Reply:
+def hset(store: Keys, args: list[bytes]) -> Reply:
     return _set_pairs(store, args)
 
 
-def hmset(store: Store, args: list[bytes]) -> Reply:
+def hmset(store: Keys, args: list[bytes]) -> Reply:
     _set_pairs(store, args)
     return OK
 
 
-def hsetnx(store: Store, args: list[bytes]) -> Reply:
+def hsetnx(store: Keys, args: list[bytes]) -> Reply:
     fields = store.hash(args[1])
     if fields is not None and args[2] in fields:
         return 0
@@ -46,17 +44,17 @@ def hsetnx(store: Store, args: list[bytes]) -> Reply:
     return 1
 
 
-def hget(store: Store, args: list[bytes]) -> Reply:
+def hget(store: Keys, args: list[bytes]) -> Reply:
     fields = store.hash(args[1])
     return None if fields is None else fields.get(args[2])
 
 
-def hmget(store: Store, args: list[bytes]) -> Reply:
+def hmget(store: Keys, args: list[bytes]) -> Reply:
     fields = store.hash(args[1]) or {}
     return [fields.get(field) for field in args[2:]]
 
 
-def hdel(store: Store, args: list[bytes]) -> Reply:
+def hdel(store: Keys, args: list[bytes]) -> Reply:
     fields = store.hash(args[1])
     if fields is None:
         return 0
@@ -72,31 +70,31 @@ def hdel(store: Store, args: list[bytes]) -> Reply:
     return removed
 
 
-def hgetall(store: Store, args: list[bytes]) -> Reply:
+def hgetall(store: Keys, args: list[bytes]) -> Reply:
     return dict(store.hash(args[1]) or {})
 
 
-def hkeys(store: Store, args: list[bytes]) -> Reply:
+def hkeys(store: Keys, args: list[bytes]) -> Reply:
     return list(store.hash(args[1]) or ())
 
 
-def hvals(store: Store, args: list[bytes]) -> Reply:
+def hvals(store: Keys, args: list[bytes]) -> Reply:
     return list((store.hash(args[1]) or {}).values())
 
 
-def hlen(store: Store, args: list[bytes]) -> Reply:
+def hlen(store: Keys, args: list[bytes]) -> Reply:
     return len(store.hash(args[1]) or ())
 
 
-def hexists(store: Store, args: list[bytes]) -> Reply:
+def hexists(store: Keys, args: list[bytes]) -> Reply:
     return int(args[2] in (store.hash(args[1]) or ()))
 
 
-def hstrlen(store: Store, args: list[bytes]) -> Reply:
+def hstrlen(store: Keys, args: list[bytes]) -> Reply:
     return len((store.hash(args[1]) or {}).get(args[2], b""))
 
 
-def hincrby(store: Store, args: list[bytes]) -> Reply:
+def hincrby(store: Keys, args: list[bytes]) -> Reply:
     amount = integer(args[3])
     old = (store.hash(args[1]) or {}).get(args[2])
     start = parse_int(old) if old is not None else 0
@@ -110,7 +108,7 @@ def hincrby(store: Store, args: list[bytes]) -> Reply:
     return total
 
 
-def hincrbyfloat(store: Store, args: list[bytes]) -> Reply:
+def hincrbyfloat(store: Keys, args: list[bytes]) -> Reply:
     amount = long_double(args[3], strings.NOT_FLOAT)
     if amount is None:
         raise CommandError("ERR value is NaN or Infinity")

@@ -17,7 +17,8 @@ can keep others from watching.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, Final
+from collections.abc import Iterable, Sequence
+from typing import Annotated, Final
 
 import msgspec
 
@@ -26,12 +27,8 @@ from ringleader.limits import WATCH_MS, WATCHED_KEYS_MAX
 from ringleader.node.replies import INT64_MAX, INT64_MIN, NULL_ARRAY, CommandError, Reply
 from ringleader.node.store.batches import Commands
 from ringleader.node.store.generic import pttl
+from ringleader.node.store.keys import Keys
 from ringleader.node.store.strings import integer
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from ringleader.node.store.store import Store
 
 _encode = msgspec.msgpack.Encoder().encode
 _Watches = Annotated[list[tuple[bytes, int]], msgspec.Meta(max_length=WATCHED_KEYS_MAX)]
@@ -64,7 +61,7 @@ def exec_parts(args: Sequence[bytes]) -> tuple[list[tuple[bytes, int]], list[lis
     return watches, commands
 
 
-def watch(store: Store, args: list[bytes]) -> Reply:
+def watch(store: Keys, args: list[bytes]) -> Reply:
     armed, until = store.armed, store.armed_until
     keys = set(args[1:])
     if len(keys) > WATCHED_KEYS_MAX:
@@ -85,7 +82,7 @@ def watch(store: Store, args: list[bytes]) -> Reply:
     return store.mark
 
 
-def exec_(store: Store, args: list[bytes]) -> Reply:
+def exec_(store: Keys, args: list[bytes]) -> Reply:
     try:
         watches, commands = exec_parts(args)
     except FormatError as error:
@@ -100,18 +97,18 @@ def exec_(store: Store, args: list[bytes]) -> Reply:
 # --- locks -------------------------------------------------------------------------------------
 
 
-def _owns(store: Store, args: list[bytes]) -> bool:
+def _owns(store: Keys, args: list[bytes]) -> bool:
     return store.string(args[1]) == args[2]
 
 
-def lock_release(store: Store, args: list[bytes]) -> Reply:
+def lock_release(store: Keys, args: list[bytes]) -> Reply:
     if not _owns(store, args):
         return 0
     store.remove(args[1])
     return 1
 
 
-def _expire_in(store: Store, args: list[bytes], more_ms: int) -> Reply:
+def _expire_in(store: Keys, args: list[bytes], more_ms: int) -> Reply:
     """PEXPIRE by the third argument plus `more_ms`."""
     moment = store.now + integer(args[3]) + more_ms
     if not INT64_MIN <= moment <= INT64_MAX:
@@ -120,7 +117,7 @@ def _expire_in(store: Store, args: list[bytes], more_ms: int) -> Reply:
     return 1
 
 
-def lock_extend(store: Store, args: list[bytes]) -> Reply:
+def lock_extend(store: Keys, args: list[bytes]) -> Reply:
     if not _owns(store, args):
         return 0
     left: int = pttl(store, args)
@@ -129,18 +126,18 @@ def lock_extend(store: Store, args: list[bytes]) -> Reply:
     return _expire_in(store, args, left if args[4] == b"0" else 0)
 
 
-def lock_reacquire(store: Store, args: list[bytes]) -> Reply:
+def lock_reacquire(store: Keys, args: list[bytes]) -> Reply:
     return _expire_in(store, args, 0) if _owns(store, args) else 0
 
 
 # --- slots -------------------------------------------------------------------------------------
 
 
-def slot_count(store: Store, args: list[bytes]) -> Reply:
+def slot_count(store: Keys, args: list[bytes]) -> Reply:
     return len(store.keys_in_slot(integer(args[1])))
 
 
-def slot_keys(store: Store, args: list[bytes]) -> Reply:
+def slot_keys(store: Keys, args: list[bytes]) -> Reply:
     return store.keys_in_slot(integer(args[1]))[: max(integer(args[2]), 0)]
 
 

@@ -12,30 +12,23 @@ Rules:
         hidden too (`read`).
     S4  A command that answers an error has changed nothing.
     S5  An invalid batch changes nothing and gets the same error on every replica.
-
-Values are bytes, or dicts of bytes for hashes.  They are in a C table (`kernels.keyspace`), which
-takes half of a dict's memory and applies a batch of plain SETs in one call, without creating
-objects.  Expiries are in a separate dict and in a heap.  A heap item is valid only while it agrees
-with that dict.
 """
 
 from __future__ import annotations
 
-from heapq import heapify, heappop, heappush
-from itertools import islice
+from heapq import heapify, heappop
 from typing import TYPE_CHECKING, Annotated, Final, TypeAlias, final
 
 import msgspec
 
 from ringleader.errors import FormatError, VersionError
-from ringleader.hashing import redis_slot_column
 from ringleader.kernels import hashing, keyspace
 from ringleader.limits import BATCH_COMMANDS_MAX, CLOCK_MS_MAX, EXPIRED_KEYS_MAX
 from ringleader.node.replies import INT64_MAX, OK, CommandError, Reply, ReplyError
 from ringleader.node.store.batches import BAD_BATCH, Now, decode_batch, decoded, encode_batch
 from ringleader.node.store.commands import KNOWN, Command, find, keys_of
 from ringleader.node.store.internal import RUN_ALL_ONLY
-from ringleader.node.store.scan import ScanIndex
+from ringleader.node.store.keys import NEVER, WRONG_TYPE, Keys, hash_size
 from ringleader.node.store.strings import wrong_arity
 
 if TYPE_CHECKING:
@@ -43,22 +36,13 @@ if TYPE_CHECKING:
 
     from ringleader.consensus.ready import SnapshotSource
 
-__all__ = ["Store", "Value", "decode_batch", "encode_batch"]
+__all__ = ["Store", "decode_batch", "encode_batch"]
 
-Value: TypeAlias = "bytes | dict[bytes, bytes]"
-
-WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
 _WRONG_TYPE_REPLY: Final = ReplyError(WRONG_TYPE)
-_NEVER: Final = 2**63
 _SET: Final = (b"SET", b"set")
 _known = KNOWN.get
 #: The errors that a bug in a command raises.
 _MISTAKES: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
-
-# Measured memory overhead of a key, a field and a hash.
-KEY_OVERHEAD_BYTES: Final = 48
-FIELD_OVERHEAD_BYTES: Final = 120
-HASH_OVERHEAD_BYTES: Final = 200
 
 # --- snapshots ---------------------------------------------------------------------------------
 
@@ -86,56 +70,21 @@ _decode_state = msgspec.msgpack.Decoder(_State).decode
 
 
 @final
-class Store:
-    """The keys of one shard.
+class Store(Keys):
+    """The keys of one shard as a state machine: log entries, reads and snapshots.
 
-    now         the latest time of any entry, in ms since 1970.  Invariant: never goes back.
-    clock       the current reader's time, for TTL: `now`, or its own clock if that is ahead.
     applied     the index of the last entry applied.
-    data        the keys.  Invariant: no empty dict.
-    expires     when keys expire, in ms.  Invariant: its keys are in `data`.
-    hash_bytes  approximate memory of all hashes, without their keys.
-    mark        grows when a watched key is modified, and when new keys are watched.
-    armed       watched keys, and the mark of their last modification.  Invariant: <= mark.
-    armed_until when each watch ends, in ms; earliest first.
     answering   whether `apply` returns replies.  If not, it skips reads.
-    hide_ms     keys with an expiry <= this are hidden.  Always None outside `apply` and `read`.
     faults      number of invalid entries, and of commands that hit a bug.
     """
 
-    __slots__ = (
-        "_heap",
-        "_index",
-        "answering",
-        "applied",
-        "armed",
-        "armed_until",
-        "clock",
-        "data",
-        "expires",
-        "faults",
-        "hash_bytes",
-        "hide_ms",
-        "mark",
-        "now",
-    )
+    __slots__ = ("answering", "applied", "faults")
 
     def __init__(self) -> None:
-        self.now = 0
-        self.clock = 0
+        super().__init__()
         self.applied = 0
-        self.data = keyspace.Keyspace()
-        self.expires: dict[bytes, int] = {}
-        self.hash_bytes = 0
-        self.mark = 0
-        self.armed: dict[bytes, int] = {}
-        self.armed_until: dict[bytes, int] = {}
         self.answering = True
-        self.hide_ms: int | None = None
         self.faults = 0
-        #: (expiry, key).  Items that disagree with `expires` are outdated, and skipped.
-        self._heap: list[tuple[int, bytes]] = []
-        self._index: ScanIndex | None = None
 
     # --- applying ------------------------------------------------------------------------------
 
@@ -166,7 +115,7 @@ class Store:
             if heap and heap[0][0] <= now:
                 self.hide_ms = now
         if self.armed_until:
-            self._disarm()
+            self._end_watches()
         replies = [
             self._set(args) if len(args) == 3 and args[0] in _SET else self._run(args)
             for args in commands
@@ -188,7 +137,7 @@ class Store:
         now, count, replaced = done
         self._advance(now)
         for fields in replaced:
-            self.hash_bytes -= _hash_size(fields)
+            self.hash_bytes -= hash_size(fields)
         if expires:
             _, commands = decoded(payload)
             for key in expires.keys() & {args[1] for args in commands}:
@@ -298,7 +247,7 @@ class Store:
                 return self._read(args)
             finally:
                 self.hide_ms = before
-        hidden = {key for key in keys if self.expires.get(key, _NEVER) <= clock}
+        hidden = {key for key in keys if self.expires.get(key, NEVER) <= clock}
         if not hidden:
             return self._read(args)
         view = Store()
@@ -323,173 +272,10 @@ class Store:
             moment = self.next_due_ms
             return moment is not None and moment <= wall_ms
         if first == command.last_key:
-            return expires.get(args[first], _NEVER) <= wall_ms
-        return any(expires.get(key, _NEVER) <= wall_ms for key in keys_of(command, args))
+            return expires.get(args[first], NEVER) <= wall_ms
+        return any(expires.get(key, NEVER) <= wall_ms for key in keys_of(command, args))
 
     encode = staticmethod(encode_batch)
-
-    @property
-    def count(self) -> int:
-        """The number of keys."""
-        return len(self.data)
-
-    @property
-    def size(self) -> int:
-        """Approximate memory of keys and values, in bytes."""
-        return self.data.byte_count + KEY_OVERHEAD_BYTES * len(self.data) + self.hash_bytes
-
-    @property
-    def next_due_ms(self) -> int | None:
-        """When the next key expires; None if no key has an expiry."""
-        heap, expires = self._heap, self.expires
-        while heap:
-            moment, key = heap[0]
-            if expires.get(key) == moment:
-                return moment
-            heappop(heap)
-        return None
-
-    def is_hidden(self, key: bytes) -> bool:
-        """Whether a stored key is hidden from the current reader."""
-        return self.hide_ms is not None and self.expires.get(key, _NEVER) <= self.hide_ms
-
-    def hidden_count(self) -> int:
-        """The number of keys hidden from the current reader; O(keys with an expiry) if any."""
-        if self.hide_ms is None:
-            return 0
-        return sum(moment <= self.hide_ms for moment in self.expires.values())
-
-    def keys_in_slot(self, slot: int) -> list[bytes]:
-        """The keys of a slot that the current reader may see; O(keys)."""
-        if not self.data:
-            return []
-        keys = list(self.data)
-        found = [keys[place] for place in (redis_slot_column(keys) == slot).nonzero()[0].tolist()]
-        return [key for key in found if not self.is_hidden(key)]
-
-    def scan_index(self) -> ScanIndex:
-        """The index for SCAN; O(keys log keys) if it has to be built."""
-        index = self._index
-        if index is None or not index.is_useful(len(self.data), self.clock):
-            index = self._index = ScanIndex(self.data, self.clock)
-        index.used_ms = self.clock
-        return index
-
-    def drop_idle(self, clock_ms: int) -> None:
-        """Drop an unused SCAN index.  Also called periodically, for stores without writes."""
-        if self._index is not None and not self._index.is_useful(
-            len(self.data), max(self.now, clock_ms)
-        ):
-            self._index = None
-
-    # --- building blocks of commands -----------------------------------------------------------
-
-    def string(self, key: bytes) -> bytes | None:
-        """The string under a key.
-
-        Raises:
-            CommandError: it holds a hash.
-        """
-        value = self.data.get(key)
-        if value.__class__ is dict:
-            raise CommandError(WRONG_TYPE)
-        return value  # type: ignore[return-value]
-
-    def hash(self, key: bytes) -> dict[bytes, bytes] | None:
-        """The hash under a key, not to be changed.
-
-        Raises:
-            CommandError: it holds a string.
-        """
-        value = self.data.get(key)
-        if value.__class__ is bytes:
-            raise CommandError(WRONG_TYPE)
-        return value  # type: ignore[return-value]
-
-    def hash_to_write(self, key: bytes) -> dict[bytes, bytes]:
-        """The hash under a key, created if missing.  The caller must call `put_field` and
-        `touched`.
-
-        Raises:
-            CommandError: it holds a string.
-        """
-        fields = self.hash(key)
-        if fields is None:
-            fields = self.data[key] = {}
-            self.hash_bytes += HASH_OVERHEAD_BYTES
-            if self._index is not None:
-                self._index.added.append(key)
-        return fields
-
-    def put_field(self, fields: dict[bytes, bytes], field: bytes, value: bytes) -> None:
-        """Set a field of a hash."""
-        old = fields.get(field)
-        if old is None:
-            self.hash_bytes += len(field) + len(value) + FIELD_OVERHEAD_BYTES
-        else:
-            self.hash_bytes += len(value) - len(old)
-        fields[field] = value
-
-    def remove_field(self, fields: dict[bytes, bytes], field: bytes) -> None:
-        """Remove a field of a hash, if it is there."""
-        old = fields.pop(field, None)
-        if old is not None:
-            self.hash_bytes -= len(field) + len(old) + FIELD_OVERHEAD_BYTES
-
-    def put(self, key: bytes, value: bytes) -> None:
-        """Set a key to a string; its expiry stays."""
-        if self._index is not None and key not in self.data:
-            self._index.added.append(key)
-        if self.hash_bytes:  # else there is no hash that this could replace
-            self.hash_bytes -= _hash_size(self.data.get(key))
-        self.data[key] = value
-        if key in self.armed:
-            self.touched(key)
-
-    def set(self, key: bytes, value: bytes) -> None:
-        """Set a key to a string that does not expire."""
-        self.put(key, value)
-        self.expires.pop(key, None)
-
-    def remove(self, key: bytes) -> bool:
-        """Remove a key.  Returns whether it existed."""
-        old = self.data.pop(key, None)
-        if old is None:
-            return False
-        self.hash_bytes -= _hash_size(old)
-        self.expires.pop(key, None)
-        if key in self.armed:
-            self.touched(key)
-        return True
-
-    def expire_at(self, key: bytes, moment: int) -> None:
-        """Set the expiry of an existing key, in ms.  If `moment` <= `now`, remove the key.
-
-        `moment` is clamped to `INT64_MAX`: commands refuse more, and a snapshot cannot hold more.
-        """
-        moment = min(moment, INT64_MAX)
-        if moment <= self.now:
-            self.remove(key)
-            return
-        if self.expires.get(key) != moment:
-            self.expires[key] = moment
-            heappush(self._heap, (moment, key))
-        if key in self.armed:
-            self.touched(key)
-
-    def persist(self, key: bytes) -> bool:
-        """Remove a key's expiry.  Returns whether it had one."""
-        if self.expires.pop(key, None) is None:
-            return False
-        if key in self.armed:
-            self.touched(key)
-        return True
-
-    def touched(self, key: bytes) -> None:
-        """Record a modification for WATCH.  Every write calls this, or a method above that does."""
-        if key in self.armed:
-            self.mark += 1
-            self.armed[key] = self.mark
 
     # --- time ----------------------------------------------------------------------------------
 
@@ -506,17 +292,7 @@ class Store:
                 self.remove(key)
             heappop(heap)
 
-    def drop_due(self, key: bytes) -> None:
-        """Remove a key if it has expired."""
-        if self.expires.get(key, _NEVER) <= self.now:
-            self.remove(key)
-
-    def disarm(self, count: int) -> None:
-        """Forget the `count` watched keys whose watches end first."""
-        for key in list(islice(self.armed_until, count)):
-            del self.armed_until[key], self.armed[key]
-
-    def _disarm(self) -> None:
+    def _end_watches(self) -> None:
         """Forget the keys whose watches have ended.  They are first in the dict."""
         until = self.armed_until
         while until:
@@ -574,18 +350,10 @@ class Store:
         self.expires = state.expires
         self.armed = state.armed
         self.armed_until = state.armed_until
-        self.hash_bytes = sum(map(_hash_size, keys.dicts()))
+        self.hash_bytes = sum(map(hash_size, keys.dicts()))
         self._heap = [(moment, key) for key, moment in state.expires.items()]
         heapify(self._heap)
         self._index = None
-
-
-def _hash_size(value: Value | None) -> int:
-    """Memory of a hash without its key; 0 for other values.  O(fields)."""
-    if not isinstance(value, dict):
-        return 0
-    total = sum(map(len, value)) + sum(map(len, value.values()))
-    return total + FIELD_OVERHEAD_BYTES * len(value) + HASH_OVERHEAD_BYTES
 
 
 def _check_state(state: _State, keys: keyspace.Keyspace) -> None:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ringleader.limits import STORE_VALUE_BYTES_MAX
 from ringleader.node.replies import INT64_MAX, INT64_MIN, OK, CommandError, Reply
+from ringleader.node.store.keys import Keys
 from ringleader.node.store.numbers import (
     LongDouble,
     add_long_doubles,
@@ -13,9 +14,6 @@ from ringleader.node.store.numbers import (
     parse_int,
     parse_long_double,
 )
-
-if TYPE_CHECKING:
-    from ringleader.node.store.store import Store
 
 SYNTAX: Final = "ERR syntax error"
 NOT_INTEGER: Final = "ERR value is not an integer or out of range"
@@ -41,7 +39,7 @@ def wrong_arity(args: list[bytes]) -> CommandError:
 # --- GET and SET -------------------------------------------------------------------------------
 
 
-def get(store: Store, args: list[bytes]) -> Reply:
+def get(store: Keys, args: list[bytes]) -> Reply:
     return store.string(args[1])
 
 
@@ -54,7 +52,7 @@ _TIMES: Final = {
 }
 
 
-def expiry(store: Store, args: list[bytes], text: bytes, absolute: bool, unit_ms: int) -> int:
+def expiry(store: Keys, args: list[bytes], text: bytes, absolute: bool, unit_ms: int) -> int:
     """When a key is to expire, in ms.  The time in `text` must be positive."""
     number = integer(text)
     if number > 0:
@@ -68,7 +66,7 @@ def expiry(store: Store, args: list[bytes], text: bytes, absolute: bool, unit_ms
     raise CommandError(f"ERR invalid expire time in '{name}' command")
 
 
-def set_(store: Store, args: list[bytes]) -> Reply:
+def set_(store: Keys, args: list[bytes]) -> Reply:
     """SET key value [NX | XX | IFEQ match] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]"""
     key, value = args[1], args[2]
     condition = time = None
@@ -110,42 +108,42 @@ def set_(store: Store, args: list[bytes]) -> Reply:
     return old if gets else OK
 
 
-def setnx(store: Store, args: list[bytes]) -> Reply:
+def setnx(store: Keys, args: list[bytes]) -> Reply:
     if args[1] in store.data:
         return 0
     store.set(args[1], args[2])
     return 1
 
 
-def _set_for(store: Store, args: list[bytes], unit_ms: int) -> Reply:
+def _set_for(store: Keys, args: list[bytes], unit_ms: int) -> Reply:
     moment = expiry(store, args, args[2], False, unit_ms)
     store.put(args[1], args[3])
     store.expire_at(args[1], moment)
     return OK
 
 
-def setex(store: Store, args: list[bytes]) -> Reply:
+def setex(store: Keys, args: list[bytes]) -> Reply:
     return _set_for(store, args, 1000)
 
 
-def psetex(store: Store, args: list[bytes]) -> Reply:
+def psetex(store: Keys, args: list[bytes]) -> Reply:
     return _set_for(store, args, 1)
 
 
-def getset(store: Store, args: list[bytes]) -> Reply:
+def getset(store: Keys, args: list[bytes]) -> Reply:
     old = store.string(args[1])
     store.set(args[1], args[2])
     return old
 
 
-def getdel(store: Store, args: list[bytes]) -> Reply:
+def getdel(store: Keys, args: list[bytes]) -> Reply:
     old = store.string(args[1])
     if old is not None:
         store.remove(args[1])
     return old
 
 
-def getex(store: Store, args: list[bytes]) -> Reply:
+def getex(store: Keys, args: list[bytes]) -> Reply:
     """GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]"""
     key = args[1]
     time = None
@@ -172,13 +170,13 @@ def getex(store: Store, args: list[bytes]) -> Reply:
     return value
 
 
-def mget(store: Store, args: list[bytes]) -> Reply:
+def mget(store: Keys, args: list[bytes]) -> Reply:
     read = store.data.get
     values = [read(key) for key in args[1:]]
     return [value if value.__class__ is bytes else None for value in values]
 
 
-def mset(store: Store, args: list[bytes]) -> Reply:
+def mset(store: Keys, args: list[bytes]) -> Reply:
     if len(args) % 2 == 0:
         raise wrong_arity(args)
     for at in range(1, len(args), 2):
@@ -186,7 +184,7 @@ def mset(store: Store, args: list[bytes]) -> Reply:
     return OK
 
 
-def msetnx(store: Store, args: list[bytes]) -> Reply:
+def msetnx(store: Keys, args: list[bytes]) -> Reply:
     if len(args) % 2 == 0:
         raise wrong_arity(args)
     if any(key in store.data for key in args[1::2]):
@@ -195,7 +193,7 @@ def msetnx(store: Store, args: list[bytes]) -> Reply:
     return 1
 
 
-def delifeq(store: Store, args: list[bytes]) -> Reply:
+def delifeq(store: Keys, args: list[bytes]) -> Reply:
     """DELIFEQ key value: deletes a string that equals the value."""
     if store.string(args[1]) != args[2]:
         return 0
@@ -206,7 +204,7 @@ def delifeq(store: Store, args: list[bytes]) -> Reply:
 # --- counters ----------------------------------------------------------------------------------
 
 
-def _add(store: Store, key: bytes, amount: int) -> Reply:
+def _add(store: Keys, key: bytes, amount: int) -> Reply:
     old = store.data.get(key)
     if old is None:
         total = amount
@@ -222,26 +220,26 @@ def _add(store: Store, key: bytes, amount: int) -> Reply:
     return total
 
 
-def incr(store: Store, args: list[bytes]) -> Reply:
+def incr(store: Keys, args: list[bytes]) -> Reply:
     return _add(store, args[1], 1)
 
 
-def decr(store: Store, args: list[bytes]) -> Reply:
+def decr(store: Keys, args: list[bytes]) -> Reply:
     return _add(store, args[1], -1)
 
 
-def incrby(store: Store, args: list[bytes]) -> Reply:
+def incrby(store: Keys, args: list[bytes]) -> Reply:
     return _add(store, args[1], integer(args[2]))
 
 
-def decrby(store: Store, args: list[bytes]) -> Reply:
+def decrby(store: Keys, args: list[bytes]) -> Reply:
     amount = integer(args[2])
     if amount == INT64_MIN:
         raise CommandError("ERR decrement would overflow")
     return _add(store, args[1], -amount)
 
 
-def incrbyfloat(store: Store, args: list[bytes]) -> Reply:
+def incrbyfloat(store: Keys, args: list[bytes]) -> Reply:
     old = store.string(args[1])
     start = long_double(old, NOT_FLOAT) if old is not None else (0, 0)
     total = sum_of_floats(start, long_double(args[2], NOT_FLOAT))
@@ -268,7 +266,7 @@ def sum_of_floats(start: LongDouble, amount: LongDouble) -> bytes:
 # --- parts of strings --------------------------------------------------------------------------
 
 
-def append(store: Store, args: list[bytes]) -> Reply:
+def append(store: Keys, args: list[bytes]) -> Reply:
     value = (store.string(args[1]) or b"") + args[2]
     if len(value) > STORE_VALUE_BYTES_MAX:
         raise CommandError(TOO_LONG)
@@ -276,11 +274,11 @@ def append(store: Store, args: list[bytes]) -> Reply:
     return len(value)
 
 
-def strlen(store: Store, args: list[bytes]) -> Reply:
+def strlen(store: Keys, args: list[bytes]) -> Reply:
     return len(store.string(args[1]) or b"")
 
 
-def getrange(store: Store, args: list[bytes]) -> Reply:
+def getrange(store: Keys, args: list[bytes]) -> Reply:
     first, last = integer(args[2]), integer(args[3])
     value = store.string(args[1])
     if value is None or (first < 0 and last < 0 and first > last):
@@ -293,7 +291,7 @@ def getrange(store: Store, args: list[bytes]) -> Reply:
     return value[first : last + 1]
 
 
-def setrange(store: Store, args: list[bytes]) -> Reply:
+def setrange(store: Keys, args: list[bytes]) -> Reply:
     offset, part = integer(args[2]), args[3]
     if offset < 0:
         raise CommandError("ERR offset is out of range")
