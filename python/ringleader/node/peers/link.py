@@ -11,15 +11,12 @@ import contextlib
 import socket
 import time
 from collections import deque
-from typing import TYPE_CHECKING, Any
+from typing import Any, Generic, Protocol, TypeVar
 
 from ringleader.consensus.wire import Codec
 from ringleader.errors import FormatError
+from ringleader.node.cluster.about import About
 from ringleader.node.peers.codec import Frames
-
-if TYPE_CHECKING:
-    from ringleader.node.cluster.about import About
-    from ringleader.node.peers.peers import Peer, Peers
 
 __all__ = ["Link"]
 
@@ -33,23 +30,39 @@ _CLOSE_SECONDS = 1.0
 #: A closing connection reads in pieces of this size, and discards them.
 _IGNORED_BYTES = 2**14
 
+#: The owner's record of a peer.  A link only holds it.
+P = TypeVar("P")
 
-class Link(asyncio.BufferedProtocol):
+
+class Owner(Protocol[P]):
+    """The node that a link belongs to, and its callbacks."""
+
+    name: str
+    loop: asyncio.AbstractEventLoop
+
+    def on_link(self, link: Link[P]) -> None: ...
+    def on_link_lost(self, link: Link[P], error: Exception | None) -> None: ...
+    def on_bytes(self, link: Link[P], count: int) -> None: ...
+    def on_bad_bytes(self, link: Link[P], error: FormatError) -> None: ...
+    def on_frame(self, link: Link[P], kind: int, value: Any) -> None: ...
+
+
+class Link(asyncio.BufferedProtocol, Generic[P]):
     """One connection, dialled or accepted.
 
     Attributes:
         peer: the other end.  On an accepted connection, None until its HELLO arrives.
         ready: whether both sides have sent their HELLO.
         done: completes when the connection is closed.
-        quiet: ticks of `Peers` since bytes last arrived.
+        quiet: the owner's ticks since bytes last arrived.
         was_ready: whether it was ever ready.
         ended: whether the owner has handled the disconnect.
         told: the last `About` that this node sent on it.
         slow: whether it was closed for a lasting reason, so that the next dial should wait.
     """
 
-    def __init__(self, peers: Peers, codec: Codec, dialled: Peer | None) -> None:
-        self.peers = peers
+    def __init__(self, owner: Owner[P], codec: Codec, dialled: P | None) -> None:
+        self.owner = owner
         self.peer = dialled
         self.dialled = dialled is not None
         self.ready = False
@@ -61,7 +74,7 @@ class Link(asyncio.BufferedProtocol):
         self.quiet = 0
         #: Ping number -> when it was sent, by `time.monotonic`; oldest first.
         self.pings: dict[int, float] = {}
-        self.loop = peers.loop
+        self.loop = owner.loop
         self.done: asyncio.Future[None] = self.loop.create_future()
         self.deadline: asyncio.TimerHandle | None = None
         self.transport: Any = None
@@ -87,7 +100,7 @@ class Link(asyncio.BufferedProtocol):
             with contextlib.suppress(OSError):
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        self.peers.on_link(self)
+        self.owner.on_link(self)
 
     def connection_lost(self, error: Exception | None) -> None:
         if self.done.done():
@@ -97,7 +110,7 @@ class Link(asyncio.BufferedProtocol):
         if self.deadline is not None:
             self.deadline.cancel()
             self.deadline = None
-        self.peers.on_link_lost(self, error)
+        self.owner.on_link_lost(self, error)
         self.done.set_result(None)
 
     def get_buffer(self, sizehint: int) -> memoryview | bytearray:
@@ -109,16 +122,16 @@ class Link(asyncio.BufferedProtocol):
         frames = self._frames
         frames.wrote(nbytes)
         self.quiet = 0
-        self.peers.on_bytes(self, nbytes)
+        self.owner.on_bytes(self, nbytes)
         while not self._closing:
             try:
                 frame = frames.next()
             except FormatError as error:
-                self.peers.on_bad_bytes(self, error)
+                self.owner.on_bad_bytes(self, error)
                 return
             if frame is None:
                 return
-            self.peers.on_frame(self, *frame)
+            self.owner.on_frame(self, *frame)
 
     def eof_received(self) -> bool:
         return False
@@ -131,11 +144,11 @@ class Link(asyncio.BufferedProtocol):
 
     # --- called by the owner --------------------------------------------------------------------
 
-    def introduce(self, peer: Peer) -> None:
+    def introduce(self, peer: P, name: str) -> None:
         """Mark the link as ready, after a valid HELLO."""
         self.peer = peer
         self.ready = True
-        self._frames.introduce(peer.name, self.peers.name)
+        self._frames.introduce(name, self.owner.name)
         if self.deadline is not None:
             self.deadline.cancel()
             self.deadline = None

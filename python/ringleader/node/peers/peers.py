@@ -174,9 +174,9 @@ class Peer:
         self.writer = writer
         self.counters = Counters()
         #: The connection that this node dialled, after both HELLOs.
-        self.out: Link | None = None
+        self.out: Link[Peer] | None = None
         #: The connection that the peer dialled.
-        self.incoming: Link | None = None
+        self.incoming: Link[Peer] | None = None
         #: The incarnation in its last accepted HELLO; -1: none yet.
         self.incarnation = -1
         #: The `About` in its last HELLO.
@@ -206,7 +206,7 @@ class Peer:
         self.trouble_at = 0.0
 
     @property
-    def answering(self) -> Link | None:
+    def answering(self) -> Link[Peer] | None:
         """The link that responses leave on."""
         return self.out if self.out is not None else self.incoming
 
@@ -362,9 +362,9 @@ class Peers:
                 delay_seconds = round_trip_ms / 2000 if node.dc != own.dc else 0.0
                 self._peers[node.name] = Peer(node, delay_seconds, c.MessagesWriter(self._codec))
         self._dirty: list[Peer] = []
-        self._links: set[Link] = set()
+        self._links: set[Link[Peer]] = set()
         #: Accepted links without a HELLO; oldest first.
-        self._strangers: dict[Link, None] = {}
+        self._strangers: dict[Link[Peer], None] = {}
         self._next_request = 1
         self._next_ping = 1
         self._server: asyncio.AbstractServer | TlsListener | None = None
@@ -568,7 +568,7 @@ class Peers:
         peer.written_answers.append((link.written_bytes, size))
         peer.written_answer_bytes += size
 
-    def _write(self, peer: Peer, link: Link, pieces: list[bytes]) -> None:
+    def _write(self, peer: Peer, link: Link[Peer], pieces: list[bytes]) -> None:
         peer.counters.bytes_out += sum(map(len, pieces))
         link.write(pieces, peer.delay_seconds)
 
@@ -724,7 +724,7 @@ class Peers:
                 {"message": f"{task.get_name()} ended", "exception": error, "task": task}
             )
 
-    async def _connect(self, peer: Peer) -> Link:
+    async def _connect(self, peer: Peer) -> Link[Peer]:
         """Dials once.  If that fails, the returned link is already closed."""
         tls: dict[str, Any] = {}
         if self._client_ssl is not None:
@@ -753,7 +753,7 @@ class Peers:
 
     # --- called by links ------------------------------------------------------------------------
 
-    def on_link(self, link: Link) -> None:
+    def on_link(self, link: Link[Peer]) -> None:
         """A connection is open.  Its other end is not identified yet."""
         self._links.add(link)
         if not link.dialled:
@@ -778,7 +778,7 @@ class Peers:
         self._complain("the port", "strangers", _STRANGERS)
         return False
 
-    def on_link_lost(self, link: Link, error: Exception | None) -> None:
+    def on_link_lost(self, link: Link[Peer], error: Exception | None) -> None:
         """A connection is gone."""
         self._links.discard(link)
         why = str(error) if error is not None else "closed by the other side"
@@ -802,7 +802,7 @@ class Peers:
             self._complain(where, reason, text)
         return reason, text
 
-    def _end(self, link: Link, why: str) -> None:
+    def _end(self, link: Link[Peer], why: str) -> None:
         """Handles the end of a link, only once."""
         if link.ended:
             return
@@ -827,20 +827,20 @@ class Peers:
         elif link.dialled:
             self._trouble(peer, why)
 
-    def on_bytes(self, link: Link, count: int) -> None:
+    def on_bytes(self, link: Link[Peer], count: int) -> None:
         """Counts received bytes."""
         if link.peer is not None:
             link.peer.counters.bytes_in += count
 
-    def on_bad_bytes(self, link: Link, error: FormatError) -> None:
+    def on_bad_bytes(self, link: Link[Peer], error: FormatError) -> None:
         """Refuses a link that sent an invalid frame, or one of a newer version."""
         self._refuse(link, "version" if isinstance(error, VersionError) else "format", str(error))
 
-    def _on_deadline(self, link: Link) -> None:
+    def _on_deadline(self, link: Link[Peer]) -> None:
         link.deadline = None
         self._refuse(link, "timeout", "sent no HELLO in time")
 
-    def on_frame(self, link: Link, kind: int, value: Any) -> None:
+    def on_frame(self, link: Link[Peer], kind: int, value: Any) -> None:
         """Handles a received frame."""
         peer = link.peer
         if not link.ready:
@@ -890,7 +890,7 @@ class Peers:
         more = {} if disks is None else disks.about(peer.name)
         return About(level.in_force, NEWEST, level.made_at, level.is_old, **more)
 
-    def _say_hello(self, peer: Peer, link: Link) -> None:
+    def _say_hello(self, peer: Peer, link: Link[Peer]) -> None:
         link.told = self._about(peer)
         hello = c.Hello(
             protocol=c.PROTOCOL,
@@ -915,7 +915,7 @@ class Peers:
                 if link is not None and link.told != self._about(peer):
                     self._say_hello(peer, link)
 
-    def _on_hello(self, link: Link, hello: c.Hello) -> None:
+    def _on_hello(self, link: Link[Peer], hello: c.Hello) -> None:
         peer = self._peers.get(hello.name)
         reason, text = self._problem(link, hello, peer)
         if not reason:
@@ -936,7 +936,7 @@ class Peers:
                     self._end(old, "was restarted")
         self._strangers.pop(link, None)
         link.was_ready = True
-        link.introduce(peer)
+        link.introduce(peer, peer.name)
         peer.is_draining = False
         if link.dialled:
             peer.forget_answers()
@@ -960,7 +960,7 @@ class Peers:
         if peer.out is None:
             peer.wake.set()
 
-    def _on_news(self, link: Link, peer: Peer, hello: c.Hello) -> None:
+    def _on_news(self, link: Link[Peer], peer: Peer, hello: c.Hello) -> None:
         """Handles a further HELLO on a ready link."""
         reason, text = self._problem(link, hello, peer)
         if not reason and hello.incarnation != peer.incarnation:
@@ -1005,7 +1005,7 @@ class Peers:
         level = self.level.in_force
         return f"{name!r} knows levels up to {about.knows}, and {level} is in force: upgrade it"
 
-    def _problem(self, link: Link, hello: c.Hello, peer: Peer | None) -> tuple[str, str]:
+    def _problem(self, link: Link[Peer], hello: c.Hello, peer: Peer | None) -> tuple[str, str]:
         """Why to refuse this connection: a word and a sentence.  Both are empty if it is fine."""
         config = self.config
         if hello.protocol != c.PROTOCOL:
@@ -1039,7 +1039,7 @@ class Peers:
             return "version", f"level {hello.about.level} is in force, and {known}"
         return "", ""
 
-    def _refuse(self, link: Link, reason: str, text: str) -> None:
+    def _refuse(self, link: Link[Peer], reason: str, text: str) -> None:
         self.refused[reason] += 1
         link.slow = reason in _LASTING
         peer = link.peer
@@ -1053,7 +1053,7 @@ class Peers:
             link.close(c.frame(c.BYE, c.Bye(reason, _clean(text))))
         self._end(link, f"refused by us ({reason}): {text}")
 
-    def _on_bye(self, link: Link, bye: c.Bye) -> None:
+    def _on_bye(self, link: Link[Peer], bye: c.Bye) -> None:
         reason, text = _clean(bye.reason), _clean(bye.text)
         peer = link.peer
         if reason == "drain":
@@ -1096,14 +1096,14 @@ class Peers:
                     self._settle(peer, number, "unsent" if number in waiting else "lost")
                 peer.requests = [request for request in peer.requests if request.id in peer.calls]
 
-    def _ping(self, peer: Peer, link: Link) -> None:
+    def _ping(self, peer: Peer, link: Link[Peer]) -> None:
         number, self._next_ping = self._next_ping, self._next_ping + 1
         link.pings[number] = time.monotonic()
         if len(link.pings) > _PINGS_MAX:
             del link.pings[next(iter(link.pings))]
         self._write(peer, link, [c.frame(c.PING, c.Ping(number, self._is_draining))])
 
-    def _on_pong(self, peer: Peer, link: Link, pong: c.Pong) -> None:
+    def _on_pong(self, peer: Peer, link: Link[Peer], pong: c.Pong) -> None:
         sent = link.pings.pop(pong.number, None)
         if sent is None:
             return
@@ -1179,7 +1179,7 @@ class Peers:
         self._log.error(event, peer=where, reason=reason, why=_clean(text))
 
 
-def _address(link: Link) -> str:
+def _address(link: Link[Peer]) -> str:
     found = link.transport.get_extra_info("peername")
     return f"{found[0]} port {found[1]}" if isinstance(found, tuple) else "an unknown address"
 
