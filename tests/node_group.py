@@ -12,7 +12,7 @@ from ringleader.consensus.paxos import Config as PaxosConfig
 from ringleader.consensus.paxos import MultiPaxos
 from ringleader.consensus.raft import Config, Raft
 from ringleader.node.peers.codec import Request, Response
-from ringleader.node.peers.peers import Responder
+from ringleader.node.peers.peer import Responder
 from ringleader.node.shards.router import Router
 from ringleader.node.shards.routing import PENDING, Origin
 from ringleader.node.shards.shard import Shard

@@ -120,7 +120,6 @@ LONG: dict[str, int] = {
     "python/ringleader/consensus/quorum.py": 821,
     "python/ringleader/consensus/raft/core.py": 1307,
     "python/ringleader/consensus/raft/groups.py": 1106,
-    "python/ringleader/node/peers/peers.py": 1192,
     "python/ringleader/node/redis/server.py": 820,
     "python/ringleader/placement/partitions.py": 912,
     "python/ringleader/sim/cluster.py": 1120,

@@ -55,7 +55,8 @@ from ringleader.node.monitor.health import HealthServer, NodeStatus
 from ringleader.node.monitor.logs import Logger
 from ringleader.node.monitor.metrics import Metrics
 from ringleader.node.peers.codec import Request
-from ringleader.node.peers.peers import Peers, Responder
+from ringleader.node.peers.peer import Responder
+from ringleader.node.peers.peers import Peers
 from ringleader.node.redis.requests import RequestLimits
 from ringleader.node.redis.server import ClientSettings, Server
 from ringleader.node.shards import rejoin

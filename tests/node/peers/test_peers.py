@@ -38,9 +38,12 @@ from ringleader.node.cluster.parse import parse_config
 from ringleader.node.cluster.refetch import Refetch
 from ringleader.node.handshake import Context
 from ringleader.node.peers import codec as c
+from ringleader.node.peers import dial as dial_module
 from ringleader.node.peers import link as link_module
+from ringleader.node.peers import peer as peer_module
 from ringleader.node.peers import peers as peers_module
-from ringleader.node.peers.peers import Peer, Peers, Responder
+from ringleader.node.peers.peer import Peer, Responder
+from ringleader.node.peers.peers import Peers
 
 Test = Callable[[], Coroutine[Any, Any, None]]
 LOOPS = {"asyncio": asyncio.new_event_loop, "uvloop": uvloop.new_event_loop}
@@ -83,8 +86,8 @@ def logged() -> Iterator[list[Any]]:
 @pytest.fixture
 def fast(monkeypatch: pytest.MonkeyPatch) -> None:
     """Patience is shorter than in real life."""
-    monkeypatch.setattr(peers_module, "PEER_HANDSHAKE_SECONDS", 0.3)
-    monkeypatch.setattr(peers_module, "PEER_REFUSED_SECONDS", 0.2)
+    monkeypatch.setattr(dial_module, "PEER_HANDSHAKE_SECONDS", 0.3)
+    monkeypatch.setattr(dial_module, "PEER_REFUSED_SECONDS", 0.2)
     monkeypatch.setattr(peers_module, "PEER_PING_SECONDS", 0.02)
 
 
@@ -494,8 +497,8 @@ def test_a_peer_that_comes_is_reached_at_once(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """However long the next attempt would wait."""
-    monkeypatch.setattr(peers_module, "PEER_RETRY_SECONDS_MIN", 600.0)
-    monkeypatch.setattr(peers_module, "PEER_RETRY_SECONDS_MAX", 600.0)
+    monkeypatch.setattr(dial_module, "PEER_RETRY_SECONDS_MIN", 600.0)
+    monkeypatch.setattr(dial_module, "PEER_RETRY_SECONDS_MAX", 600.0)
 
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
@@ -726,6 +729,7 @@ def test_long_responses_that_come_all_at_once(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(peers_module, "PEER_UNTAKEN_BYTES_MAX", 2_000_000)
+    monkeypatch.setattr(peer_module, "PEER_UNTAKEN_BYTES_MAX", 2_000_000)
 
     async def test() -> None:
         async with cluster("+eu-1", "+us-1") as made:
@@ -783,7 +787,7 @@ def test_calls_that_wait_are_bounded(
 def test_strangers_are_bounded(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch, fast: None
 ) -> None:
-    monkeypatch.setattr(peers_module, "PEER_STRANGERS_MAX", 3)
+    monkeypatch.setattr(dial_module, "PEER_STRANGERS_MAX", 3)
 
     async def test() -> None:
         async with cluster("+eu-1", "us-1") as made:
@@ -1075,7 +1079,7 @@ def test_a_peer_that_dies_amid_a_frame(run: Callable[[Test], None]) -> None:
 def test_damage_on_the_way_costs_one_connection(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(peers_module, "PEER_REFUSED_SECONDS", 600.0)  # no slow retry
+    monkeypatch.setattr(dial_module, "PEER_REFUSED_SECONDS", 600.0)  # no slow retry
 
     async def test() -> None:
         async with cluster("+eu-1", "+us-1") as made:
@@ -1255,7 +1259,7 @@ def test_every_reason_is_in_the_documents() -> None:
     page = (root / "docs" / "operations.md").read_text()
     section = page[page.index("### Nodes that refuse each other") :].split("\n## ")[0]
     told = set(re.findall(r"`(\w+)`", "".join(re.findall(r"^\| (`.*?) \|", section, re.MULTILINE))))
-    source = (root / "python" / "ringleader" / "node" / "peers" / "peers.py").read_text()
+    source = (root / "python" / "ringleader" / "node" / "peers" / "dial.py").read_text()
     used = set(re.findall(r'return "(\w+)", f?"', source))
     used |= set(re.findall(r'_refuse\(link, "(\w+)"', source)) | {"version", "format"}
     assert told == used
@@ -1547,7 +1551,7 @@ def test_stop_before_anything_is_connected(run: Callable[[Test], None]) -> None:
 def test_a_peer_that_never_reads_does_not_hold_up_the_end(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(peers_module, "_STOP_SECONDS", 0.1)
+    monkeypatch.setattr(dial_module, "_STOP_SECONDS", 0.1)
     monkeypatch.setattr(link_module, "_CLOSE_SECONDS", 60.0)
 
     async def test() -> None:

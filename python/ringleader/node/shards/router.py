@@ -28,7 +28,7 @@ from ringleader.errors import FormatError
 from ringleader.limits import ERRANDS_MAX, PEER_LONG_REPLY_BYTES, WAITS_PERIOD_S
 from ringleader.node import replies
 from ringleader.node.peers.codec import Request, Response
-from ringleader.node.peers.peers import Responder
+from ringleader.node.peers.peer import Responder
 from ringleader.node.replies import ReplyError
 from ringleader.node.shards.machine import Command, Commands
 from ringleader.node.shards.routing import PENDING, Origin
