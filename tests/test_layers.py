@@ -99,7 +99,6 @@ OUTSIDE: dict[str, set[str]] = {
 CYCLES: list[tuple[str, str]] = [
     ("cli.rings", "balance_plots look movement_plots plan"),
     ("cli.rings", "compare_consensus compare_consensus_plots"),
-    ("node", "node views"),
     (
         "node.redis",
         "cluster_commands connection_commands dispatch keyspace_commands scripts server_commands "

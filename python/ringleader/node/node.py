@@ -26,6 +26,7 @@ from typing import Any
 
 import msgspec
 
+from ringleader import __version__
 from ringleader.consensus.driver import Driver
 from ringleader.consensus.message import Message
 from ringleader.consensus.paxos.config import Config as PaxosConfig
@@ -732,12 +733,52 @@ class Node:
 
     def topology(self) -> Topology:
         """The cluster, as this node sees it."""
-        return views.topology(self)
+        return views.topology(self.config, self.router, self.peers)
 
     def info(self) -> dict[str, dict[str, Any]]:
         """The node's sections of INFO."""
-        return views.info(self)
+        return views.info(
+            self.config,
+            self.router,
+            self.shards,
+            self.wal,
+            level=self.level.in_force,
+            ready=self.ready,
+            failed=self.failed,
+        )
 
     def status(self) -> NodeStatus:
         """The node's status, as plain values."""
-        return views.status(self)
+        service = self.server.service
+        return NodeStatus(
+            name=self.name,
+            dc=self.dc,
+            pid=os.getpid(),
+            version=__version__,
+            level=self.level.in_force,
+            knows=level.NEWEST,
+            host=self.own.host,
+            port=self.own.port,
+            started=self.started_s,
+            ready=self.ready,
+            failed=self.failed,
+            waiting=self.waiting,
+            consensus=self.config.consensus,
+            shards=[views.shard_status(shard) for shard in self.shards],
+            peers={peer["name"]: peer for peer in self.peers.status()},
+            clients=views.clients(service),
+            wal={
+                "batches": self.wal.batch_count,
+                "bytes": self.wal.written_bytes,
+                "syncs": self.sync_count,
+                "sync_seconds": self.sync_seconds,
+                "segments": self.wal.segment_count,
+            },
+            refused={
+                "client: no RESP": service.protocol_errors,
+                **{f"peer: {reason}": count for reason, count in self.peers.refused.items()},
+            },
+            timing_warning=self.timing_warning,
+            disk_warning=self.disk_warning,
+            disk_silent_s=self.disk_silent_s,
+        )

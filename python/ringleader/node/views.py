@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import hashlib
-import os
 import sys
-from typing import TYPE_CHECKING, Any
+from collections.abc import Sequence
+from typing import Any
 
 from ringleader import __version__
-from ringleader.node.cluster.level import NEWEST
-from ringleader.node.monitor.health import NodeStatus, ShardStatus
+from ringleader.node.cluster.config import ClusterConfig
+from ringleader.node.monitor.health import ShardStatus
 from ringleader.node.monitor.metrics import resident_bytes
+from ringleader.node.peers.peers import Peers
+from ringleader.node.redis.service import Service
+from ringleader.node.shards.router import Router
 from ringleader.node.shards.routing import NodeView, ShardView, Topology
 from ringleader.node.shards.shard import Shard
-
-if TYPE_CHECKING:
-    from ringleader.node.node import Node
+from ringleader.storage.wal import Wal
 
 
 def node_id(cluster_id: bytes, name: str) -> str:
@@ -23,9 +24,8 @@ def node_id(cluster_id: bytes, name: str) -> str:
     return hashlib.sha1(cluster_id + name.encode(), usedforsecurity=False).hexdigest()
 
 
-def topology(node: Node) -> Topology:
+def topology(config: ClusterConfig, router: Router, peers: Peers) -> Topology:
     """The cluster, as this node sees it."""
-    config, router, peers = node.config, node.router, node.peers
     cluster_id = config.identity().cluster_id
     return Topology(
         tuple(
@@ -36,7 +36,7 @@ def topology(node: Node) -> Topology:
                 each.port,
                 each.dc,
                 each.zone,
-                each.name == node.name or peers.connected(each.name),
+                each.name == router.name or peers.connected(each.name),
                 each.peer_port,
             )
             for each in config.nodes
@@ -47,32 +47,40 @@ def topology(node: Node) -> Topology:
                 ((shard.slots.start, shard.slots.stop - 1),),
                 router.known_leader(shard.number),
                 shard.replicas,
-                term_of(node, shard.number),
+                term_of(router, shard.number),
             )
-            for shard in node.layout.shards
+            for shard in config.layout.shards
         ),
     )
 
 
-def term_of(node: Node, number: int) -> int:
+def term_of(router: Router, number: int) -> int:
     """The term of a shard's leader; 0 if this node does not know it."""
-    shard = node.router.shards[number]
+    shard = router.shards[number]
     if shard is not None:
         return shard.term
-    return node.router.claimed_term(number)
+    return router.claimed_term(number)
 
 
-def info(node: Node) -> dict[str, dict[str, Any]]:
+def info(
+    config: ClusterConfig,
+    router: Router,
+    shards: Sequence[Shard],
+    wal: Wal,
+    *,
+    level: int,
+    ready: bool,
+    failed: str | None,
+) -> dict[str, dict[str, Any]]:
     """The node's sections of INFO."""
-    config, router = node.config, node.router
-    led = [shard for shard in node.shards if shard.leads]
-    stores = [shard.machine for shard in node.shards]
+    led = [shard for shard in shards if shard.leads]
+    stores = [shard.machine for shard in shards]
     return {
         "Server": {
             "ringleader_version": __version__,
-            "ringleader_level": node.level.in_force,
+            "ringleader_level": level,
             "python_version": sys.version.split()[0],
-            "run_id": node_id(config.identity().cluster_id, node.name),
+            "run_id": node_id(config.identity().cluster_id, router.name),
         },
         "Memory": {
             "used_memory": resident_bytes(),
@@ -80,16 +88,16 @@ def info(node: Node) -> dict[str, dict[str, Any]]:
             "maxmemory": config.limits.memory_bytes_max,
         },
         "Persistence": {
-            "loading": int(not node.ready),
-            "wal_batches": node.wal.batch_count,
-            "wal_bytes": node.wal.written_bytes,
-            "wal_segments": node.wal.segment_count,
-            "wal_failed": node.failed or "",
+            "loading": int(not ready),
+            "wal_batches": wal.batch_count,
+            "wal_bytes": wal.written_bytes,
+            "wal_segments": wal.segment_count,
+            "wal_failed": failed or "",
         },
         "Replication": {
             "role": "master" if led else "slave",
             "consensus": config.consensus,
-            "shards": len(node.shards),
+            "shards": len(shards),
             "shards_led": len(led),
             "commands_forwarded": router.forwarded,
             "commands_waiting_for_a_leader": router.parked,
@@ -99,7 +107,7 @@ def info(node: Node) -> dict[str, dict[str, Any]]:
                     f"role={replica.role},leader={shard.leader or ''},term={replica.term},"
                     f"commit={replica.commit},applied={replica.applied}"
                 )
-                for shard in node.shards
+                for shard in shards
                 for replica in (shard.status(),)
             },
         },
@@ -110,60 +118,29 @@ def info(node: Node) -> dict[str, dict[str, Any]]:
     }
 
 
-def status(node: Node) -> NodeStatus:
-    """The node's status, as plain values."""
-    service = node.server.service
-    return NodeStatus(
-        name=node.name,
-        dc=node.dc,
-        pid=os.getpid(),
-        version=__version__,
-        level=node.level.in_force,
-        knows=NEWEST,
-        host=node.own.host,
-        port=node.own.port,
-        started=node.started_s,
-        ready=node.ready,
-        failed=node.failed,
-        waiting=node.waiting,
-        consensus=node.config.consensus,
-        shards=[_shard_status(shard) for shard in node.shards],
-        peers={peer["name"]: peer for peer in node.peers.status()},
-        clients={
-            "connected": len(service.sessions),
-            "held_bytes": service.held_bytes,
-            "accepted": service.connections_count,
-            "commands": service.commands_count,
-            "failed_authentications": service.failed_authentications,
-            "failed": service.failed_connections,
-            "refused": {
-                "too many clients": service.rejected_connections,
-                "too slow to read": service.evicted_connections,
-                "too much held": service.crowded_connections,
-                "timed out": service.timed_out_connections,
-                "not authenticated": service.displaced_connections,
-                "web page": service.web_page_connections,
-                "protected mode": service.denied_connections,
-            },
+def clients(service: Service) -> dict[str, Any]:
+    """The counters of clients, for the node's status."""
+    return {
+        "connected": len(service.sessions),
+        "held_bytes": service.held_bytes,
+        "accepted": service.connections_count,
+        "commands": service.commands_count,
+        "failed_authentications": service.failed_authentications,
+        "failed": service.failed_connections,
+        "refused": {
+            "too many clients": service.rejected_connections,
+            "too slow to read": service.evicted_connections,
+            "too much held": service.crowded_connections,
+            "timed out": service.timed_out_connections,
+            "not authenticated": service.displaced_connections,
+            "web page": service.web_page_connections,
+            "protected mode": service.denied_connections,
         },
-        wal={
-            "batches": node.wal.batch_count,
-            "bytes": node.wal.written_bytes,
-            "syncs": node.sync_count,
-            "sync_seconds": node.sync_seconds,
-            "segments": node.wal.segment_count,
-        },
-        refused={
-            "client: no RESP": service.protocol_errors,
-            **{f"peer: {reason}": count for reason, count in node.peers.refused.items()},
-        },
-        timing_warning=node.timing_warning,
-        disk_warning=node.disk_warning,
-        disk_silent_s=node.disk_silent_s,
-    )
+    }
 
 
-def _shard_status(shard: Shard) -> ShardStatus:
+def shard_status(shard: Shard) -> ShardStatus:
+    """One replica, for the node's status."""
     replica = shard.status()
     return ShardStatus(
         id=shard.number,
