@@ -119,7 +119,7 @@ LONG: dict[str, int] = {
     "python/ringleader/consensus/quorum.py": 821,
     "python/ringleader/consensus/raft/core.py": 1307,
     "python/ringleader/consensus/raft/groups.py": 1106,
-    "python/ringleader/node/redis/server.py": 820,
+    "python/ringleader/node/redis/server.py": 817,
     "python/ringleader/placement/partitions.py": 912,
     "python/ringleader/sim/cluster.py": 1120,
     "python/ringleader/sim/invariants.py": 856,

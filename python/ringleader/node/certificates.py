@@ -16,7 +16,7 @@ from ringleader.node import tls
 from ringleader.node.cluster.config import ClusterConfig, Tls
 from ringleader.node.handshake import names_of
 
-#: What expires sooner is told.
+#: A certificate that expires within this many days gets a warning.
 SOON_DAYS = 30
 _DAY_SECONDS = 86_400
 #: Messages that a handshake takes, and some more.

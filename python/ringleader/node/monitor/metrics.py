@@ -43,7 +43,7 @@ BUCKETS = 27
 
 
 class Latencies:
-    """How long things took: so many in each power of two of microseconds.
+    """A histogram of durations, with a bucket for each power of two of microseconds.
 
     Attributes:
         counts: bucket i has those of at most 2**i us, and more than half of it; the last one all
@@ -58,7 +58,7 @@ class Latencies:
         self.seconds = 0.0
 
     def add(self, seconds: float, count: int = 1) -> None:
-        """`count` that took so long each."""
+        """Record `count` events of this duration."""
         bucket = (math.ceil(seconds * 1e6) - 1).bit_length() if seconds > 1e-6 else 0
         self.counts[bucket if bucket < BUCKETS else BUCKETS - 1] += count
         self.seconds += seconds * count
@@ -97,7 +97,7 @@ class Metrics:
     # --- the hot path ---------------------------------------------------------------------------
 
     def commands(self, kind: str, outcome: str, count: int, seconds: float | None = None) -> None:
-        """`count` commands of one of `KINDS` had one of `OUTCOMES`, after so long each."""
+        """`count` commands of one of `KINDS` had one of `OUTCOMES`, after `seconds` each."""
         self._outcomes[kind, outcome] += count
         if seconds is not None:
             self._latencies[kind].add(seconds, count)
@@ -129,7 +129,7 @@ class Metrics:
 
 
 class _Collector:
-    """What the registry asks for when a page is made."""
+    """The registry calls this for each page of metrics."""
 
     def __init__(self, metrics: Metrics) -> None:
         self._metrics = metrics

@@ -400,7 +400,7 @@ class MessagesWriter:
                 self._close()
             size = 0
         else:
-            data = bytes(block)  # of a Block: no copy
+            data = bytes(block)  # does not copy a Block
             size = len(data)
             self._make_room(size, plan.count + 3)
             self._ints += (group, word, *numbers, size)
@@ -415,7 +415,7 @@ class MessagesWriter:
         for name in plan.parts:
             value = getattr(message, name)
             if name == "block":
-                data = b"" if value is None else bytes(value)  # of a Block: no copy
+                data = b"" if value is None else bytes(value)  # does not copy a Block
                 ints.append(len(data))
                 tail.append(data)
             elif name == "payloads":
