@@ -485,7 +485,7 @@ def test_what_bench_refuses(refused: Refused, args: list[str], words: str) -> No
     assert words in refused("bench", *args)
 
 
-@pytest.mark.parametrize("command", [["bench"], ["up"], ["status", "--dir", "c"]])
+@pytest.mark.parametrize("command", [["bench", "--dir", "c"], ["up"], ["status", "--dir", "c"]])
 def test_without_their_packages(
     refused: Refused,
     without: Callable[[str], None],
@@ -494,11 +494,11 @@ def test_without_their_packages(
 ) -> None:
     """They say which extra brings them, before anything is started."""
     for module in (
-        "cli.bench",
-        "cli.load",
-        "cli.resp",
-        "cli.up",
-        "cli.status",
+        "cli.cluster.bench",
+        "cli.cluster.load",
+        "cli.cluster.resp",
+        "cli.cluster.up",
+        "cli.cluster.status",
         "node.monitor.watch",
     ):
         package, _, name = f"ringleader.{module}".rpartition(".")
