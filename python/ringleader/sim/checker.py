@@ -12,6 +12,7 @@ from __future__ import annotations
 import zlib
 from collections import Counter, deque
 from collections.abc import Callable, Iterable
+from functools import lru_cache
 from typing import Any, ClassVar, Generic, NamedTuple, NoReturn, TypeVar
 
 from ringleader.consensus.config import CoreConfig
@@ -299,7 +300,7 @@ class Checker(Generic[S]):
         s = self.shadows[node]
         if s.pending and s.pending[0][0] is ready:
             self._synced(s, ready, s.pending.popleft())
-        elif any(pending[0] is ready for pending in s.pending):
+        elif s.pending and any(pending[0] is ready for pending in s.pending):
             self.violate(6, node, f"{ready!r} is confirmed before what was written earlier")
 
     def saved_snapshot(self, node: NodeId, index: int) -> None:
@@ -436,8 +437,12 @@ class Checker(Generic[S]):
             )
 
 
+@lru_cache(maxsize=64)
 def read_block(block: Block) -> tuple[list[int], list[tuple[int, bytes]]]:
-    """The words of a block's column of terms, and the (index, payload) of each entry."""
+    """The words of a block's column of terms, and the (index, payload) of each entry.
+
+    All nodes write the same blocks, so the result is cached by content. Do not change the lists.
+    """
     if block.has_control:
         first = block.first
         return block.terms.tolist(), [
@@ -448,6 +453,7 @@ def read_block(block: Block) -> tuple[list[int], list[tuple[int, bytes]]]:
     return block.terms.tolist(), list(block)
 
 
+@lru_cache(maxsize=256)
 def membership_of(payload: bytes) -> Membership | None:
     """The configuration that a control entry carries, or None."""
     return Membership.from_bytes(payload[1:]) if payload[:1] == MEMBERSHIP else None

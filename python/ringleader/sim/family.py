@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from random import Random
 from typing import Any
 
@@ -137,18 +138,22 @@ def draw_paxos_config(profile: Profile, faults: Faults, random: Random) -> Paxos
     )
 
 
+# Quorum systems are immutable and slow to build, and every node asks for the same ones.
+@lru_cache(maxsize=256)
 def few_commit(voters: tuple[NodeId, ...]) -> QuorumSystem:
     """Half of the voters, or less, commit an entry; the more it takes to elect."""
     count = max(1, len(voters) // 2)
     return Flexible(voters, replication=count, election=len(voters) + 1 - count, owned_ballots=True)
 
 
+@lru_cache(maxsize=256)
 def few_elect(voters: tuple[NodeId, ...]) -> QuorumSystem:
     """Half of the voters, or less, elect: two leaders at a time, each with ballots of its own."""
     count = max(1, len(voters) // 2)
     return Flexible(voters, replication=len(voters) + 1 - count, election=count, owned_ballots=True)
 
 
+@lru_cache(maxsize=256)
 def crosses(voters: tuple[NodeId, ...]) -> QuorumSystem:
     """As `grid`, but a row elects only together with a column: so two elections meet."""
     rows = {4: 2, 6: 2}.get(len(voters))
@@ -157,6 +162,7 @@ def crosses(voters: tuple[NodeId, ...]) -> QuorumSystem:
     return Flexible.by_grid([voters[at::rows] for at in range(rows)])
 
 
+@lru_cache(maxsize=256)
 def grid(voters: tuple[NodeId, ...]) -> QuorumSystem:
     """Columns of two, or of three, commit, and rows elect, where the voters make a rectangle."""
     rows = {4: 2, 6: 2}.get(len(voters))

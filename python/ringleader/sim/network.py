@@ -25,7 +25,7 @@ from typing import Any
 from ringleader.consensus.membership import NodeId
 from ringleader.errors import SettingError
 from ringleader.sim.clock import Clock
-from ringleader.sim.profiles import LATENCY_TABLE_BITS, Latency, NetworkFaults, Profile
+from ringleader.sim.profiles import LATENCY_TABLE_BITS, NetworkFaults, Profile
 
 Receive = Callable[[Any], object]
 
@@ -168,7 +168,7 @@ class Network:
         self._profile = profile
         self._links: dict[NodeId, dict[NodeId, Link]] = {}
         self._receivers: dict[NodeId, Receive] = {}
-        self._tables: dict[Latency, list[int]] = {}
+        self._tables: dict[tuple[str, str], list[int]] = {}
         self._slow_us: dict[NodeId, int] = {}
         self.faults = NetworkFaults()
         self.set_faults(faults if faults is not None else NetworkFaults())
@@ -211,10 +211,10 @@ class Network:
             yield from row.values()
 
     def _table(self, source_dc: str, target_dc: str) -> list[int]:
-        latency = self._profile.one_way(source_dc, target_dc)
-        if latency not in self._tables:
-            self._tables[latency] = latency.table()
-        return self._tables[latency]
+        route = (source_dc, target_dc)
+        if route not in self._tables:
+            self._tables[route] = self._profile.one_way(*route).table()
+        return self._tables[route]
 
     # --- faults ------------------------------------------------------------------------------
 

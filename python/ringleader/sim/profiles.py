@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, fields, replace
+from functools import lru_cache
 from itertools import pairwise
 
 from ringleader.errors import SettingError
@@ -52,12 +53,16 @@ class Latency:
             (_TABLE * 999 // 1000, self.p999_us),
             (_TABLE - 1, self.max_us),
         )
-        table: list[int] = []
-        for (at, low_us), (until, high_us) in pairwise(points):
-            table += [
-                low_us + (high_us - low_us) * (i - at) // (until - at) for i in range(at, until)
-            ]
-        return [*table, self.max_us]
+        return list(_interpolate(points))
+
+
+@lru_cache(maxsize=64)
+def _interpolate(points: tuple[tuple[int, int], ...]) -> tuple[int, ...]:
+    """The table through these (position, latency) points. Every run needs the same few."""
+    table: list[int] = []
+    for (at, low_us), (until, high_us) in pairwise(points):
+        table += [low_us + (high_us - low_us) * (i - at) // (until - at) for i in range(at, until)]
+    return (*table, points[-1][1])
 
 
 #: What every way adds to its base: queues, interrupts, a late process.
