@@ -185,7 +185,7 @@ class Ticker:
     elsewhere, its timer comes that much later (once), and the next ticks catch up.
     """
 
-    __slots__ = ("_clock", "_due_us", "_period_us", "_tick", "_timer", "late_us")
+    __slots__ = ("_clock", "_due_us", "_event", "_period_us", "_tick", "late_us")
 
     def __init__(self, clock: NodeClock, period_us: int, tick: Callable[[int], object]) -> None:
         if period_us < 1:
@@ -195,25 +195,34 @@ class Ticker:
         self._tick = tick
         self.late_us = 0
         self._due_us = clock.now_us + period_us
-        self._timer = clock.timer(period_us, self._fire)
+        #: The number of the clock's event for the next tick. Other events were cancelled.
+        self._event = clock.clock.scheduled_count + 1
+        clock.after(period_us, self._fire, self._event)
 
     def cancel(self) -> None:
-        self._timer.cancel()
+        self._event = 0
 
     def catch_up(self) -> None:
-        """Tick now if a tick is due already: what a node does before it looks at its clock."""
+        """Tick now if a tick is overdue. A node does this before it reads its clock."""
         if self._clock.now_us >= self._due_us:
-            self._timer.cancel()
-            self._fire(None)
+            self._fire(self._event)
 
-    def _fire(self, _: None) -> None:
-        clock = self._clock
-        now_us = clock.now_us
+    def _fire(self, event: int) -> None:
+        # 40 % of all events are ticks, so `NodeClock.now_us` and `NodeClock.after` are inlined.
+        if event != self._event:
+            return
+        local = self._clock
+        clock = local.clock
+        rate = PPM + local.rate_ppm
+        now_us = local._base_local_us + (clock.now_us - local._base_true_us) * rate // PPM
         count = 0
         if now_us >= self._due_us:
             count = 1 + (now_us - self._due_us) // self._period_us
             self._due_us += count * self._period_us
-        self._timer = clock.timer(self._due_us - now_us + self.late_us, self._fire)
+        at_us = clock.now_us - (now_us - self._due_us - self.late_us) * PPM // rate
+        assert at_us >= clock.now_us, "an event in the past"
         self.late_us = 0
+        self._event = clock._number = event = clock._number + 1
+        heappush(clock._heap, (at_us, event, self._fire, event))
         if count:
             self._tick(count)

@@ -9,9 +9,11 @@ group has to come back to life within a bound.
 from __future__ import annotations
 
 import hashlib
-from array import array
+import struct
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import replace
+from operator import attrgetter
 from random import Random
 from typing import Any
 
@@ -229,8 +231,7 @@ class SimNode:
         kind = type(message)
         now_us = cluster.clock.now_us
         cluster.trace.append((now_us, "receive", self.id, message))
-        digest = cluster.digest_words
-        digest += (now_us, self.number, cluster.kinds[kind], message.term)
+        cluster.digest_words += (now_us, self.number, cluster.kinds[kind], message.term)
         if kind is cluster.probe and getattr(message, cluster.probe_flag):
             self.run(self._receive_pre_vote, message)
             return
@@ -269,7 +270,8 @@ class SimNode:
         for envelope in self.groups.take_messages().values():
             if self.fuse >= 0:
                 self.burn()
-            self.checker.sent(self.id, self.core, messages_of(envelope))
+            if messages := messages_of(envelope):
+                self.checker.sent(self.id, self.core, messages)
             self.port.send((envelope,))
 
     def run(self, call: Callable[[Any], object], argument: Any) -> None:
@@ -330,10 +332,7 @@ class SimNode:
         """The disk failed: the node stops, once it has left what it is doing."""
         self.checker.coverage["nodes stopped by their disk"] += 1
         life = self.life
-        self.cluster.clock.after(
-            0,
-            lambda _: self.exit() if self.life == life else None,
-        )
+        self.cluster.clock.after(0, lambda _: self.exit() if self.life == life else None)
 
     def tick(self, count: int) -> None:
         self.run(self._tick, count)
@@ -433,10 +432,7 @@ class SimStorage:
         self.dead = False
         self._driver_done: deque[Callable[[Ready], None]] = deque()
 
-    @property
-    def failed(self) -> BaseException | None:
-        error: BaseException | None = self.inner.failed
-        return error
+    failed = property(attrgetter("inner.failed"))  # read at every tick
 
     def load(self) -> Recovered:
         loaded: Recovered = self.inner.load()
@@ -631,7 +627,7 @@ class Cluster:
         self._executed = 0
         self.quiet_disk = DiskFaults()
         # Bits of durable data are flipped by decisions, so that a quorum stays whole.
-        self.disk_faults = _without_flips(faults.disk)
+        self.disk_faults = replace(faults.disk, flip_synced_rate=0.0)
         self.network = Network(self.clock, Random(f"{seed}:network"), profile, faults.network)
         self.nodes: dict[NodeId, SimNode] = {}
         #: What clients know of the group.
@@ -1065,7 +1061,7 @@ class Cluster:
     def _feed(self) -> None:
         words = self.digest_words
         if words:
-            self._digest.update(array("q", words).tobytes())
+            self._digest.update(struct.pack(f"<{len(words)}q", *words))
             words.clear()
 
     def digest(self) -> str:
@@ -1079,12 +1075,6 @@ def draw_config(
 ) -> CoreConfig:
     """The settings that a run draws when it is given none."""
     return family(consensus).draw_config(profile, faults, random)
-
-
-def _without_flips(faults: DiskFaults) -> DiskFaults:
-    from dataclasses import replace
-
-    return replace(faults, flip_synced_rate=0.0)
 
 
 def describe_event(event: tuple[Any, ...]) -> str:

@@ -13,7 +13,6 @@ a command reaches every member (12).
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from random import Random
@@ -43,6 +42,7 @@ class Hosted:
         self.node = node
         self.groups = groups
         self.neighbours = neighbours
+        self.step = groups.receive
         self._work: deque[Ready] = deque()
 
     def __getattr__(self, name: str) -> Any:
@@ -52,8 +52,9 @@ class Hosted:
         for _ in range(count):
             self.groups.tick()
 
-    def step(self, envelope: Envelope) -> None:
-        self.groups.receive(envelope)
+    @property
+    def now(self) -> int:
+        return self.groups[GROUP].now  # read at every tick, and `__getattr__` is slow
 
     @property
     def has_ready(self) -> bool:
@@ -178,21 +179,22 @@ class Neighbours:
         return ""
 
 
-def messages_of(envelope: Envelope) -> Iterator[Any]:
-    """What an envelope brings to the group that is watched."""
+def messages_of(envelope: Envelope) -> list[Any]:
+    """The messages in an envelope that are for the watched group."""
     sender, to = envelope.sender, envelope.to
-    yield from (message for group, message in envelope.messages if group == GROUP)
-    for group, term, prev_index, prev_term, commit, round in _rows(envelope.beats):
+    found: list[Any] = []
+    for group, message in envelope.messages:
         if group == GROUP:
-            yield AppendEntries(sender, to, term, prev_index, prev_term, commit, round, None)
-    for group, term, match, round in _rows(envelope.replies):
+            found.append(message)
+    for group, term, prev_index, prev_term, commit, round in envelope.beats.tolist():
         if group == GROUP:
-            yield AppendReply(sender, to, term, match, round)
-    for group, term, index in _rows(envelope.quiesces):
+            found.append(
+                AppendEntries(sender, to, term, prev_index, prev_term, commit, round, None)
+            )
+    for group, term, match, round in envelope.replies.tolist():
         if group == GROUP:
-            yield Quiesce(sender, to, term, index)
-
-
-def _rows(table: Any) -> Sequence[Sequence[int]]:
-    rows: Sequence[Sequence[int]] = table.tolist()
-    return rows
+            found.append(AppendReply(sender, to, term, match, round))
+    for group, term, index in envelope.quiesces.tolist():
+        if group == GROUP:
+            found.append(Quiesce(sender, to, term, index))
+    return found
