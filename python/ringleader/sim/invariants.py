@@ -249,7 +249,7 @@ class RaftChecker(Checker[Shadow]):
             if not voters:
                 continue
             if self._quorum is Majority:
-                if 2 * sum(voter in holds for voter in voters) <= len(voters):
+                if 2 * sum(map(holds.__contains__, voters)) <= len(voters):
                     return False
                 continue
             system = self._systems.get(voters)

@@ -14,7 +14,7 @@ each entry that changed, was proposed or was reported; no log is read again but 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any
+from typing import Any, NoReturn
 
 from ringleader.consensus.constants import NO_OP
 from ringleader.consensus.log import CONTROL_BIT, Block
@@ -44,6 +44,8 @@ from ringleader.sim.clock import Clock
 from ringleader.sim.paxos_memory import Memory, PaxosShadow, Phase1, Slot, Value, Write
 
 _TERM = CONTROL_BIT - 1
+#: Reports that a proposal breaks an invariant: its number, and the end of the message.
+_Violate = Callable[[int, str], NoReturn]
 #: No honest run comes near so many slots beyond those that there are.
 _LEAP_MAX = 2**20
 
@@ -173,7 +175,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         self.window = config.window
         self._quorum = config.quorum
         self._systems: dict[tuple[NodeId, ...], QuorumSystem] = {}
-        self._held: dict[tuple[Membership, int, bool], bool] = {}
+        self._held: dict[tuple[tuple[NodeId, ...], int, bool], bool] = {}
         #: By number; [0] stands for none.
         self.slots: list[Slot] = [Slot()]
         #: All slots up to it are chosen.
@@ -221,6 +223,9 @@ class PaxosChecker(Checker[PaxosShadow]):
         """The configuration that governs a slot; None: what decides it is not chosen yet."""
         if slot - self.window > self.chosen:
             return None
+        index, membership = self.configs[-1]
+        if index + self.window <= slot or not index:  # the usual case
+            return membership
         for index, membership in reversed(self.configs):
             if not index or index + self.window <= slot:
                 return membership
@@ -228,7 +233,7 @@ class PaxosChecker(Checker[PaxosShadow]):
 
     def _is_quorum(self, membership: Membership, mask: int, *, elects: bool) -> bool:
         """Whether those in `mask` can elect, or commit, under `membership`."""
-        key = (membership, mask, elects)
+        key = (membership.voters, mask, elects)
         found = self._held.get(key)
         if found is None:
             system = self._system(membership.voters)
@@ -310,8 +315,8 @@ class PaxosChecker(Checker[PaxosShadow]):
         s.durable = memory
         s.written = memory.copy()
         s.promise = hard_state.term
-        for slot, word, _ in entries:  # they may have become durable without being confirmed
-            self._vote(s, slot, word)
+        # They may have become durable without being confirmed.
+        self._vote(s, [(slot, word) for slot, word, _ in entries])
         s.last = len(memory.words) - 1
         s.commit = snapshot_index
         self._check_committed(s, core.commit)
@@ -333,34 +338,32 @@ class PaxosChecker(Checker[PaxosShadow]):
         self, s: PaxosShadow, core: Any, slot: int, ballot: int, value: Value, record: Slot
     ) -> None:
         """The owner of `ballot` proposes a value for a slot for the first time."""
-        name = f"proposes {value[1]!r} for slot {slot} in ballot {describe(ballot)}"
+
+        def violate(number: int, why: str) -> NoReturn:
+            name = f"proposes {value[1]!r} for slot {slot} in ballot {describe(ballot)}"
+            self.violate(number, s.id, name + why)
+
         known = record.values.get(ballot)
         if known is not None and known != value:
-            self.violate(1, s.id, f"{name}, where {known[1]!r} is proposed")
+            violate(1, f", where {known[1]!r} is proposed")
         if record.value is not None and record.value != value and ballot > record.ballot:
-            self.violate(4, s.id, f"{name}; {record.value[1]!r} is chosen there")
+            violate(4, f"; {record.value[1]!r} is chosen there")
         if slot > core.commit + self.window:
-            self.violate(
-                8, s.id, f"{name}; its commit index is {core.commit}, the window {self.window}"
-            )
+            violate(8, f"; its commit index is {core.commit}, the window {self.window}")
         membership = self.config_of(slot)
         if membership is None:
-            self.violate(8, s.id, f"{name}; who governs it is not decided")
+            violate(8, "; who governs it is not decided")
         phase_1 = self.phase_1[ballot]
         if slot > phase_1.last:
-            if membership not in phase_1.free:
+            if membership.voters not in phase_1.free:
                 if not self._is_quorum(membership, phase_1.mask, elects=True):
-                    self.violate(
-                        3,
-                        s.id,
-                        f"{name} by the promises of {_nodes(phase_1.mask)} of {membership!r}",
-                    )
-                phase_1.free.add(membership)
+                    violate(3, f" by the promises of {_nodes(phase_1.mask)} of {membership!r}")
+                phase_1.free.add(membership.voters)
         else:
-            self._check_reports(s, name, slot, ballot, value, record, membership)
+            self._check_reports(violate, slot, ballot, value, record, membership)
         if value[0] and (after := membership_of(value[1])) is not None and known is None:
-            self._check_change(s, core, name, slot, after)
-        if any(other < ballot for other in record.proposed):
+            self._check_change(violate, core, slot, after)
+        if record.proposed and min(record.proposed) < ballot:
             self.coverage["slots proposed again"] += 1
         record.values[ballot] = value
         record.proposed.add(ballot)
@@ -369,8 +372,7 @@ class PaxosChecker(Checker[PaxosShadow]):
 
     def _check_reports(
         self,
-        s: PaxosShadow,
-        name: str,
+        violate: _Violate,
         slot: int,
         ballot: int,
         value: Value,
@@ -398,17 +400,15 @@ class PaxosChecker(Checker[PaxosShadow]):
                 else f"{node}: none"
                 for node, reported in sorted(lowest.items(), key=str)
             )
-            self.violate(3, s.id, f"{name}; reported were {told}, and voters are {membership!r}")
+            violate(3, f"; reported were {told}, and voters are {membership!r}")
         if not taken and value == (True, NO_OP):
             self.coverage["gaps filled with no-ops"] += 1
 
-    def _check_change(
-        self, s: PaxosShadow, core: Any, name: str, slot: int, after: Membership
-    ) -> None:
+    def _check_change(self, violate: _Violate, core: Any, slot: int, after: Membership) -> None:
         """A change of membership is proposed for the first time in this ballot (invariant 8)."""
         self.proposed[after] = None
         if after.joint or after.witnesses or not after.voters:
-            self.violate(8, s.id, f"{name}: {after!r} is no configuration of this group")
+            violate(8, f": {after!r} is no configuration of this group")
         self._system(after.voters)
         if self.slots[slot].values:
             return  # proposed again
@@ -418,7 +418,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         first = max(1, slot - self.window + 1)
         for at, _ in reversed(self.configs):
             if first <= at < slot and at <= core.commit:  # of a later ballot it need not know
-                self.violate(8, s.id, f"{name}, while that of slot {at} is not in force yet")
+                violate(8, f", while that of slot {at} is not in force yet")
 
     def _accept(
         self,
@@ -429,14 +429,13 @@ class PaxosChecker(Checker[PaxosShadow]):
         floor: int,
     ) -> None:
         """A node accepts entries, moves them, or learns them; `floor` is what it had promised."""
-        bit = s.bit
-        written = s.written
+        bit, written, slots = s.bit, s.written, self.slots
         for word, (slot, payload) in zip(words, items, strict=True):
             ballot = word & _TERM
             value = (word > _TERM, payload)
-            record = self._slot(s.id, slot)
+            record = slots[slot] if slot < len(slots) else self._slot(s.id, slot)
             known = record.values.get(ballot)
-            learned = record.value is not None and record.value == value and ballot >= record.ballot
+            learned = record.value == value and ballot >= record.ballot
             if known is None:
                 leads = core.role == "leader" and core.term == ballot
                 if learned and not leads:
@@ -477,18 +476,19 @@ class PaxosChecker(Checker[PaxosShadow]):
 
     # --- what is chosen ----------------------------------------------------------------------
 
-    def _vote(self, s: PaxosShadow, slot: int, word: int) -> None:
-        """A node holds an entry durably."""
-        ballot = word & _TERM
-        record = self.slots[slot]
-        mask = record.votes.get(ballot, 0)
-        if mask & s.bit:
-            return
-        record.votes[ballot] = mask = mask | s.bit
-        if record.value is None or ballot < record.ballot:
-            membership = self.config_of(slot)
-            if membership is not None and self._is_quorum(membership, mask, elects=False):
-                self._choose(slot, record, ballot)
+    def _vote(self, s: PaxosShadow, entries: Iterable[tuple[int, int]]) -> None:
+        """A node holds these (slot, word) durably."""
+        for slot, word in entries:
+            ballot = word & _TERM
+            record = self.slots[slot]
+            mask = record.votes.get(ballot, 0)
+            if mask & s.bit:
+                continue
+            record.votes[ballot] = mask = mask | s.bit
+            if record.value is None or ballot < record.ballot:
+                membership = self.config_of(slot)
+                if membership is not None and self._is_quorum(membership, mask, elects=False):
+                    self._choose(slot, record, ballot)
 
     def _choose(self, slot: int, record: Slot, ballot: int) -> None:
         value = record.values[ballot]
@@ -609,10 +609,8 @@ class PaxosChecker(Checker[PaxosShadow]):
         durable = s.durable
         gone = durable.put(write)
         s.snapshot = max(s.snapshot, write.snapshot)
-        for slot, word in write.aside:
-            self._vote(s, slot, word)
-        for slot, word in enumerate(write.words, write.first):
-            self._vote(s, slot, word)
+        self._vote(s, write.aside)
+        self._vote(s, enumerate(write.words, write.first))
         for slot, word in gone:
             if slot > s.snapshot and word and not self._remembers(durable, slot, word & _TERM):
                 self.violate(
@@ -749,7 +747,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         if block is None or block is s.shown:
             return
         for word, (slot, payload) in zip(*read_block(block), strict=True):
-            record = self._slot(s.id, slot)
+            record = self.slots[slot] if slot < len(self.slots) else self._slot(s.id, slot)
             value = (word > _TERM, payload)
             if ballot not in record.proposed:
                 self._propose(s, core, slot, ballot, value, record)
@@ -769,7 +767,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         slots = self.slots
         if last >= len(slots):
             self.violate(10, s.id, f"sends {message!r}; there are {len(slots) - 1} slots")
-        if last:
+        if last and s.claimed != (ballot, first, last):
             # Mostly the same as last time, and some more.
             of, from_first, to_last = s.claimed
             grown = of == ballot and from_first <= first <= to_last + 1
@@ -777,8 +775,8 @@ class PaxosChecker(Checker[PaxosShadow]):
                 if not slots[slot].votes.get(ballot, 0) & s.bit and not self._has_chosen(s, slot):
                     self.violate(6, s.id, f"sends {message!r}; slot {slot} is not durable in it")
             s.claimed = (ballot, from_first if grown else first, max(last, to_last if grown else 0))
-            if first > len(s.durable.words):
-                self.coverage["accepted past a gap"] += 1
+        if last and first > len(s.durable.words):
+            self.coverage["accepted past a gap"] += 1
         if message.commit and not self._has_chosen(s, message.commit):
             self.violate(6, s.id, f"sends {message!r}; that is not durable, or not chosen")
 
@@ -900,7 +898,9 @@ class PaxosChecker(Checker[PaxosShadow]):
         if commit >= len(words):
             self.violate(7, s.id, f"commits {commit}; its log ends at {len(words) - 1}")
         slots = self.slots
-        covered = max([s.commit, s.snapshot, *(write.snapshot for _, write in s.pending)])
+        covered = max(s.commit, s.snapshot)
+        for _, write in s.pending:
+            covered = max(covered, write.snapshot)
         for slot in range(covered + 1, commit + 1):
             record = slots[slot]
             stamp = words[slot] & _TERM

@@ -5,7 +5,7 @@ ballot what was promised to it, of each node what its log and its disk hold.
 from __future__ import annotations
 
 from ringleader.consensus.log import CONTROL_BIT, Block
-from ringleader.consensus.membership import Membership, NodeId
+from ringleader.consensus.membership import NodeId
 from ringleader.consensus.ready import Ready
 from ringleader.sim.checker import BaseShadow
 
@@ -42,7 +42,7 @@ class Phase1:
                     it has accepted there.
     mask            who has promised, as bits.
     last            the highest slot that any of them reported.
-    free            of the configurations, those whose election quorum has promised.
+    free            the sets of voters of which an election quorum has promised.
     """
 
     __slots__ = ("free", "last", "mask", "reports")
@@ -51,7 +51,7 @@ class Phase1:
         self.reports: dict[NodeId, list[dict[int, int]]] = {}
         self.mask = 0
         self.last = 0
-        self.free: set[Membership] = set()
+        self.free: set[tuple[NodeId, ...]] = set()
 
     def add(self, node: int, report: dict[int, int]) -> None:
         self.reports.setdefault(node, []).append(report)
