@@ -1,10 +1,9 @@
-"""What the checkers of all consensus families share: lives, the disk's hard state, the applied
-commands, what clients were told, and how a violation is reported.
+"""The base of all checkers: restarts, hard state, applied commands, replies to clients, and reports
+of violations.
 
-A checker sees a run from outside: what each node hands to its disk (`wrote`), what its disk
-confirms (`synced`), what it sends (`sent`), what it applies (`applied`), and after every event what
-the node says of itself (`after`).  The rules of a family are in `sim.invariants` (Raft) and
-`sim.paxos_invariants` (Multi-Paxos).
+A checker observes each node from outside: its writes (`wrote`), their confirmations (`synced`), its
+messages (`sent`), its applied commands (`applied`), and its state after every event (`after`). The
+rules are in `sim.invariants` (Raft) and `sim.paxos_invariants` (Multi-Paxos).
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from ringleader.consensus.ready import HardState, Ready, Snapshot
 from ringleader.errors import InvariantViolation
 from ringleader.sim.clock import Clock
 
-#: Events that a violation tells of.
+#: Number of events reported with a violation.
 STORY_EVENTS = 60
 
 
@@ -35,8 +34,8 @@ class Invariant(NamedTuple):
     source: str
 
 
-#: Those that are about no family's own rules.  5, 6 and 9 to 12 have the same numbers and names in
-#: every family, too; what they say is the family's.
+#: The invariants shared by all families. Invariants 5, 6 and 9 to 12 also share their numbers and
+#: names, but not their texts.
 COMMON: tuple[Invariant, ...] = (
     Invariant(
         14,
@@ -62,17 +61,16 @@ COMMON: tuple[Invariant, ...] = (
 
 
 class BaseShadow:
-    """What a checker knows of one node; it outlives the node's crashes.
+    """The checker's record of one node. It outlives the node's crashes.
 
     durable_term, durable_vote      the hard state that its disk has confirmed.
     snapshot        index of the latest snapshot that is durable.
-    stable          what the core takes for durable.
-    pending         what was handed to the disk and is not confirmed, oldest first: tuples that
-                    begin with the `Ready`.
+    stable          the last index that the core considers durable.
+    pending         unconfirmed writes, oldest first: tuples that begin with the `Ready`.
     life            1, 2, ...: one for each start.
     leads           the term in which it leads, or 0.
-    term, vote, role, commit, applied, membership, last     as of the last event of this life.
-    chain           the CRC of all that it has applied.
+    term, vote, role, commit, applied, membership, last     as of the last event of this process.
+    chain           the CRC of all applied commands.
     """
 
     __slots__ = (
@@ -126,15 +124,15 @@ class Checker(Generic[S]):
     """Watches a group; raises `InvariantViolation` at the first event that breaks an invariant.
 
     Args:
-        voters: those that the group begins with.
-        clock: gives the time that a violation names.
+        voters: the initial membership.
+        clock: gives the time of a violation.
         config: the settings of all nodes.
-        describe: of an event of the trace, how the story tells it.
-        elected: called when a node was elected.
+        describe: formats an event of the trace.
+        elected: called when a node is elected.
     """
 
     invariants: ClassVar[tuple[Invariant, ...]]
-    #: What the family calls a place in the log.
+    #: The family's word for a log position.
     place: ClassVar[str]
 
     def __init__(
@@ -154,7 +152,7 @@ class Checker(Generic[S]):
         self.shadows: dict[NodeId, S] = {}
         #: By index: the CRC of all payloads applied up to there.
         self.chain: list[int] = [0]
-        #: Term -> who led it.
+        #: Term -> its leader.
         self.leaders: dict[int, NodeId] = {}
         #: (term, node): the leader of this term told the node to campaign.
         self.told: set[tuple[int, NodeId]] = set()
@@ -168,14 +166,14 @@ class Checker(Generic[S]):
         }
         self._names = {invariant.number: invariant.name for invariant in self.invariants}
 
-    # --- what each family has of its own -----------------------------------------------------
+    # --- implemented by each family ----------------------------------------------------------
 
     def _new_shadow(self, node: NodeId) -> S:
         raise NotImplementedError
 
     @property
     def committed_last(self) -> int:
-        """Up to where some node knows everything to be committed: what a read must not miss."""
+        """The highest commit index known to any node. A read must see at least this."""
         raise NotImplementedError
 
     def bare(self, node: NodeId) -> None:
@@ -183,20 +181,20 @@ class Checker(Generic[S]):
         raise NotImplementedError
 
     def has_successor(self, left: Iterable[NodeId]) -> bool:
-        """Whether one of those in `left` may lead them."""
+        """Whether a node in `left` can lead the others."""
         return True
 
     def configurations(self) -> Iterable[Membership]:
-        """Every configuration that may still decide something, besides those in force on nodes."""
+        """Configurations that may still decide something, apart from those active on nodes."""
         raise NotImplementedError
 
     def loaded(self, node: NodeId, log: Any, aside: Iterable[Block]) -> None:
-        """A node's disk gave back these entries; its core, which may change them, comes next."""
+        """A node recovered these entries. Called before its core can change them."""
 
     def started(
         self, node: NodeId, core: Any, hard_state: HardState, snapshot: Snapshot | None, log: Any
     ) -> None:
-        """A node begins a life from what its disk gave back."""
+        """A node starts from its recovered state."""
         raise NotImplementedError
 
     def died(self, node: NodeId, core: Any) -> None:
@@ -208,33 +206,33 @@ class Checker(Generic[S]):
         raise NotImplementedError
 
     def _synced(self, s: S, ready: Ready, pending: Any) -> None:
-        """The disk confirms `ready`, which was the oldest of what was `pending`."""
+        """The disk confirms `ready`, the oldest pending write."""
         raise NotImplementedError
 
     def after(self, node: NodeId, core: Any) -> None:
-        """An event touched the node: whatever changed must be allowed."""
+        """Check the changes of a node's state after an event."""
         raise NotImplementedError
 
     def applied(
         self, node: NodeId, core: Any, first: int, last: int, items: list[tuple[int, bytes]]
     ) -> int:
-        """The state machine applies the commands `items` among the entries `first` ... `last`;
-        returns the CRC of all that it has applied."""
+        """The state machine applies the commands `items` among the entries `first` ... `last`.
+        Return the CRC of all its applied commands."""
         raise NotImplementedError
 
     def _check_leader(self, s: S, core: Any) -> None:
-        """A node says that it leads a term; note it in `leaders`."""
+        """Check a node's claim to lead a term, and record it in `leaders`."""
         raise NotImplementedError
 
     def _was_told(self, s: S, term: int) -> bool:
-        """Whether a node that leads `term` campaigned in it because the leader before said so."""
+        """Whether the leader of `term` campaigned because of a leadership transfer."""
         raise NotImplementedError
 
     def _command(self, index: int) -> tuple[int, bytes] | None:
         """The committed command at `index`, with its index; None: a control entry."""
         raise NotImplementedError
 
-    # --- what is said when one is broken -----------------------------------------------------
+    # --- violations --------------------------------------------------------------------------
 
     def violate(self, number: int, node: NodeId | None, text: str) -> NoReturn:
         story = tuple(self.describe(event) for event in self.trace)
@@ -254,13 +252,13 @@ class Checker(Generic[S]):
             found = self.shadows[node] = self._new_shadow(node)
         return found
 
-    # --- lives -------------------------------------------------------------------------------
+    # --- restarts ----------------------------------------------------------------------------
 
     def crashed(self, node: NodeId) -> None:
         self.shadows[node].up = False
 
     def _check_hard_state(self, s: S, hard_state: HardState, snapshot_index: int) -> None:
-        """What a restart found of promises, votes and snapshots (invariant 6)."""
+        """Check the recovered promise, vote and snapshot (invariant 6)."""
         if hard_state.term < s.durable_term:
             self.violate(
                 6, s.id, f"restarts in term {hard_state.term}, was durable in {s.durable_term}"
@@ -304,7 +302,7 @@ class Checker(Generic[S]):
             self.violate(6, node, f"{ready!r} is confirmed before what was written earlier")
 
     def saved_snapshot(self, node: NodeId, index: int) -> None:
-        """A snapshot of the own state became durable."""
+        """A node's own snapshot became durable."""
         s = self.shadows[node]
         if index > s.snapshot:
             s.snapshot = index
@@ -339,7 +337,7 @@ class Checker(Generic[S]):
                 self._not_durable(s, message)
             self.coverage["read indices given to followers"] += 1
 
-    # --- what the node says of itself --------------------------------------------------------
+    # --- the node's state --------------------------------------------------------------------
 
     def _learn_leader(self, s: S, core: Any) -> None:
         if core.role == "leader" and s.leads != core.term:
@@ -366,14 +364,14 @@ class Checker(Generic[S]):
             self.elected()
 
     def _learn_stable(self, s: S, stable: int, durable: list[int], words: list[int]) -> None:
-        """A node takes its log up to `stable` for durable: `words`, of which the disk has confirmed
-        `durable` (invariant 6)."""
+        """Check that the log `words` matches the confirmed log `durable` up to `stable`, as the
+        node claims (invariant 6)."""
         s.stable = stable
         if stable >= len(durable) or stable >= len(words) or durable[stable] != words[stable]:
             self.violate(6, s.id, f"takes {self.place} {stable} for durable; it is not on the disk")
 
     def after_pre_vote(self, node: NodeId, core: Any, term: int, message: Any) -> None:
-        """A question whether a node would vote was delivered, when it was in `term`."""
+        """A node received a pre-vote request while in `term`."""
         if core.term != term:
             self.violate(11, node, f"{message!r} moves it from term {term} to {core.term}")
 
@@ -389,7 +387,7 @@ class Checker(Generic[S]):
         s.applied, s.chain = index, chain
 
     def _apply(self, s: S, first: int, last: int, items: list[tuple[int, bytes]]) -> int:
-        """Compare what is applied with what was committed, and with what others applied."""
+        """Compare applied commands with the committed ones, and with other nodes."""
         at = first
         chain = s.chain
         chains = self.chain

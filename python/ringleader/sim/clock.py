@@ -1,9 +1,9 @@
 """Virtual time: one heap of events, and clocks that drift.
 
-An event is a plain tuple `(at_us, number, call, argument)`: at `at_us` the loop calls
-`call(argument)`.  `number` counts the events as they were scheduled, so that events of the same
-microsecond run in that order, on every machine, and a comparison never reaches `call`.  The tuple
-is all that an event costs; only what must be cancelled gets an object of its own (`Timer`).
+An event is a tuple `(at_us, number, call, argument)`. At `at_us` the loop calls `call(argument)`.
+`number` counts events as they are scheduled. So events of the same microsecond run in that order on
+every machine, and a comparison never reaches `call`. An event that may be cancelled also needs a
+`Timer`.
 
 Time is an integer number of microseconds since the run began.
 """
@@ -19,12 +19,12 @@ from ringleader.errors import SettingError
 Call = Callable[[Any], object]
 Event = tuple[int, int, Call, Any]
 
-#: Parts in a million: how clock rates are given.
+#: Parts per million, the unit of clock rates.
 PPM = 1_000_000
 
 
 class Timer:
-    """An event that can still be called off."""
+    """An event that can be cancelled."""
 
     __slots__ = ("_argument", "_call")
 
@@ -37,7 +37,7 @@ class Timer:
         return self._call is not None
 
     def cancel(self) -> None:
-        """It will not fire; calling off one that fired already does nothing."""
+        """Cancel the timer. Does nothing if it has already fired."""
         self._call = self._argument = None
 
     def _fire(self, _: None) -> None:
@@ -49,7 +49,7 @@ class Timer:
 
 
 class Clock:
-    """The one true time of a run, and the events to come.
+    """The true time of a run, and its pending events.
 
     now_us      the time.  Invariant: it never goes back, and no event lies before it.
     """
@@ -63,7 +63,7 @@ class Clock:
         self._stopped = False
 
     def __len__(self) -> int:
-        """How many events are to come, cancelled ones included."""
+        """Number of pending events, including cancelled ones."""
         return len(self._heap)
 
     @property
@@ -83,11 +83,11 @@ class Clock:
         heappush(self._heap, (at_us, number, call, argument))
 
     def after(self, delay_us: int, call: Call, argument: Any = None) -> None:
-        """Run `call(argument)` in `delay_us`, 0 or more: after all that is due before."""
+        """Run `call(argument)` in `delay_us` >= 0, after the events already due by then."""
         self.at(self.now_us + delay_us, call, argument)
 
     def timer(self, delay_us: int, call: Call, argument: Any = None) -> Timer:
-        """`after`, but it can be called off."""
+        """Like `after`, but can be cancelled."""
         timer = Timer(call, argument)
         self.at(self.now_us + delay_us, timer._fire)
         return timer
@@ -101,8 +101,7 @@ class Clock:
         return True
 
     def run(self, until_us: int) -> None:
-        """Run every event up to and at `until_us`, which is the time then; `stop()` ends it
-        early."""
+        """Advance to `until_us` and run all events due by then. `stop()` ends this early."""
         heap = self._heap
         pop = heappop
         self._stopped = False
@@ -120,12 +119,12 @@ class Clock:
 
 
 class NodeClock:
-    """What one node takes for the time: `rate_ppm` faster (or slower, below 0) than true time.
+    """A node's local clock, `rate_ppm` faster than true time (slower if negative).
 
-    It is a monotonic clock, so it may jump ahead (a machine that slept and counts the sleep) but
-    never goes back.  Its timers run on it: one of a fast clock comes early.
+    The clock is monotonic. It may jump ahead, as after a suspend. Timers use local time, so they
+    fire early on a fast clock.
 
-    Invariant: readings never go back, whatever rates and jumps.
+    Invariant: readings never decrease, for any rates and jumps.
     """
 
     __slots__ = ("_base_local_us", "_base_true_us", "clock", "rate_ppm")
@@ -143,7 +142,7 @@ class NodeClock:
         return self._base_local_us + passed_us * (PPM + self.rate_ppm) // PPM
 
     def set_rate(self, rate_ppm: int) -> None:
-        """Run at another rate from now on; timers that run already keep their true time.
+        """Change the rate. Pending timers keep their true time.
 
         Raises:
             SettingError: the clock would stand still or run backwards.
@@ -155,18 +154,17 @@ class NodeClock:
         self.rate_ppm = rate_ppm
 
     def jump(self, ahead_us: int) -> None:
-        """Show `ahead_us` more from now on.  A `Ticker` on it makes up for the time at its next
-        tick.
+        """Jump ahead by `ahead_us`. A `Ticker` catches up at its next tick.
 
         Raises:
-            SettingError: back in time.
+            SettingError: `ahead_us` is negative.
         """
         if ahead_us < 0:
             raise SettingError(f"a monotonic clock does not go back ({ahead_us} µs)")
         self._base_local_us += ahead_us
 
     def true_us(self, local_us: int) -> int:
-        """How much true time passes, at least, until `local_us` have passed here."""
+        """Convert a local duration to true time, rounded up."""
         return -(-local_us * PPM // (PPM + self.rate_ppm))
 
     def after(self, local_us: int, call: Call, argument: Any = None) -> None:
@@ -179,10 +177,10 @@ class NodeClock:
 
 
 class Ticker:
-    """Calls `tick(count)` every `period_us` of a node's clock, with how many periods have passed.
+    """Calls `tick(count)` every `period_us` of a node's clock, with the periods elapsed.
 
-    `count` is 1 but after a jump of the clock, or after `late_us` was set: then the node was busy
-    elsewhere, its timer comes that much later (once), and the next ticks catch up.
+    `count` is 1, except after a clock jump or a late tick. Set `late_us` to delay one tick, as on a
+    busy node. The next ticks catch up.
     """
 
     __slots__ = ("_clock", "_due_us", "_event", "_period_us", "_tick", "late_us")

@@ -1,9 +1,8 @@
-"""A group of nodes in one process: drivers over simulated disks, network and clocks, watched.
+"""A group of nodes in one process, on simulated disks, links and clocks.
 
-Each node is a `consensus.driver.Driver` over a core, as in a real process; what surrounds it
-(storage, transport, state machine) passes through here on its way, so that the checker sees it and
-a crash can fall between any two steps.  After the time of faults everything is healed, and the
-group has to come back to life within a bound.
+Each node is a `consensus.driver.Driver` over a core, as in a real process. This module wraps its
+storage, transport and state machine, so the checker sees every step and a crash can come between
+any two. After the fault phase everything is healed, and the group must recover in limited time.
 """
 
 from __future__ import annotations
@@ -44,22 +43,22 @@ from ringleader.sim.workload import KeyValue, Pending, Scenario, Undecided, desc
 from ringleader.storage.record import LogIdentity
 from ringleader.storage.wal import GroupStorage
 
-#: Why an honest node may find an honest peer's message out of place: it changed its membership.
+#: After a membership change, a node may reject a correct peer's message for these reasons.
 _EXPECTED_REJECTIONS = frozenset(
     {"vote of a non-voter", "promise of a non-voter", "refusal of a non-voter", "not a member"}
 )
 
 
 class _Crash(BaseException):
-    """The node dies here.  No `Exception`, so that nothing on the way catches it."""
+    """Crashes the node. Not an `Exception`, so that other handlers do not catch it."""
 
 
 class SimNode:
-    """One node: what outlives its crashes (id, disk, clock), and its present life.
+    """One node: its process, and the id, disk and clock that outlive crashes.
 
-    fuse        steps until it dies in the midst of what it does; -1: it does not.
-    lost        its disk is damaged; it never comes back.
-    bare        it is a witness, or will be as soon as it has joined: it has no state machine.
+    fuse        number of steps until it crashes inside an event; -1 for never.
+    lost        its disk is damaged, and it never restarts.
+    bare        it is a witness, or is joining as one, and has no state machine.
     waiting     the clients' attempts that have no outcome yet.
     """
 
@@ -117,7 +116,7 @@ class SimNode:
         self.driver: Any = None
         self.machine: SimMachine = SimMachine(self)
         self.storage: Any = None
-        #: What runs its core, next to others; None: its driver alone.
+        #: Hosts the core next to other groups. None if the driver runs it directly.
         self.groups: RaftGroups | None = None
         self.ticker: Ticker | None = None
         self.leases = cluster.config.lease
@@ -134,13 +133,13 @@ class SimNode:
 
     @property
     def damaged(self) -> bool:
-        """Whether it is lost, or will be when it reads what a fault has damaged."""
+        """Whether the node is lost, or will be once it reads damaged data."""
         return self.lost or bool(self.disk.flipped)
 
-    # --- its life ----------------------------------------------------------------------------
+    # --- start and stop ----------------------------------------------------------------------
 
     def start(self) -> None:
-        """Begin a life with what the disk holds."""
+        """Start the process from the data on disk."""
         cluster = self.cluster
         self.life += 1
         inner = GroupStorage(
@@ -156,7 +155,7 @@ class SimNode:
         self.checker.loaded(self.id, log, recovered.aside)
         first = cluster.initial if self.id in cluster.initial.members else Membership()
         if isinstance(hard_state, FoundedState) and self.life % 2 == 0:
-            first = Membership()  # it has them on record
+            first = Membership()  # the initial members are on disk
         self.core = cluster.core(
             self.id,
             first,
@@ -193,7 +192,7 @@ class SimNode:
         self.checker.after(self.id, self.core)
 
     def stop(self) -> None:
-        """The life ends, wherever it stands."""
+        """Kill the process at once."""
         self.up = False
         self.busy = False
         self.fuse = -1
@@ -212,13 +211,13 @@ class SimNode:
                     pending.client.lose()
 
     def burn(self) -> None:
-        """A step towards the death that a nemesis has set."""
+        """Count one step towards the crash that the nemesis set."""
         self.fuse -= 1
         if self.fuse < 0:
             self.checker.coverage["crashes inside a step"] += 1
             raise _Crash
 
-    # --- what happens to it ------------------------------------------------------------------
+    # --- events ------------------------------------------------------------------------------
 
     def receive(self, message: Any) -> None:
         """A message arrives: the hot path of the simulator."""
@@ -253,7 +252,7 @@ class SimNode:
         self.checker.after_pre_vote(self.id, core, term, message)
 
     def receive_envelope(self, envelope: Envelope) -> None:
-        """What arrives for all groups of this node."""
+        """Receive the messages for all groups of this node."""
         if self.leases:
             self.catch_up()
         if not self.up:
@@ -265,7 +264,7 @@ class SimNode:
         self.run(self.driver.receive, envelope)
 
     def post(self) -> None:
-        """Send what the groups of this node have said."""
+        """Send the messages of all groups of this node."""
         assert self.groups is not None
         for envelope in self.groups.take_messages().values():
             if self.fuse >= 0:
@@ -275,10 +274,10 @@ class SimNode:
             self.port.send((envelope,))
 
     def run(self, call: Callable[[Any], object], argument: Any) -> None:
-        """Let the node do something; nothing happens to a dead one."""
+        """Run a call as an event of this node, unless it is down."""
         if not self.up:
             return
-        if self.busy:  # part of what it is doing
+        if self.busy:  # nested in the current event
             call(argument)
             return
         core = self.core
@@ -312,7 +311,7 @@ class SimNode:
                 raise violation from error
 
     def look(self) -> None:
-        """Something is unusual: a message was rejected, or the disk failed."""
+        """Handle a rejected message or a failed disk."""
         core = self.core
         self.rejected = len(core.rejected)
         if strange := set(core.rejected) - _EXPECTED_REJECTIONS:
@@ -324,12 +323,12 @@ class SimNode:
             self.exit()
 
     def exit(self) -> None:
-        """The disk failed: the process ends.  What the machine has cached is still there."""
+        """End the process after a disk failure. The page cache survives."""
         self.power = False
         self.cluster.crash(self, self.cluster.disk_restart_us)
 
     def fail(self, error: StorageError) -> None:
-        """The disk failed: the node stops, once it has left what it is doing."""
+        """The disk failed: stop the node after the current event."""
         self.checker.coverage["nodes stopped by their disk"] += 1
         life = self.life
         self.cluster.clock.after(0, lambda _: self.exit() if self.life == life else None)
@@ -345,14 +344,14 @@ class SimNode:
 
     @property
     def has_lease(self) -> bool:
-        return bool(self.driver.core.has_lease)  # whose clock is up to date
+        return bool(self.driver.core.has_lease)  # this core's clock is up to date
 
     def catch_up(self) -> None:
-        """A lease is only as good as the node's idea of the time: no tick may be overdue."""
+        """Run overdue ticks. Leases are safe only if the node's time is current."""
         if self.ticker is not None and not self.busy:
             self.ticker.catch_up()
 
-    # --- what is asked of it -----------------------------------------------------------------
+    # --- requests ----------------------------------------------------------------------------
 
     def propose(self, command: bytes, pending: Pending) -> None:
         self._ask(self._propose, (command, pending), pending)
@@ -422,7 +421,7 @@ class SimNode:
 
 
 class SimStorage:
-    """A node's storage, on its way to the disk and back."""
+    """Wraps a node's storage for checks and crashes."""
 
     __slots__ = ("_confirmed", "_driver_done", "dead", "inner", "node")
 
@@ -485,7 +484,7 @@ class SimStorage:
 
 
 class SimTransport:
-    """A node's way to the network, past the checker."""
+    """Wraps a node's port for checks and crashes."""
 
     __slots__ = ("_send", "_sent", "node")
 
@@ -497,7 +496,7 @@ class SimTransport:
     def send(self, messages: Sequence[Any]) -> None:
         node = self.node
         if node.fuse >= 0:
-            # The last ones may not make it.
+            # A crash may lose the last messages.
             for message in messages:
                 node.burn()
                 self._sent(node.id, node.core, (message,))
@@ -508,7 +507,7 @@ class SimTransport:
 
 
 class SimMachine:
-    """A node's state machine: that of the scenario, past the checker."""
+    """Wraps the scenario's state machine for checks and crashes."""
 
     __slots__ = ("inner", "node")
 
@@ -546,17 +545,17 @@ class Cluster:
     """A simulated group.
 
     Args:
-        profile: where the nodes stand.
-        faults: what goes wrong.
-        seed: everything that is random comes from it.
-        consensus: which, of `sim.family.FAMILIES`.
-        core: makes the cores; by default those of the consensus.
-        scenario: what is replicated, and what its clients do.
-        config: their settings; by default drawn from the seed around those of the profile.
-        duration_us: of the time of faults.
-        clients, nodes: how many; by default the profile's.
-        only: numbers of the decisions that are carried out; None: all.
-        until_us: the time of faults ends here, rather than at `duration_us`.
+        profile: node locations and latencies.
+        faults: the faults to inject.
+        seed: the source of all randomness.
+        consensus: a name in `sim.family.FAMILIES`.
+        core: creates the cores. Default: the algorithm's own.
+        scenario: the state machine and its clients.
+        config: the cores' settings. Default: drawn from the seed and the profile.
+        duration_us: length of the fault phase.
+        clients, nodes: their numbers. `nodes` defaults to the profile's.
+        only: numbers of the decisions to run; None for all.
+        until_us: ends the fault phase before `duration_us`.
     """
 
     def __init__(
@@ -588,7 +587,7 @@ class Cluster:
         )
         #: Entries that stay in the log behind a snapshot.
         self.keep_entries = random.choice((0, 5, 50))
-        #: Bytes of filling in a snapshot.
+        #: Bytes of padding in a snapshot.
         self.ballast = random.choice((0, 200, 3000))
         self.segment_bytes = random.choice((4000, 50_000, 2**20))
         self.duration_us = duration_us
@@ -616,7 +615,7 @@ class Cluster:
             self.checker.coverage["groups with witnesses"] += 1
         if self.config.quorum is not Majority:
             self.checker.coverage["groups with flexible quorums"] += 1
-        #: Called, once each, as soon as there is another leader.
+        #: Each is called once, after the next election.
         self.on_leader: list[Callable[[None], None]] = []
         self.trace = self.checker.trace
         self.digest_words: list[int] = []
@@ -626,16 +625,16 @@ class Cluster:
         self.results: dict[bytes, tuple[Any, int]] = {}
         self._executed = 0
         self.quiet_disk = DiskFaults()
-        # Bits of durable data are flipped by decisions, so that a quorum stays whole.
+        # Only the nemesis flips durable bits, so that a quorum stays intact.
         self.disk_faults = replace(faults.disk, flip_synced_rate=0.0)
         self.network = Network(self.clock, Random(f"{seed}:network"), profile, faults.network)
         self.nodes: dict[NodeId, SimNode] = {}
-        #: What clients know of the group.
+        #: The members that clients know.
         self.members = self._with_data(self.initial)
         election_us = self.config.election_ticks * profile.tick_us
         self.election_us = election_us
         self.disk_restart_us = election_us
-        #: How long a group without faults may take to do what it has to.
+        #: Time limit for a healed group to make progress.
         self.patience_us = 10_000_000 + 60 * election_us
         #: The other groups of the nodes, where a `RaftGroups` runs them.
         self.neighbours: Neighbours | None = None
@@ -661,13 +660,13 @@ class Cluster:
         self.nemesis = Nemesis(self, decisions)
 
     def _draws(self, what: str, rate: float) -> bool:
-        """Whether this run has it."""
+        """Draw whether this run has the feature `what`."""
         return rate > 0 and Random(f"{self.seed}:has {what}").random() < rate
 
     # --- the run -----------------------------------------------------------------------------
 
     def run(self) -> None:
-        """The time of faults, then healing, then the last checks.
+        """Run the fault phase, heal, and do the final checks.
 
         Raises:
             InvariantViolation: one of the invariants is broken.
@@ -685,7 +684,7 @@ class Cluster:
         self.check_history()
 
     def heal(self) -> None:
-        """Everything works again: from here on the group must live."""
+        """End all faults. From now on the group must make progress."""
         self.note("heal", 0, None)
         self.nemesis.heal()
         for node in list(self.nodes.values()):
@@ -693,8 +692,8 @@ class Cluster:
                 self.restart(node)
 
     def survive(self) -> None:
-        """The leader fails once more, under load and for good: if the others suffice, they have to
-        go on without it (invariant 12)."""
+        """Stop the leader under load. If the others have a quorum, they must continue without it
+        (invariant 12)."""
         random = Random(f"{self.seed}:one more loss")
         leader = self._overload(random)
         if leader is None:
@@ -720,8 +719,8 @@ class Cluster:
         self.restart(leader)
 
     def _overload(self, random: Random) -> SimNode | None:
-        """Wait for a calm leader, and give it many commands at once, so that some are on their way
-        whenever it fails; None if the others cannot do without it."""
+        """Wait for a stable leader and send it bursts, so commands are in flight when it fails.
+        Return the leader, or None if the others need it."""
         # Members with small windows may never catch up with their clients.
         if not self._wait(self._is_calm, 20 * self.election_us):
             return None
@@ -738,7 +737,7 @@ class Cluster:
         return leader
 
     def _wait(self, until: Callable[[], bool], time_us: int) -> bool:
-        """Run until it is so, for no longer than `time_us`; whether it is."""
+        """Run until the condition holds. Return False if `time_us` passes first."""
         clock = self.clock
         bound_us = clock.now_us + time_us
         while not until():
@@ -750,8 +749,8 @@ class Cluster:
         return True
 
     def _is_calm(self) -> bool:
-        """Whether the same node has led since the last time, and what it had committed then is on
-        the disks of all members."""
+        """Whether the leader is the same as at the last call, and all members have stored the
+        entries that it had committed then."""
         before, self._led = self._led, None
         leader = self.leader()
         if leader is None or self._is_joint(leader):
@@ -770,18 +769,18 @@ class Cluster:
     _led: tuple[NodeId, int, int] | None = None
 
     def _is_joint(self, leader: SimNode) -> bool:
-        """Whether a change of membership is half done; one that waits for an operator goes on."""
+        """Whether the configuration is joint. If it waits for an operator, ask to leave it."""
         membership = leader.core.membership
         if membership.joint and not membership.auto_leave:
             leader.change_config(ConfChange.leave_joint())
         return bool(membership.joint)
 
     def _can_spare(self, leader: SimNode) -> bool:
-        """Whether the other members can elect one of them, and commit, without this one: now, and
-        under a membership that is coming.
+        """Whether the other members can elect and commit without the leader, under both the current
+        and the pending membership.
 
-        Where there are witnesses, that takes a full replica that is in step (docs/design/raft.md);
-        one whose disk was slow a moment ago is not.
+        With witnesses, this needs a full replica that is in step (docs/design/raft.md). A replica
+        whose disk was recently slow is not.
         """
         core = leader.core
         membership = core.membership
@@ -799,7 +798,7 @@ class Cluster:
         )
 
     def settle(self) -> None:
-        """Run until all is quiet and equal, or the bound has passed (invariant 12)."""
+        """Run until all nodes are idle and equal, within the time limit (invariant 12)."""
         clock = self.clock
         bound_us = clock.now_us + self.patience_us
         quiet_us = clock.now_us + 2 * self.election_us  # clients go on for a while
@@ -839,7 +838,7 @@ class Cluster:
     _answered_at_heal: list[int] | None = None
 
     def _unsettled(self) -> str:
-        """What is missing for peace; "" when nothing is."""
+        """Why the group has not settled yet, or ""."""
         leader = self.leader()
         if leader is None:
             return "there is no leader"
@@ -865,11 +864,13 @@ class Cluster:
                 self.checker.violate(5, member, f"its state differs from that of {leader.id}")
         for id, node in self.nodes.items():
             if id in core.membership.members or not node.up or node.bare:
-                continue  # (a witness asks nobody for votes)
+                continue  # a witness never requests votes
             if node.core.term > core.term and not self.config.pre_vote:
-                continue  # its term runs ahead with each campaign: no leader can tell it
+                continue  # each campaign raises its term, so no leader can inform it
             known = node.core.membership
-            if known.is_voter(id) and leader.id in known.members:  # whom it asks for its vote
+            if (
+                known.is_voter(id) and leader.id in known.members
+            ):  # so it asks the leader for a vote
                 return f"node {id} was removed, and takes itself for a voter"
         return self.neighbours.unsettled() if self.neighbours is not None else ""
 
@@ -905,14 +906,14 @@ class Cluster:
     def restart(self, node: SimNode) -> None:
         if node.lost or node.up:
             return
-        if node.disk.hangs:  # it would not come further than to read its log
+        if node.disk.hangs:  # the node would hang reading its log
             self._restart_later(node, self.disk_restart_us)
             return
         try:
             node.start()
             self.checker.coverage["restarts"] += 1
         except StorageError as error:
-            if node.up:  # the disk failed while it began
+            if node.up:  # the disk failed during startup
                 node.exit()
                 return
             if node.disk.full:
@@ -927,7 +928,7 @@ class Cluster:
             self.checker.coverage["damaged disks refused"] += 1
 
     def lose(self, node: SimNode) -> None:
-        """The node's disk is gone, with all that was on it."""
+        """Erase the node's disk, and mark the node lost."""
         self.note("loses its disk", node.id, None)
         self.checker.coverage["disks lost"] += 1
         if node.up:
@@ -936,7 +937,7 @@ class Cluster:
         node.lost = True
 
     def join(self, node: NodeId, bare: bool = False) -> None:
-        """A node that never was there: it knows nobody and holds nothing."""
+        """Start a new node, with no membership and no data."""
         dcs = self.profile.nodes
         joined = self.nodes[node] = SimNode(self, node, dcs[int(node) % len(dcs)], bare)
         for other in self.nodes.values():
@@ -976,8 +977,8 @@ class Cluster:
         return tuple(node for node in membership.members if not membership.is_witness(node))
 
     def may_lose(self, node: NodeId) -> bool:
-        """Whether every configuration that is in force anywhere can do without `node`: it keeps its
-        quorums, and somebody who may lead."""
+        """Whether every active configuration keeps its quorums and a possible leader without
+        `node`."""
         in_force = [other.core.membership for other in self.nodes.values() if other.up]
         return all(
             self._keeps_quorum(membership, node)
@@ -987,11 +988,11 @@ class Cluster:
         )
 
     def may_become(self, membership: Membership) -> bool:
-        """Whether a configuration has its quorums, of nodes that are not lost."""
+        """Whether a configuration has its quorums without the lost nodes."""
         return self._keeps_quorum(membership, None)
 
     def _left(self, voters: Iterable[NodeId], node: NodeId | None) -> list[NodeId]:
-        """Those whose disks are whole, without `node`."""
+        """The voters with intact disks, except `node`."""
         return [
             voter
             for voter in voters
@@ -1010,7 +1011,7 @@ class Cluster:
                 return False
         return True
 
-    # --- what clients and machines report -----------------------------------------------------
+    # --- reports from clients and machines ----------------------------------------------------
 
     def acknowledged(self, pending: Pending) -> None:
         """A write was answered: from now on every read sees it."""
@@ -1020,8 +1021,8 @@ class Cluster:
             self._check_leases(index)
 
     def _check_leases(self, index: int) -> None:
-        """Whoever holds a lease may serve reads at once: it must know of that write (invariant 9).
-        So no client has to ask just then."""
+        """A lease holder may serve reads at once, so it must know the write at `index` (invariant
+        9). This check needs no client to read at that moment."""
         for node in self.nodes.values():
             if not node.up or node.busy or node.core.role != "leader":
                 continue
@@ -1038,7 +1039,7 @@ class Cluster:
     def executed(
         self, last: int, items: Sequence[tuple[int, bytes]], results: Sequence[Any]
     ) -> None:
-        """A machine applied commands up to `last`; the first to do so tells their results."""
+        """Record the results of commands up to `last`, from the first node to apply them."""
         if last <= self._executed:
             return
         known = self.results
@@ -1053,7 +1054,7 @@ class Cluster:
         self._executed = last
 
     def note(self, kind: str, node: NodeId, what: Any) -> None:
-        """An event that is no message: into the trace and the digest."""
+        """Add an event other than a message to the trace and the digest."""
         now_us = self.clock.now_us
         self.trace.append((now_us, kind, node, what))
         self.digest_words += (now_us, int(node), len(kind), -1)
@@ -1065,7 +1066,7 @@ class Cluster:
             words.clear()
 
     def digest(self) -> str:
-        """Of all that happened so far: the same for the same seed, on every machine."""
+        """A hash of all events so far. The same seed gives the same hash on every machine."""
         self._feed()
         return self._digest.hexdigest()
 
@@ -1073,7 +1074,7 @@ class Cluster:
 def draw_config(
     profile: Profile, faults: Faults, random: Random, consensus: str = "raft"
 ) -> CoreConfig:
-    """The settings that a run draws when it is given none."""
+    """Draw the default settings of a run."""
     return family(consensus).draw_config(profile, faults, random)
 
 
@@ -1094,7 +1095,7 @@ def describe_event(event: tuple[Any, ...]) -> str:
 
 
 def _describe_message(message: Any) -> str:
-    """`repr`, but long bytes as their number, and commands in words."""
+    """Like `repr`, but shows the length of long bytes, and commands as text."""
     fields = []
     for name in message.FIELDS:
         value = getattr(message, name)

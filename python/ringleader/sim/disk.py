@@ -1,7 +1,7 @@
 """A disk on virtual time, with the faults of real ones.
 
-`SimDisk` implements `ringleader.storage.files.Disk`, and outlives the crashes of its node.  Where
-that interface leaves open what survives a crash, this one draws it: see `crash`.
+`SimDisk` implements `ringleader.storage.files.Disk` and outlives its node's crashes. Where the
+interface does not say which data survives a crash, `crash` decides at random.
 """
 
 from __future__ import annotations
@@ -16,14 +16,13 @@ from ringleader.storage.files import Bytes, Done
 
 class _File:
     """
-    data            what reads see.
-    durable         how many of these bytes no crash can take.
-    durable_before  how many were durable before the last sync that added some.
-    lost            a sync of it failed: no later one adds anything, in whatever life, but what was
-                    rewritten.
-    again           then: up to here all is durable, or was written again.
-    cuts            how often it was truncated.
-    cut             the durable bytes that were cut off, until the next sync.
+    data            the bytes that reads see.
+    durable         number of bytes that survive any crash.
+    durable_before  `durable` before the last sync that raised it.
+    lost            a sync failed. Only rewritten bytes become durable now, even after a restart.
+    again           if `lost`: all bytes up to here are durable or rewritten.
+    cuts            number of truncations.
+    cut             the truncated durable bytes, kept until the next sync.
 
     Invariant: durable_before <= durable <= len(data).
     """
@@ -62,14 +61,14 @@ class SimReader:
         return bytes(self._file.data[offset : offset + count])
 
 
-#: What was done to names: (name that goes or None, name that comes or None, its file or None).
+#: A directory operation: (removed name, added name, its file). Each may be None.
 _Op = tuple[str | None, str | None, _File | None]
 
 
 class _Sync:
-    """A sync under way: of a file up to byte `until`, or of the first `until` operations on names.
+    """A pending sync of a file's first `until` bytes, or the first `until` directory operations.
 
-    `life`, `power`: those of the disk when it was asked for.
+    `life` and `power` are the disk's counters at the time of the request.
     """
 
     __slots__ = ("cuts", "done", "file", "life", "power", "until")
@@ -87,19 +86,19 @@ class SimDisk:
     """One node's disk.
 
     Args:
-        clock: the run's.
-        random: where every draw of this disk comes from.
-        sync: how long a sync takes, with nothing to write.
-        bytes_per_s: what writing adds; syncs of one disk are done one after the other.
-        capacity_bytes: more than this does not fit.
-        faults: what goes wrong by itself.
+        clock: the run's clock.
+        random: the source of all draws.
+        sync: latency of a sync with nothing to write.
+        bytes_per_s: write speed. The syncs of a disk run one at a time.
+        capacity_bytes: size of the disk.
+        faults: the random faults.
 
     Attributes:
-        full: set by whoever drives the faults: nothing more fits.
-        slow_us: what every sync takes more.
-        hangs: no sync is finished, and none fails; see `hang`.
-        flipped: what `crash` damaged of synced bytes: (name, byte).  Recovery must refuse such a
-            disk when it needs what was damaged; `wipe` it then.
+        full: if set, appends fail. The nemesis sets it.
+        slow_us: extra latency of every sync.
+        hangs: syncs neither finish nor fail; see `hang`.
+        flipped: the (name, offset) of synced bytes that `crash` damaged. If recovery needs them, it
+            must refuse the disk. Then call `wipe`.
     """
 
     def __init__(
@@ -126,12 +125,11 @@ class SimDisk:
         self._bytes_per_s = bytes_per_s
         self._capacity_bytes = capacity_bytes
         self._files: dict[str, _File] = {}
-        #: The names that no crash takes, what was done to names since, and how often that was
-        #: ever made durable.
+        #: The durable directory, the operations since, and the count of durable operations.
         self._durable_files: dict[str, _File] = {}
         self._ops: list[_Op] = []
         self._ops_durable = 0
-        #: Crashes, and those that lost what was not synced.
+        #: Counts of all crashes, and of power failures.
         self._life = 0
         self._power = 0
         self._busy_until_us = 0
@@ -263,20 +261,19 @@ class SimDisk:
     # --- faults ------------------------------------------------------------------------------
 
     def hang(self) -> None:
-        """Finish nothing, until `go_on()`.  A crash does not end it."""
+        """Finish no sync until `go_on()`, even after a crash."""
         self.hangs = True
 
     def go_on(self) -> None:
-        """The disk works again, and finishes what it was given, in order."""
+        """Resume, and finish the pending syncs in order."""
         self.hangs = False
         held, self._held = self._held, []
         for request in held:
             self.clock.after(0, self._synced, request)
 
     def crash(self, power: bool = True) -> None:
-        """The node is gone: no callback of before ever comes.  With `power`, the machine is, too:
-        what was not durable is subject to the interface's text and the faults.
-        """
+        """Crash the node: pending callbacks never run. With `power`, unsynced data is also lost or
+        damaged, as the interface and the faults allow."""
         self._life += 1
         if not power:
             return
@@ -294,11 +291,10 @@ class SimDisk:
             self.flip_synced()
 
     def flip_synced(self) -> bool:
-        """Flip one bit of what a sync before the last one of its file made durable; False when
-        there is no such byte.
+        """Flip a bit that was durable before its file's last sync. False if no such bit exists.
 
-        Damage to what the very last sync covered looks like a torn write to every recovery that has
-        nothing later to go by; see `ringleader.storage.wal`.
+        Without later data, recovery cannot tell damage within the last sync from a torn write; see
+        `ringleader.storage.wal`.
         """
         old = [name for name in self.names() if self._files[name].durable_before]
         if not old:
@@ -311,7 +307,7 @@ class SimDisk:
         return True
 
     def wipe(self) -> None:
-        """What an operator does with a lost node before it is added again: an empty disk."""
+        """Erase the disk, as an operator does before adding a lost node again."""
         self._life += 1
         self._power += 1
         self._files = {}
@@ -343,7 +339,7 @@ class SimDisk:
         file.cut = b""
         file.cuts += 1
         file.lost = False
-        file.durable = len(data)  # durable_before stays: what was synced last is still that
+        file.durable = len(data)  # durable_before stays: the last sync is still the same
 
 
 def _apply(files: dict[str, _File], op: _Op) -> None:

@@ -1,8 +1,7 @@
-"""What a simulated group is made of, for each consensus that there is: one row of a table.
+"""A table with the parts of a simulated group for each consensus algorithm.
 
-Everything else in the simulator is the same for all of them.  A core that is to be simulated has
-the attributes that its checker reads: id, term, vote, role, leader, commit, membership, log,
-has_ready, has_lease, rejected.
+The rest of the simulator is shared. A simulated core needs the attributes that its checker reads:
+id, term, vote, role, leader, commit, membership, log, has_ready, has_lease, rejected.
 """
 
 from __future__ import annotations
@@ -29,26 +28,26 @@ from ringleader.sim.invariants import RaftChecker
 from ringleader.sim.paxos_invariants import PaxosChecker
 from ringleader.sim.profiles import Faults, Profile
 
-#: Makes a core of what a node's disk gave back.
+#: Creates a core from a node's recovered state.
 CoreFactory = Callable[[NodeId, Membership, Recovered, Any, int], Any]
 
 
 @dataclass(frozen=True)
 class Family:
-    """One consensus.
+    """One consensus algorithm.
 
     Attributes:
-        name: as a user gives it.
-        messages: the types of its messages, at their numbers in a run's digest.
-        core: makes its cores.
-        draw_config: the nodes' settings, from a generator of random numbers.
-        checker: watches a group of them.
-        states: what a run should reach, in the order in which a report shows it.
-        probe, probe_flag: the message that asks whether a node would elect the sender, and the
-            attribute that tells it from the real thing.
-        transitions: the ways in which the nemesis asks for changes of membership.
-        joint: whether a change of several voters goes by a joint configuration.
-        witnesses: whether a group may have some.
+        name: the name that users give.
+        messages: its message types. The position is the type's number in a run's digest.
+        core: creates its cores.
+        draw_config: draws random settings for the nodes.
+        checker: checks a group's invariants.
+        states: the coverage states that runs should reach, in report order.
+        probe, probe_flag: the type of a pre-vote request, and the attribute that tells it from a
+            real request.
+        transitions: the kinds of membership change that the nemesis requests.
+        joint: whether a change of several voters uses a joint configuration.
+        witnesses: whether a group may have witnesses.
         shared: whether a `RaftGroups` can run it.
     """
 
@@ -99,8 +98,7 @@ def paxos_core(
 
 def _draw_common(profile: Profile, faults: Faults, random: Random) -> dict[str, Any]:
     """Settings that make the rare paths common: small blocks, windows and chunks."""
-    # Without pre-vote the followers of a leader must ignore candidates, and the other way round, or
-    # a node that was removed can disturb the others for ever.
+    # Pre-vote or check-quorum must be on. Otherwise a removed node can disrupt the others forever.
     pre_vote, check_quorum = random.choice(
         ((True, True), (True, True), (True, True), (True, False), (False, True))
     )
@@ -141,21 +139,21 @@ def draw_paxos_config(profile: Profile, faults: Faults, random: Random) -> Paxos
 # Quorum systems are immutable and slow to build, and every node asks for the same ones.
 @lru_cache(maxsize=256)
 def few_commit(voters: tuple[NodeId, ...]) -> QuorumSystem:
-    """Half of the voters, or less, commit an entry; the more it takes to elect."""
+    """At most half of the voters commit an entry, so elections need more."""
     count = max(1, len(voters) // 2)
     return Flexible(voters, replication=count, election=len(voters) + 1 - count, owned_ballots=True)
 
 
 @lru_cache(maxsize=256)
 def few_elect(voters: tuple[NodeId, ...]) -> QuorumSystem:
-    """Half of the voters, or less, elect: two leaders at a time, each with ballots of its own."""
+    """At most half of the voters elect. Two leaders can coexist, each with its own ballots."""
     count = max(1, len(voters) // 2)
     return Flexible(voters, replication=len(voters) + 1 - count, election=count, owned_ballots=True)
 
 
 @lru_cache(maxsize=256)
 def crosses(voters: tuple[NodeId, ...]) -> QuorumSystem:
-    """As `grid`, but a row elects only together with a column: so two elections meet."""
+    """Like `grid`, but an election needs a row and a column, so any two intersect."""
     rows = {4: 2, 6: 2}.get(len(voters))
     if rows is None:
         return few_commit(voters)
@@ -164,7 +162,7 @@ def crosses(voters: tuple[NodeId, ...]) -> QuorumSystem:
 
 @lru_cache(maxsize=256)
 def grid(voters: tuple[NodeId, ...]) -> QuorumSystem:
-    """Columns of two, or of three, commit, and rows elect, where the voters make a rectangle."""
+    """If the voters form a rectangle, columns commit and rows elect."""
     rows = {4: 2, 6: 2}.get(len(voters))
     if rows is None:
         return Majority(voters)

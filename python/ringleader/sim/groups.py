@@ -1,13 +1,12 @@
 """Nodes that run their group in a `RaftGroups`, next to others.
 
-`Hosted` gives one group of a `RaftGroups` the surface of a core, so that the same driver runs it,
-and the cluster's checker watches it as it does any other.  What is new about such a group: it
-rests, its heartbeats are rows in an envelope, and its clock stands still between two looks.
+`Hosted` gives one group of a `RaftGroups` the interface of a core, so the usual driver and checker
+work with it. Unlike a plain core, it quiesces, sends heartbeats as rows of an envelope, and updates
+its clock only when accessed.
 
-`Neighbours` are the other groups of the same nodes.  They have little to do and rest most of the
-time; their disks are in memory and never fail.  They are checked for three things, by the numbers
-of `sim.invariants`: a term has one leader (1), all nodes apply the same (5), and when all is healed
-a command reaches every member (12).
+`Neighbours` are the other groups on the same nodes. They are mostly quiesced, and their in-memory
+disks never fail. Three of `sim.invariants` are checked for them: a term has one leader (1), all
+nodes apply the same commands (5), and after healing a command reaches every member (12).
 """
 
 from __future__ import annotations
@@ -80,14 +79,14 @@ class Hosted:
 
 
 class Neighbours:
-    """The other groups of a cluster's nodes; their members are the first nodes, for ever."""
+    """The other groups on a cluster's nodes. Their members are always the initial nodes."""
 
     def __init__(self, cluster: Cluster) -> None:
         cluster.checker.coverage["groups with neighbours"] += 1
         self.cluster = cluster
         self.members = Membership(cluster.initial.members)
         self.random = Random(f"{cluster.seed}:neighbours")
-        #: Long enough to rest in between.
+        #: Pause between commands, long enough to quiesce.
         self.pause_us: int = 5 * cluster.election_us
         self.quiesce_ticks = self.random.choice((2, cluster.config.election_ticks))
         self._disks: dict[tuple[NodeId, int], MemoryStorage] = {}
@@ -124,7 +123,7 @@ class Neighbours:
         return Hosted(node, groups, self)
 
     def handle(self, node: SimNode, groups: RaftGroups, group: int, ready: Ready) -> None:
-        """Persist and apply what a neighbour has ready."""
+        """Persist and apply a neighbour's `Ready`."""
         violate = self.cluster.checker.violate
         self._disks[node.id, group].write(ready, lambda _: None)
         core = groups[group]
@@ -150,7 +149,7 @@ class Neighbours:
         self.cluster.clock.after(self.random.randrange(2 * self.pause_us), self._propose_one)
 
     def propose(self, group: int) -> None:
-        """Have the group's leader take a command, if there is one."""
+        """Propose a command, if the group has a leader."""
         for node in self.cluster.nodes.values():
             if node.groups is not None and group in node.groups:
                 core = node.groups[group]
@@ -168,7 +167,7 @@ class Neighbours:
         node.driver.pump()
 
     def unsettled(self) -> str:
-        """What is missing for each to be alive on all its members; "" when nothing is."""
+        """Why a group is not yet live on all its members, or ""."""
         self._healed = self._healed or self._commands + 1
         for group in NEIGHBOURS:
             for member in self.members.members:

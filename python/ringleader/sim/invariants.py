@@ -1,15 +1,14 @@
 """Raft's numbered invariants, and the checker that watches every node for them.
 
-From what it sees of a run (`sim.checker`) the checker keeps, for each node, what its log holds and
-what of it is durable, and for the whole group one ledger of what is committed.  Every check costs a
-constant for each entry that changed and nothing for the others: no log is ever read again.
+The checker observes a run (`sim.checker`). It keeps each node's log and its durable part, and one
+ledger of the group's committed entries. Every check takes constant time per changed entry. No log
+is read twice.
 
-How one log is compared with all others in a constant: entries of one term come from one leader,
-which appends them in order, so every log that holds any of them holds a run that begins at the same
-index, after an entry of the same term.  The checker keeps that run for each term; a log that agrees
-with it entry by entry, and at its first entry with the term before, agrees with every other log
-that does (log matching, by induction).  Then two logs that hold the same term at one index are
-equal up to it, and all that remains compares two integers.
+Logs are compared in constant time as follows. One leader appends all entries of a term, in order.
+So in every log they form a run that starts at the same index, after an entry of the same term. The
+checker keeps that run for each term, and compares each new entry and the preceding term with it.
+Logs that match the runs match each other (log matching, by induction). Two logs with the same term
+at an index are then equal up to it, so all other checks compare two integers.
 """
 
 from __future__ import annotations
@@ -154,17 +153,15 @@ class _Run:
 
 
 class Shadow(BaseShadow):
-    """What the checker knows of one node; see `BaseShadow`.
+    """The checker's record of one node; see `BaseShadow`.
 
-    words           the log that the node has in memory, as far as it was handed to the disk; by
-                    index, words[0] = 0.  Advanced by `wrote`.  Invariant: it equals the ledger
-                    up to the node's commit index.
-    durable         the same for the disk.  Advanced by `synced`.
-    pending         (ready, first, words, index of a snapshot).
-    configs         (index, membership), ascending: the configurations in `words`.
-    bare            it is a witness, or was one: its log has no payloads.
-    offered         (term, index) of the last entry that it was ever sent, as far as that may still
-                    be under way.
+    words       the log as handed to the disk, by index; words[0] = 0. Advanced by `wrote`.
+                Invariant: it equals the ledger up to the node's commit index.
+    durable     the log as confirmed by the disk. Advanced by `synced`.
+    pending     (ready, first, words, index of a snapshot).
+    configs     (index, membership), ascending: the configurations in `words`.
+    bare        the node is or was a witness, so its log has no payloads.
+    offered     (term, index) of the last entry sent to it, which may still be in flight.
     """
 
     __slots__ = ("bare", "configs", "durable", "offered", "words")
@@ -179,15 +176,15 @@ class Shadow(BaseShadow):
 
 
 def _end(words: list[int]) -> tuple[int, int]:
-    """(term, index) of the last entry: whose is higher wins an election (§5.4.1)."""
+    """(term, index) of the last entry. The higher pair wins an election (§5.4.1)."""
     return words[-1] & _TERM, len(words) - 1
 
 
 def intersect(one: Membership, other: Membership, apart: int = 1) -> bool:
     """Whether every quorum of `one` shares a voter with every quorum of `other`.
 
-    Two quorums always meet when one half of the two configurations is the same set of voters; two
-    majorities also when two of their halves differ in a single voter, which is `apart`.
+    Quorums always intersect if the configurations share a half with the same voters. Majorities
+    also intersect if the halves differ in one voter. `apart` is the allowed difference.
     """
     return any(
         len({*mine} ^ {*theirs}) <= apart
@@ -222,7 +219,7 @@ class RaftChecker(Checker[Shadow]):
         self._systems: dict[tuple[NodeId, ...], QuorumSystem] = {}
         #: Term -> voter -> whom it voted for, durably.
         self.grants: dict[int, dict[NodeId, NodeId]] = {}
-        #: (term, candidate) -> who said that it would vote for it.
+        #: (term, candidate) -> the nodes that granted a pre-vote.
         self.pre_grants: dict[tuple[int, NodeId], set[NodeId]] = {}
         self._sent |= {
             RequestVote: self._sent_request_vote,
@@ -243,8 +240,7 @@ class RaftChecker(Checker[Shadow]):
     def _is_quorum(
         self, membership: Membership, holds: Container[NodeId], *, elects: bool = False
     ) -> bool:
-        """Whether those in `holds` can elect, or commit, by the voters and by the outgoing ones
-        (§6)."""
+        """Whether `holds` can elect, or commit, among both voters and outgoing voters (§6)."""
         for voters in (membership.voters, membership.outgoing):
             if not voters:
                 continue
@@ -264,8 +260,8 @@ class RaftChecker(Checker[Shadow]):
         self.shadow(node).bare = True
 
     def has_successor(self, left: Iterable[NodeId]) -> bool:
-        """Whether one of those in `left` that store payloads has a log at least as long as that of
-        every witness among them, whatever is under way to it: then it can lead them."""
+        """Whether a full replica in `left` can lead. Its log must be at least as up to date as that
+        of every witness in `left`, counting entries in flight to the witness."""
         shadows = [self.shadow(node) for node in left]
         most = max((max(s.offered, _end(s.durable)) for s in shadows if s.bare), default=(0, 0))
         return any(_end(s.durable) >= most for s in shadows if not s.bare)
@@ -273,7 +269,7 @@ class RaftChecker(Checker[Shadow]):
     def configurations(self) -> Iterable[Membership]:
         return [shadow.configs[-1][1] for shadow in self.shadows.values() if shadow.configs]
 
-    # --- lives -------------------------------------------------------------------------------
+    # --- restarts ----------------------------------------------------------------------------
 
     def started(
         self, node: NodeId, core: Any, hard_state: HardState, snapshot: Snapshot | None, log: Any
@@ -287,7 +283,7 @@ class RaftChecker(Checker[Shadow]):
         words = self.ledger[: base + 1]
         if last > base:
             words += log.terms.tolist()
-        # What was durable and is not about to be replaced by a write under way is still there.
+        # Durable entries must survive, unless a pending write replaces them.
         kept = len(s.durable) - 1
         for _, first, replaced, _ in s.pending:
             if replaced is not None:
@@ -308,7 +304,7 @@ class RaftChecker(Checker[Shadow]):
         if last > base:
             items = [(index, bytes(log[index])) for index in range(base + 1, last + 1)]
             self._check_run(s, base + 1, words[base + 1 :], items)
-            skip = snapshot_index - base  # what the snapshot covers is in its membership
+            skip = snapshot_index - base  # the snapshot's membership covers these entries
             self._note_configs(s, snapshot_index + 1, words[snapshot_index + 1 :], items[skip:])
         if hard_state.vote is not None:  # it may have become durable without being confirmed
             self.grants.setdefault(hard_state.term, {})[node] = hard_state.vote
@@ -393,7 +389,7 @@ class RaftChecker(Checker[Shadow]):
                 )
 
     def _check_controls(self, s: Shadow, run: _Run, offset: int) -> None:
-        """The leader appended entries: are any of them configurations, and allowed (8)?"""
+        """Check the configurations among a leader's new entries (invariant 8)."""
         for place in range(offset, len(run.words)):
             if not run.words[place] & CONTROL_BIT:
                 continue
@@ -437,9 +433,9 @@ class RaftChecker(Checker[Shadow]):
     def _note_configs(
         self, s: Shadow, first: int, words: list[int], items: list[tuple[int, bytes]]
     ) -> None:
-        """Keep the configurations of a node's log as its entries from `first` on are replaced."""
+        """Update a node's configurations when its entries from `first` on are replaced."""
         configs = s.configs
-        s.membership = None  # what is in force is looked at again
+        s.membership = None  # check the active membership again
         while configs and configs[-1][0] >= first:
             configs.pop()
         if max(words, default=0) & CONTROL_BIT:
@@ -450,7 +446,7 @@ class RaftChecker(Checker[Shadow]):
     # --- the disk ----------------------------------------------------------------------------
 
     def died(self, node: NodeId, core: Any) -> None:
-        """A node died within a step: a leader's new entries may have left before it had them."""
+        """A node died within a step. A leader may have sent entries before writing them."""
         s = self.shadows[node]
         first = len(s.words)
         if core.role == "leader" and first <= core.log.last:
@@ -540,7 +536,7 @@ class RaftChecker(Checker[Shadow]):
 
     def _sent_request_vote(self, s: Shadow, core: Any, message: RequestVote) -> None:
         term = message.term
-        # Later, it may wait for the disk while another is followed already.
+        # The node may have become a follower while the request waited for the disk.
         stands = core.role == ("pre-candidate" if message.pre else "candidate")
         if stands and core.term == term - message.pre and not core.has_ready:
             last = len(s.words) - 1
@@ -556,7 +552,7 @@ class RaftChecker(Checker[Shadow]):
             return
         if term > s.durable_term:
             self._not_durable(s, message)
-        # If it stands in a later term by now, it will never lead this one.
+        # If the node is in a later term by now, it will never lead this one.
         if term == s.durable_term and self.grants.get(term, {}).get(s.id) != s.id:
             self.violate(6, s.id, f"sends {message!r}; its own vote is not durable")
         self.coverage["votes asked for"] += 1
@@ -586,7 +582,7 @@ class RaftChecker(Checker[Shadow]):
             return
         voters = self.grants.setdefault(term, {})
         if term < s.durable_term:
-            # What is durable came later in the same write: it will never vote in `term` again.
+            # The same write made a later term durable, so it never votes in `term` again.
             voters.setdefault(s.id, message.to)
         if voters.get(s.id) != message.to:
             self.violate(
@@ -690,7 +686,7 @@ class RaftChecker(Checker[Shadow]):
         elif message.offset:
             self.coverage["snapshot chunks confirmed"] += 1
 
-    # --- what the node says of itself --------------------------------------------------------
+    # --- the node's state --------------------------------------------------------------------
 
     def after(self, node: NodeId, core: Any) -> None:
         s = self.shadows[node]
@@ -762,7 +758,7 @@ class RaftChecker(Checker[Shadow]):
         # A leader that is not in the configuration it commits stops leading at once.
         is_leader = core.role == "leader" or s.leads == core.term > 0
         if core.has_ready and not is_leader:
-            return  # looked at again once its log was handed to the disk
+            return  # checked again once its log is handed to the disk
         if commit >= len(words):
             self.violate(7, s.id, f"commits {commit}; its log ends at {len(words) - 1}")
         s.commit = commit
@@ -809,7 +805,7 @@ class RaftChecker(Checker[Shadow]):
             self.violate(4, s.id, f"commits {commit}, but its entry {begin - 1} is another")
         ledger += words[begin : commit + 1]
         self.committed[core.term] = commit
-        # An answer that was under way can complete a commitment after the next leader's election.
+        # A reply in flight can commit an entry after the next leader's election.
         for other in shadows.values():
             if other.leads > core.term and (
                 commit >= len(other.words) or other.words[commit] != word

@@ -1,8 +1,8 @@
-"""Is a history of concurrent calls one that a single copy could have given?
+"""Check whether a history of concurrent calls is linearizable.
 
-A history is linearizable (Herlihy and Wing 1990) if every operation can be thought to take effect
-at one moment between its call and its return, so that all results are those of one copy that
-does one thing after another.
+A history is linearizable (Herlihy and Wing 1990) if every operation appears to take effect at one
+moment between its call and its return. All results are then those of a single copy that runs the
+operations one at a time.
 
     history = [
         Operation("a", "x", ("set", 1), None, invoked=0, returned=4),
@@ -11,22 +11,20 @@ does one thing after another.
     verdict = check(history, RegisterModel())
     verdict.ok, verdict.key, verdict.explanation
 
-How.  Keys are independent, so each is checked alone (Herlihy and Wing, theorem 1: linearizability
-is local).  For one key the search is Wing and Gong's (1993) with Lowe's improvements ("Testing for
-linearizability", 2017): go through the returns in order of time, depth first; an operation takes
-effect no earlier than some return needs it (just in time); and no *configuration* (next return,
-state, open operations that took effect) is tried twice.  Beyond that:
+Each key is checked separately, since linearizability is local (Herlihy and Wing, theorem 1). The
+search is Wing and Gong's (1993) with Lowe's improvements ("Testing for linearizability", 2017). It
+visits the returns in time order, depth first. An operation takes effect only when a return needs
+it. No *configuration* (next return, state, open operations that took effect) is tried twice. Three
+more rules prune the search:
 
-  - An open operation that only read, and whose result fits, takes effect at once: nothing that
-    could follow is lost.  So concurrent reads do not multiply the search.
-  - An operation whose outcome is unknown never has to take effect.  Of two configurations that
-    differ in those only, the one that has used fewer of them can do whatever the other can, and
-    the other is dropped.  Of equal ones the first to be called is used first.
-  - A model may know more: that nobody who is still to come can tell one value from another
-    (`asks`, `blurred`), or that a state cannot become one that somebody saw (`becoming`).
+  - An open read whose result fits takes effect at once. This excludes no solution, and concurrent
+    reads do not multiply the search.
+  - An operation with an unknown outcome never has to take effect. If two configurations differ only
+    in such operations, the one that used more is dropped. Equal operations are used in call order.
+  - A model may know that no later operation can tell two values apart (`asks`, `blurred`), or that
+    a state cannot lead to an observed state (`becoming`).
 
-The problem is NP-complete: the search stops after a number of steps, and then says "unknown",
-which is not ok.
+The problem is NP-complete. After `steps_max` steps the verdict is "unknown", which is not ok.
 """
 
 from __future__ import annotations
@@ -65,24 +63,24 @@ class _Mark:
 
 #: The result of an operation that may take effect at any time after its call, or never.
 UNKNOWN: Final = _Mark("UNKNOWN")
-#: The result of an operation that took effect and returned, whatever it returned.
+#: The result of an operation that took effect and returned. It matches any value.
 ANY: Final = _Mark("ANY")
-#: A value that nobody asks for.
+#: Stands for a value that no operation asks for.
 BLUR: Final = _Mark("BLUR")
 
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """What a client called, and what came back.
+    """A client's call and its result.
 
     Attributes:
-        client: who called.
-        key: what it was called on; operations on different keys do not concern each other.
-        call: what the model's `apply` takes.
-        result: what came back, `ANY` or `UNKNOWN`.
-        invoked: when it was called.
-        returned: when the client had the result, in the same unit; None: it never had one, and
-            the outcome is unknown whatever `result` says.
+        client: the caller.
+        key: the key of the call. Operations on different keys are independent.
+        call: the argument for the model's `apply`.
+        result: the returned value, `ANY` or `UNKNOWN`.
+        invoked: time of the call.
+        returned: time of the return, in the same unit. If None, the outcome is unknown and `result`
+            is ignored.
     """
 
     client: Any
@@ -105,42 +103,40 @@ class Operation:
 
 
 class Model(ABC):
-    """One copy of what a key holds, doing one call after another.  States hash and compare."""
+    """The sequential specification of one key. States must be hashable."""
 
     #: The state before the first call.
     initial: Any = None
 
     @abstractmethod
     def apply(self, state: Any, call: Any) -> tuple[Any, Any]:
-        """The state after `call` and its result; depends on nothing else."""
+        """The state after `call`, and its result. Must be a pure function."""
 
     def is_read(self, call: Any, result: Any) -> bool:
-        """Whether `call`, where it gives this result (ANY, UNKNOWN: whatever it gives), leaves
-        every state as it is.  False is always safe, and slower.
-        """
+        """Whether `call` changes no state when it gives this result (ANY, UNKNOWN: any result).
+        False is always safe, but slower."""
         return False
 
-    # What follows narrows the search; the answers given here are always safe.
+    # The methods below prune the search. Their defaults are always safe.
 
     def asks(self, call: Any, result: Any) -> Iterable[Hashable] | None:
-        """The values for which alone this operation could have gone otherwise; None: for any.
+        """The only values that this operation can tell from others. None means all values.
 
-        Only asked of models whose `blurred` says something.
+        Called only if `blurred` returns something other than None.
         """
         return None
 
     def blurred(self, call: Any) -> tuple[Hashable, Any] | None:
-        """The value that `call` leaves if it changes the state, and the same call with `BLUR` for
-        that value, for when nobody asks for it any more; None: the call is no such one.
-        """
+        """The value that `call` writes, and the same call with `BLUR` in its place; or None. The
+        search uses that call once no operation asks for the value."""
         return None
 
     def becoming(
         self, operations: Sequence[Operation]
     ) -> tuple[Callable[[Any, Any], bool], Callable[[Operation], Any]] | None:
-        """Where some states cannot become others: whether one can, by these calls, become (or is)
-        another; and which state an operation with a known result was done on (`ANY`: no telling).
-        """
+        """Two functions, if some states cannot lead to others. The first tells whether a state
+        equals another, or can reach it by these calls. The second returns the state that an
+        operation with a known result saw, or `ANY`."""
         return None
 
 
@@ -154,7 +150,7 @@ class RegisterModel(Model):
         ("append", tail)    the length of the value with `tail` at its end (absent: `tail` alone)
         ("delete",)         whether there was a value
 
-    Values hash and compare; those appended to are str, bytes or tuples.
+    Values must be hashable. `append` needs str, bytes or tuples.
     """
 
     def __init__(self, initial: Any = None) -> None:
@@ -204,7 +200,7 @@ class RegisterModel(Model):
 
 
 def _begins(state: Any, later: Any) -> bool:
-    """Where values only grow, each is the beginning of those after it."""
+    """If values only grow, each is a prefix of the later ones."""
     if state is None or state == later:
         return True
     grows = isinstance(later, str | bytes | tuple) and isinstance(state, str | bytes | tuple)
@@ -223,11 +219,11 @@ class Verdict:
     """What `check` found.
 
     Attributes:
-        outcome: "unknown" when the search gave up on a key and no other key was found wrong.
-        key: the key that is wrong or unknown; None when all are linearizable.
-        explanation: for a person; empty when all keys are linearizable.
-        operation: where the outcome is "not linearizable", the one that cannot be placed.
-        steps: calls tried on the model, of all keys.
+        outcome: "unknown" if the search gave up on a key and no other key failed.
+        key: the key that failed or is unknown. None if all are linearizable.
+        explanation: readable text. Empty if all keys are linearizable.
+        operation: the operation that cannot be placed, if the outcome is "not linearizable".
+        steps: number of calls tried on the model, over all keys.
     """
 
     outcome: Outcome
@@ -251,19 +247,19 @@ def check(
     *,
     steps_max: int = LINEARIZABILITY_STEPS_MAX,
 ) -> Verdict:
-    """Whether the history is linearizable, each key for itself.
+    """Check whether the history is linearizable, key by key.
 
     An operation precedes another if it returned before the other was called; at equal times they
     count as concurrent.
 
     Args:
-        history: in any order.
-        model: what every key is.
+        history: the operations, in any order.
+        model: the specification of each key.
         steps_max: calls tried on the model for one key, after which that key is "unknown".
 
     Returns:
-        The first key, in the order of the history, that is not linearizable; else the first one
-        that is unknown; else that all are linearizable.
+        The verdict for the first key in the history that is not linearizable, or else for the first
+        unknown key. Otherwise "linearizable".
 
     Raises:
         SettingError: an operation returned before it was called.
@@ -299,8 +295,8 @@ def check(
 
 
 def _plainly(failed: _Search) -> _Search:
-    """The same search without looking ahead, which fails at the operation that it is about; or
-    the one that failed, where that takes much longer."""
+    """Repeat the search without lookahead, so that it fails at the guilty operation. If that takes
+    much longer, return `failed`."""
     if failed.can_become is None:
         return failed
     steps_max = min(failed.steps_max, 4 * failed.steps + _STEPS_TO_EXPLAIN)
@@ -317,14 +313,14 @@ class _OutOfStepsError(Exception):
     """The search has used up its steps."""
 
 
-#: What took effect, newest first: (index of the operation, the chain before it).
+#: Linked list of the operations that took effect, newest first: (index, rest).
 _Chain: TypeAlias = "tuple[int, _Chain] | None"
-#: (state, open known operations that took effect, unknown ones that did, the chain).  The sets are
-#: bits: of a known operation its slot, which is free again after its return, so that the numbers
-#: stay small; of an unknown one its rank among the unknown.
+#: (state, open known operations that took effect, unknown ones that did, chain). The sets are bit
+#: masks. A known operation's bit is its slot, which is reused after its return to keep masks small.
+#: An unknown operation's bit is its rank among the unknown.
 _Configuration: TypeAlias = tuple[Any, int, int, _Chain]
 
-#: So many more, and four times as many as were needed, to find the operation to blame.
+#: Steps allowed for finding the guilty operation, on top of 4 times those of the failed search.
 _STEPS_TO_EXPLAIN: Final = 20_000
 _NEVER_FADES: Final = 2**62
 #: How many states and operations an explanation shows.
@@ -337,8 +333,8 @@ class _Return:
     """A return, in order of time.
 
     Attributes:
-        index: the operation's.
-        bit: of its slot.
+        index: index of the operation.
+        bit: bit of its slot.
         open: (bit, index) of every known operation that was called and has not returned, this
             one first.
         unknown_count: how many operations of unknown outcome have been called.
@@ -352,16 +348,16 @@ class _Return:
 
 @final
 class _Tried:
-    """Configurations that need no second look, of one return."""
+    """The configurations already tried for one return."""
 
     __slots__ = ("_sets",)
 
     def __init__(self) -> None:
-        # (state, known) -> sets of unknown operations, none of which holds another.
+        # (state, known) -> sets of unknown operations. No set contains another.
         self._sets: dict[tuple[Any, int], list[int]] = {}
 
     def is_new(self, state: Any, known: int, unknown: int) -> bool:
-        """Whether none as good was tried; this one is from now on."""
+        """Record a configuration. Return False if one at least as good was tried."""
         sets = self._sets.get((state, known))
         if sets is None:
             self._sets[state, known] = [unknown]
@@ -376,7 +372,7 @@ class _Tried:
 
 @final
 class _Search:
-    """One key."""
+    """The search for one key."""
 
     def __init__(self, operations: Sequence[Operation], model: Model, steps_max: int) -> None:
         kept = [op for op in operations if op.is_known or not model.is_read(op.call, UNKNOWN)]
@@ -387,11 +383,10 @@ class _Search:
         self.unknown = [i for i, op in enumerate(self.operations) if not op.is_known]
         self.is_read = [model.is_read(op.call, op.result) for op in self.operations]
         self.returns = self._returns()
-        # After which return nobody asks for the value that an operation leaves, and the call to
-        # do instead.
+        # Per operation: the last return that asks for its value, and the call to use afterwards.
         self.fades, self.faded_calls = self._fading()
-        # Of each return: the states that coming ones were done on, each with its bit where it is
-        # open already, for then it may have been done; up to the first that is not open.
+        # Per return: the states that later operations saw, up to the first that is not open. An
+        # open operation may have taken effect already, so its bit is included.
         self.can_become: Callable[[Any, Any], bool] | None = None
         self.ahead: list[list[tuple[Any, int]]] = []
         if becoming := model.becoming(self.operations):
@@ -453,7 +448,7 @@ class _Search:
 
     def _ahead(self, seen: Callable[[Operation], Any]) -> list[list[tuple[Any, int]]]:
         ahead: list[list[tuple[Any, int]]] = []
-        coming: list[int] = []  # that tell, the next to return last
+        coming: list[int] = []  # operations that saw a state; the next to return is last
         for due in reversed(self.returns):
             if seen(self.operations[due.index]) is not ANY:
                 coming.append(due.index)
@@ -469,8 +464,8 @@ class _Search:
     def run(self) -> bool:
         """Whether all known operations can be placed.
 
-        Each level of the stack gives, one by one, what may follow a configuration; leaving a
-        level undoes it, since states are values.
+        Each stack level yields the successors of a configuration. States are values, so
+        backtracking only pops a level.
         """
         returns, last, is_read = self.returns, len(self.returns), self.is_read
         tried: dict[int, _Tried] = {}
@@ -519,10 +514,9 @@ class _Search:
         self.steps += 1
 
     def _following(self, at: int, begin: _Configuration) -> Iterator[_Configuration]:
-        """Every configuration in which the operation that is due has taken effect, last of all.
+        """Every configuration in which the due operation is the last to take effect.
 
-        Those that use fewer unknown operations come first, so that those which use more to the
-        same end are known to be worse.
+        Configurations with fewer unknown operations come first, so worse ones can be pruned.
         """
         operations, apply = self.operations, self.model.apply
         fades, faded_calls, is_read = self.fades, self.faded_calls, self.is_read
@@ -565,7 +559,7 @@ class _Search:
                 level += self._by_one_unknown(at, configuration)
 
     def _by_one_unknown(self, at: int, configuration: _Configuration) -> Iterator[_Configuration]:
-        """What one more operation of unknown outcome makes of it."""
+        """The configurations after one more operation of unknown outcome."""
         state, known, unknown, chain = configuration
         alike = set()
         for rank in range(self.returns[at].unknown_count):
@@ -584,7 +578,7 @@ class _Search:
                 yield after, known, unknown | bit, (index, chain)
 
     def _is_hopeful(self, at: int, state: Any, known: int) -> bool:
-        """Whether the state can still become what those that are to come have seen."""
+        """Whether the state can still reach the states that later operations saw."""
         if self.can_become is None:
             return True
         for seen, bit in self.ahead[at]:
@@ -592,14 +586,14 @@ class _Search:
                 return False
         return True
 
-    # --- what to tell a person -------------------------------------------------------------------
+    # --- explanations ----------------------------------------------------------------------------
 
     def culprit(self) -> Operation:
-        """The operation that no order of the others has room for."""
+        """The operation that fits in no order of the others."""
         return self.operations[self.returns[self.furthest].index]
 
     def explained(self) -> str:
-        """Where the search came to its end: the furthest return, and the ways to it."""
+        """Describe the furthest return that the search reached, and the paths to it."""
         due = self.returns[self.furthest]
         op = self.operations[due.index]
         gave_up = self.steps >= self.steps_max

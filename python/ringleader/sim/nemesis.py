@@ -1,12 +1,12 @@
-"""What goes wrong when: the faults of a run as an explicit list, and how each is done.
+"""Schedule and inject the faults of a run.
 
-The list is drawn before the run begins, from the seed and the set of faults alone.  A decision says
-what happens and when; whatever else it needs (which node, which side of a partition) it draws when
-its time comes, from a generator of its own.  So any part of the list can be run without the rest,
-which is how a failure is shrunk: leaving out decision 17 does not change what decision 40 draws.
+The schedule is drawn before the run, from only the seed and the set of faults. A decision gives a
+fault's kind and time. It draws its details, such as the node, from its own generator when it
+starts. So any subset of the schedule can run, which shrinking needs: dropping decision 17 does not
+change the draws of decision 40.
 
-Faults that strike single messages and syncs (loss, reordering, torn writes) are rates, not
-decisions; they belong to the set of faults.
+Faults of single messages and syncs (loss, reordering, torn writes) are not decisions. They are
+rates in the set of faults.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from ringleader.sim.profiles import Faults
 if TYPE_CHECKING:
     from ringleader.sim.cluster import Cluster, SimNode
 
-#: Nodes that a group may have at a time, and that it may ever have.
+#: Maximum number of nodes at one time, and over a whole run.
 MEMBERS_MAX = 7
 NODES_EVER_MAX = 40
 
 
 class Decision(NamedTuple):
-    """At `at_us`, `kind` begins; it ends `lasts_us` later, where it has an end."""
+    """A fault of this `kind` starts at `at_us`. If it has an end, it lasts `lasts_us`."""
 
     number: int
     at_us: int
@@ -42,7 +42,7 @@ class Decision(NamedTuple):
 
 
 def schedule(seed: int, faults: Faults, until_us: int) -> list[Decision]:
-    """Every decision of a run, numbered in the order of their times."""
+    """All decisions of a run, numbered in time order."""
     network, crash, disk, clock = faults.network, faults.crash, faults.disk, faults.clock
     membership = faults.membership
     none = (0, 0)
@@ -87,7 +87,7 @@ class Nemesis:
     def __init__(self, cluster: Cluster, decisions: Collection[Decision]) -> None:
         self.cluster = cluster
         self.decisions = decisions
-        #: Of each partition in force, by its decision: what is cut, (sources, targets).
+        #: Decision number -> the (sources, targets) that its active partition cuts.
         self._cuts: dict[int, list[tuple[list[NodeId], list[NodeId]]]] = {}
         self._clogs: dict[tuple[NodeId, NodeId], int] = {}
         self._healed = False
@@ -95,7 +95,7 @@ class Nemesis:
             cluster.clock.at(max(decision.at_us, cluster.clock.now_us), self._begin, decision)
 
     def heal(self) -> None:
-        """No more faults; what is broken is mended."""
+        """End all faults, and start no more."""
         self._healed = True
         cluster = self.cluster
         cluster.network.heal()
@@ -123,7 +123,7 @@ class Nemesis:
         )
 
     def _some(self, random: Random, *, up: bool = True) -> SimNode | None:
-        """A node, the leader more often than others."""
+        """A random node, with a bias towards the leader."""
         nodes = [node for node in self.cluster.nodes.values() if node.up == up and not node.lost]
         if not nodes:
             return None
@@ -143,7 +143,7 @@ class Nemesis:
         one_way = random.random() < faults.asymmetric_rate
         shape = random.choice((0, 0, 0, 1, 1, 2, 3, 4))
         cuts: list[tuple[list[NodeId], list[NodeId]]] = []
-        if shape == 0:  # one node alone, the leader for choice
+        if shape == 0:  # one node alone, preferably the leader
             node = cluster.leader() if random.random() < 0.6 else self._some(random)
             alone = [node.id] if node is not None else nodes[:1]
             others = [other for other in nodes if other not in alone]
@@ -183,7 +183,7 @@ class Nemesis:
     def _mend(self, number: int) -> None:
         for sources, targets in self._cuts.pop(number):
             self.cluster.network.mend(sources, targets)
-        for cuts in self._cuts.values():  # what others cut stays cut
+        for cuts in self._cuts.values():  # other partitions stay
             for sources, targets in cuts:
                 self.cluster.network.cut(sources, targets)
 
@@ -212,7 +212,7 @@ class Nemesis:
         self._end(network.set_faults, decision, faults)
 
     def _burst(self, decision: Decision, random: Random) -> None:
-        """Many commands at once: should their leader be cut off, it has a long tail of its own."""
+        """Propose many commands at once, so an isolated leader gets a long uncommitted tail."""
         node = self._some(random)
         if node is not None:
             self.cluster.workload.burst(node, random)
@@ -238,14 +238,14 @@ class Nemesis:
         for node in victims:
             node.power = power
             if random.random() < 0.5:
-                # Somewhere inside of what it does next: between two of persist, send and apply.
+                # Crash within a coming event, between persist, send and apply.
                 node.fuse = random.randrange(1, 12)
                 node.fuse_down_us = decision.lasts_us
             else:
                 cluster.crash(node, decision.lasts_us)
 
     def _stall(self, decision: Decision, random: Random) -> None:
-        """A disk on which every sync takes long, so that much is under way at any time."""
+        """Slow down a disk's syncs, so that many writes are pending."""
         node = self._some(random)
         if node is not None:
             node.disk.slow_us = random.randrange(1, 2 * self.cluster.election_us)
@@ -260,8 +260,7 @@ class Nemesis:
             self._end(setattr, decision, node.disk, "full", False)
 
     def _hang(self, decision: Decision, random: Random) -> None:
-        """A disk that neither finishes anything nor fails, for a while or, if it is the only one,
-        perhaps until all is healed."""
+        """Hang a disk for a while. If no other disk hangs, this may last until healing."""
         node = self._some(random)
         if node is None or node.disk.hangs:
             return
@@ -272,8 +271,8 @@ class Nemesis:
             self._end(node.disk.go_on, decision)
 
     def _flip(self, decision: Decision, random: Random) -> None:
-        """A bit of what was durable turns: the node is lost, if it reads it.  Never so many that a
-        configuration has no quorum left."""
+        """Flip a durable bit. The node is lost if it reads the bit. Every configuration keeps a
+        quorum."""
         cluster = self.cluster
         node = self._some(random)
         if node is None or not cluster.may_lose(node.id):
@@ -284,8 +283,7 @@ class Nemesis:
             cluster.checker.coverage["durable bits flipped"] += 1
 
     def _lose(self, decision: Decision, random: Random) -> None:
-        """A disk is lost with all on it.  Its machine comes back as a new member, in the place of
-        the old one: nobody who forgot what it had said may speak for it."""
+        """Erase a disk. The node has forgotten its votes, so a new member replaces it."""
         cluster = self.cluster
         node = self._some(random)
         if node is not None and cluster.may_lose(node.id):
@@ -293,7 +291,7 @@ class Nemesis:
             self._end(self._replace, decision, node.id)
 
     def _replace(self, lost: NodeId) -> None:
-        """Ask the leader for it, until it is done."""
+        """Ask the leader to replace a lost node, and retry until done."""
         cluster = self.cluster
         leader = cluster.leader()
         if leader is not None:
@@ -319,7 +317,7 @@ class Nemesis:
     def _drift(self, decision: Decision, random: Random) -> None:
         most = self.cluster.faults.clock.drift_ppm_max
         for node in self.cluster.nodes.values():
-            # The extremes are the worst, and what a bound is about.
+            # Prefer the extreme rates, which test the bound.
             node.clock.set_rate(random.choice((-most, most, random.randint(-most, most))))
 
     def _jump(self, decision: Decision, random: Random) -> None:
@@ -332,7 +330,7 @@ class Nemesis:
         if node is not None and node.ticker is not None:
             node.ticker.late_us = decision.lasts_us
 
-    # --- what operators do -------------------------------------------------------------------
+    # --- operator actions --------------------------------------------------------------------
 
     def _snapshot(self, decision: Decision, random: Random) -> None:
         node = self._some(random)
@@ -352,9 +350,7 @@ class Nemesis:
             leader.transfer(random.choice(voters))
 
     def _change(self, decision: Decision, random: Random) -> None:
-        """Changes of membership: one, several in a hurry, or one as soon as there is another
-        leader.
-        """
+        """Change the membership: once, several times quickly, or right after the next election."""
         clock = self.cluster.clock
         tick_us = self.cluster.profile.tick_us
 

@@ -1,18 +1,18 @@
 """The network between simulated nodes.
 
-Each ordered pair of nodes has a `Link`.  A message that is sent takes a latency from its link's
-distribution and arrives in the order of its link, unless
+Each ordered pair of nodes has a `Link`. A message draws its latency from the link's distribution
+and arrives in order, unless
 
     it is lost              `loss_rate`, or the link is cut (partitions cut one direction or both)
     it arrives twice        `duplicate_rate`: the second one out of order
-    it is overtaken         `reorder_rate`: it leaves the order of its link
-    its link is clogged     it waits, and comes out with all the others when the clog is gone
+    it is overtaken         `reorder_rate`: it arrives out of order
+    its link is clogged     it waits until the link is unclogged
     an end of it is slow    every message from and to a slow node takes longer
 
-What is under way when a link is cut or a node crashes is still delivered: to the restarted node, as
-in real networks, if it is up by then; a node that is down loses what arrives.
+Messages in flight are still delivered after a link is cut or a node crashes. As in real networks, a
+restarted node receives them. A node that is down loses them.
 
-Messages are handed over as the objects they are: nobody may change one that was sent.
+Messages are not copied. Never change one after sending it.
 """
 
 from __future__ import annotations
@@ -31,8 +31,7 @@ Receive = Callable[[Any], object]
 
 
 class Counters:
-    """What became of the messages: sent + duplicated = delivered + lost + cut + down + under
-    way."""
+    """Message counts: sent + duplicated = delivered + lost + cut + down + in flight."""
 
     __slots__ = (
         "clogged",
@@ -69,8 +68,8 @@ class Counters:
 class Link:
     """One direction between two nodes.
 
-    last_us     when the latest message in order arrives.  Invariant: never goes back.
-    clog        what waits in the clog: (arrival without it, message); None when there is none.
+    last_us     arrival time of the latest in-order message. Invariant: never decreases.
+    clog        the waiting (normal arrival time, message) pairs. None if not clogged.
     """
 
     __slots__ = ("clog", "cut", "extra_us", "last_us", "source", "table", "target")
@@ -86,7 +85,7 @@ class Link:
 
 
 class Port:
-    """A node's way into the network: the `Transport` of its driver."""
+    """A node's access to the network: the `Transport` of its driver."""
 
     __slots__ = (
         "_bits",
@@ -151,10 +150,10 @@ class Network:
     """All links of a cluster.
 
     Args:
-        clock: the run's.
-        random: where every draw comes from; nothing else may draw from it.
+        clock: the run's clock.
+        random: the source of all draws. Do not share it.
         profile: the latencies between datacenters.
-        faults: what happens to single messages.
+        faults: the faults of single messages.
     """
 
     def __init__(
@@ -162,7 +161,7 @@ class Network:
     ) -> None:
         self.clock = clock
         self.counters = Counters()
-        #: Which nodes are in which datacenter.
+        #: The datacenter of each node.
         self.dcs: dict[NodeId, str] = {}
         self._random = random
         self._profile = profile
@@ -183,7 +182,7 @@ class Network:
         """A new node in a datacenter of the profile.  It is down until `attach`.
 
         Raises:
-            SettingError: it is there already, or the profile has no such datacenter.
+            SettingError: the node exists, or the profile has no such datacenter.
         """
         if node in self._links:
             raise SettingError(f"node {node!r} is in the network already")
@@ -195,11 +194,11 @@ class Network:
         return Port(self, node)
 
     def attach(self, node: NodeId, receive: Receive) -> None:
-        """The node is up: what arrives is given to `receive`."""
+        """Mark the node up, and pass its messages to `receive`."""
         self._receivers[node] = receive
 
     def detach(self, node: NodeId) -> None:
-        """The node is down: what arrives is lost, until `attach`.  What it sent travels on."""
+        """Drop messages to the node until `attach`. Messages from it stay in flight."""
         self._receivers.pop(node, None)
 
     def link(self, source: NodeId, target: NodeId) -> Link:
@@ -219,11 +218,11 @@ class Network:
     # --- faults ------------------------------------------------------------------------------
 
     def set_faults(self, faults: NetworkFaults) -> None:
-        """What happens to single messages from now on."""
+        """Set the faults of single messages."""
         self.faults = faults
         self._loss = faults.loss_rate
         self._duplicate = self._loss + faults.duplicate_rate
-        #: How many of all messages are disturbed.
+        #: Share of messages that have a fault.
         self._faulty = self._duplicate + faults.reorder_rate
         if self._faulty > 1:
             raise SettingError("loss, duplicates and reordering: more than every message")
@@ -245,8 +244,7 @@ class Network:
                     row[target].cut = is_cut
 
     def partition(self, *sides: Iterable[NodeId]) -> None:
-        """Cut all links between different `sides`, both directions.  Other links stay as they are;
-        nodes on no side too."""
+        """Cut all links between different `sides`, in both directions. Other links stay."""
         groups = [list(side) for side in sides]
         for one in groups:
             for other in groups:
@@ -254,20 +252,20 @@ class Network:
                     self.cut(one, other)
 
     def isolate(self, node: NodeId, *, inward: bool = True, outward: bool = True) -> None:
-        """Cut a node off: what comes in, what goes out, or both."""
+        """Cut a node's incoming links, its outgoing links, or both."""
         if inward:
             self.cut(self._links, [node])
         if outward:
             self.cut([node], self._links)
 
     def clog(self, source: NodeId, target: NodeId) -> None:
-        """From now on what is sent over this link waits in it."""
+        """Hold messages on this link until `unclog`."""
         link = self._links[source][target]
         if link.clog is None:
             link.clog = []
 
     def unclog(self, source: NodeId, target: NodeId) -> None:
-        """What waits comes out at once, in its order: now, or when it would have come anyway."""
+        """Release the held messages in order, but not before their normal arrival times."""
         link = self._links[source][target]
         waiting, link.clog = link.clog, None
         now_us = self.clock.now_us
@@ -276,7 +274,7 @@ class Network:
         link.last_us = max(link.last_us, now_us)
 
     def slow(self, node: NodeId, extra_us: int) -> None:
-        """Every message from and to this node takes so much longer; 0: it is fast again."""
+        """Delay every message from or to this node by `extra_us`. 0 ends the delay."""
         self._slow_us[node] = extra_us
         for link in self.links():
             if node in (link.source, link.target):
@@ -285,7 +283,7 @@ class Network:
                 )
 
     def heal(self) -> None:
-        """No faults from now on: nothing is cut, clogged, slow, lost, repeated or overtaken."""
+        """End all network faults."""
         self.set_faults(NetworkFaults())
         for link in self.links():
             link.cut = False
@@ -309,7 +307,7 @@ class Network:
         receive(message)
 
     def _disturbed(self, draw: float, link: Link, at_us: int, message: Any) -> bool:
-        """Whether the message is dealt with: it was lost, or it goes out of order."""
+        """Apply a fault. Return True if the message is lost or reordered."""
         if draw < self._loss:
             self.counters.lost += 1
             return True
@@ -324,4 +322,4 @@ class Network:
             link.clog.append((late_us, message))
         else:
             self.clock.at(late_us, self._deliver, message)
-        return is_overtaken  # of a duplicate, the first one goes its usual way
+        return is_overtaken  # the original of a duplicate is sent as usual

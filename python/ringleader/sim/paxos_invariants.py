@@ -1,14 +1,13 @@
 """Multi-Paxos' numbered invariants, and the checker that watches every node for them.
 
-The checker keeps one record for each slot: which value was proposed in which ballot, and who has
-accepted it durably (as a set of bits that only grows: an acceptor that accepts in a higher ballot
-has still accepted in the lower one).  A value is chosen at the moment when the disks of a
-replication quorum of the slot's configuration hold it in one ballot, whether or not any node knows.
-From then on the ledger says what may be proposed, learned and applied there.
+For each slot, the checker records the value proposed in each ballot, and the nodes that accepted it
+durably. That bit mask only grows: accepting in a higher ballot does not undo a lower one. A value
+is chosen once a replication quorum of the slot's configuration stores it in one ballot, even if no
+node knows. From then on, the ledger says which value may be proposed, learned and applied there.
 
-Of each node it keeps what it has handed to its disk and what the disk has confirmed: the ballot in
-which each slot stands in the log, and those that stand aside.  Every check costs a constant for
-each entry that changed, was proposed or was reported; no log is read again but after a restart.
+For each node, it records the written and the confirmed entries: the ballot of each slot, in the log
+or aside. Every check takes constant time per changed, proposed or reported entry. A log is read
+again only after a restart.
 """
 
 from __future__ import annotations
@@ -46,7 +45,7 @@ from ringleader.sim.paxos_memory import Memory, PaxosShadow, Phase1, Slot, Value
 _TERM = CONTROL_BIT - 1
 #: Reports that a proposal breaks an invariant: its number, and the end of the message.
 _Violate = Callable[[int, str], NoReturn]
-#: No honest run comes near so many slots beyond those that there are.
+#: A correct run never skips nearly this number of slots.
 _LEAP_MAX = 2**20
 
 INVARIANTS: tuple[Invariant, ...] = (
@@ -176,7 +175,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         self._quorum = config.quorum
         self._systems: dict[tuple[NodeId, ...], QuorumSystem] = {}
         self._held: dict[tuple[tuple[NodeId, ...], int, bool], bool] = {}
-        #: By number; [0] stands for none.
+        #: By slot number; [0] is a placeholder.
         self.slots: list[Slot] = [Slot()]
         #: All slots up to it are chosen.
         self.chosen = 0
@@ -186,14 +185,14 @@ class PaxosChecker(Checker[PaxosShadow]):
         self.configs: list[tuple[int, Membership]] = [(0, voters)]
         #: Every configuration that was ever proposed.
         self.proposed: dict[Membership, None] = {voters: None}
-        #: Ballot -> the node and its life that asked for promises.
+        #: Ballot -> the (node, process start) that prepared it.
         self.prepared: dict[int, tuple[NodeId, int]] = {}
-        #: (ballot, whom) -> the highest commit index of a question for its promise.
+        #: (ballot, receiver) -> the highest commit index in a Prepare.
         self.asked: dict[tuple[int, NodeId], int] = {}
         self.phase_1: dict[int, Phase1] = {}
-        #: Ballot -> who said that it would promise.
+        #: Ballot -> mask of the nodes that granted its probe.
         self.would: dict[int, int] = {}
-        #: Ballots for which the leader before asked.
+        #: Ballots started by a leadership transfer.
         self.transfers: set[int] = set()
         self._sent |= {
             Prepare: self._sent_prepare,
@@ -214,13 +213,13 @@ class PaxosChecker(Checker[PaxosShadow]):
         return self.known
 
     def configurations(self) -> Iterable[Membership]:
-        # A slot of the first of them may be learned as late as that.
+        # Even a slot of the first configuration may still be learned.
         return list(self.proposed)
 
     # --- quorums -----------------------------------------------------------------------------
 
     def config_of(self, slot: int) -> Membership | None:
-        """The configuration that governs a slot; None: what decides it is not chosen yet."""
+        """The configuration that governs a slot, or None if it is not decided yet."""
         if slot - self.window > self.chosen:
             return None
         index, membership = self.configs[-1]
@@ -232,7 +231,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         raise AssertionError("the first configuration governs from the first slot on")
 
     def _is_quorum(self, membership: Membership, mask: int, *, elects: bool) -> bool:
-        """Whether those in `mask` can elect, or commit, under `membership`."""
+        """Whether the nodes in `mask` can elect, or commit, under `membership`."""
         key = (membership.voters, mask, elects)
         found = self._held.get(key)
         if found is None:
@@ -254,7 +253,7 @@ class PaxosChecker(Checker[PaxosShadow]):
                 )
         return system
 
-    # --- lives -------------------------------------------------------------------------------
+    # --- restarts ----------------------------------------------------------------------------
 
     def loaded(self, node: NodeId, log: Any, aside: Iterable[Block]) -> None:
         memory = Memory()
@@ -322,9 +321,9 @@ class PaxosChecker(Checker[PaxosShadow]):
         self._check_committed(s, core.commit)
 
     def died(self, node: NodeId, core: Any) -> None:
-        """What it had proposed and had not sent, nobody has."""
+        """Do nothing: no other node has the unsent proposals."""
 
-    # --- what is proposed --------------------------------------------------------------------
+    # --- proposals ---------------------------------------------------------------------------
 
     def _slot(self, node: NodeId, slot: int) -> Slot:
         slots = self.slots
@@ -379,8 +378,8 @@ class PaxosChecker(Checker[PaxosShadow]):
         record: Slot,
         membership: Membership,
     ) -> None:
-        """P2c, exactly: those who reported nothing above the ballot that the value was taken from
-        are an election quorum (invariant 3)."""
+        """Check P2c (invariant 3): an election quorum reported nothing above the ballot that the
+        value came from."""
         taken = 0
         lowest: dict[NodeId, int] = {}
         for node, reports in self.phase_1[ballot].reports.items():
@@ -417,7 +416,7 @@ class PaxosChecker(Checker[PaxosShadow]):
             self.coverage["members with learners"] += 1
         first = max(1, slot - self.window + 1)
         for at, _ in reversed(self.configs):
-            if first <= at < slot and at <= core.commit:  # of a later ballot it need not know
+            if first <= at < slot and at <= core.commit:  # it need not know of later ballots
                 violate(8, f", while that of slot {at} is not in force yet")
 
     def _accept(
@@ -428,7 +427,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         items: list[tuple[int, bytes]],
         floor: int,
     ) -> None:
-        """A node accepts entries, moves them, or learns them; `floor` is what it had promised."""
+        """A node accepts, moves or learns entries. `floor` is its previous promise."""
         bit, written, slots = s.bit, s.written, self.slots
         for word, (slot, payload) in zip(words, items, strict=True):
             ballot = word & _TERM
@@ -439,7 +438,7 @@ class PaxosChecker(Checker[PaxosShadow]):
             if known is None:
                 leads = core.role == "leader" and core.term == ballot
                 if learned and not leads:
-                    record.values[ballot] = value  # another stamped it so when it learned it
+                    record.values[ballot] = value  # another node stamped it when learning it
                 elif self.leaders.get(ballot) == s.id:
                     self._propose(s, core, slot, ballot, value, record)
                 else:
@@ -474,7 +473,7 @@ class PaxosChecker(Checker[PaxosShadow]):
                     f"{describe(s.promise)} only",
                 )
 
-    # --- what is chosen ----------------------------------------------------------------------
+    # --- chosen values -----------------------------------------------------------------------
 
     def _vote(self, s: PaxosShadow, entries: Iterable[tuple[int, int]]) -> None:
         """A node holds these (slot, word) durably."""
@@ -520,15 +519,14 @@ class PaxosChecker(Checker[PaxosShadow]):
             if chosen[0] and (membership := membership_of(chosen[1])) is not None:
                 before = self.configs[-1][0]
                 if before and slot < before + self.window:
-                    self.coverage["configurations void"] += 1  # of two leaders; the first counts
+                    self.coverage["configurations void"] += 1  # from two leaders; first wins
                 else:
                     self.configs.append((slot, membership))
                     self.coverage["configurations chosen"] += 1
             slot += 1
 
     def _remembers(self, memory: Memory, slot: int, ballot: int) -> bool:
-        """Whether `memory` still has what was accepted for a slot in a ballot: it, a higher one, or
-        what was chosen."""
+        """Whether `memory` still holds the slot in this ballot, in a higher one, or as chosen."""
         if memory.highest(slot) >= ballot:
             return True
         record = self.slots[slot]
@@ -592,7 +590,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         s.last = len(s.written.words) - 1
 
     def _check_snapshot(self, s: PaxosShadow, number: int, snapshot: Snapshot) -> None:
-        """It is that of a chosen slot, and its configuration the one that comes after it."""
+        """Check that a snapshot is at a chosen slot, and has the next slot's configuration."""
         index, membership = snapshot.index, snapshot.membership
         if index > self.chosen or snapshot.term < self.slots[index].ballot:
             self.violate(
@@ -768,7 +766,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         if last >= len(slots):
             self.violate(10, s.id, f"sends {message!r}; there are {len(slots) - 1} slots")
         if last and s.claimed != (ballot, first, last):
-            # Mostly the same as last time, and some more.
+            # A claim usually extends the previous one.
             of, from_first, to_last = s.claimed
             grown = of == ballot and from_first <= first <= to_last + 1
             for slot in range(max(first, to_last + 1) if grown else first, last + 1):
@@ -781,7 +779,7 @@ class PaxosChecker(Checker[PaxosShadow]):
             self.violate(6, s.id, f"sends {message!r}; that is not durable, or not chosen")
 
     def _has_chosen(self, s: PaxosShadow, slot: int) -> bool:
-        """Whether a node's disk holds what was chosen for a slot, as far as the ledger goes."""
+        """Whether a node's disk holds the ledger's chosen value for a slot."""
         if slot > self.chosen:
             return False
         if slot <= s.snapshot:
@@ -820,7 +818,7 @@ class PaxosChecker(Checker[PaxosShadow]):
             self._check_snapshot(s, 10, snapshot)
         self.coverage["snapshot chunks sent"] += 1
 
-    # --- what the node says of itself --------------------------------------------------------
+    # --- the node's state --------------------------------------------------------------------
 
     def after(self, node: NodeId, core: Any) -> None:
         s = self.shadows[node]
@@ -843,7 +841,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         if core.role != s.role:
             self._learn_role(s, core)
         if core.has_ready:
-            return  # looked at again once its log was handed to the disk
+            return  # checked again once its log is handed to the disk
         if moved:
             self._check_committed(s, core.commit)
         if moved or core.membership is not s.membership:
@@ -891,7 +889,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         return term in self.transfers
 
     def _check_committed(self, s: PaxosShadow, commit: int) -> None:
-        """A node takes the slots up to `commit` for chosen (invariant 7)."""
+        """A node considers the slots up to `commit` chosen (invariant 7)."""
         words = s.written.words
         if commit > self.chosen:
             self.violate(7, s.id, f"commits {commit}; chosen are the slots up to {self.chosen}")
@@ -925,7 +923,7 @@ class PaxosChecker(Checker[PaxosShadow]):
     def _learn_membership(self, s: PaxosShadow, core: Any) -> None:
         s.membership = membership = core.membership
         expected = self.config_of(core.commit + 1)
-        # A node that joins knows none until one is taken up from the log.
+        # A joining node has no membership until it adopts one from the log.
         unknown = not membership.voters and expected == self.initial
         if expected != membership and not unknown:
             self.violate(
@@ -961,7 +959,7 @@ class PaxosChecker(Checker[PaxosShadow]):
 
 
 class _NoSource:
-    """The bytes of a snapshot that only its name is known of."""
+    """An empty source, for a snapshot of which only the metadata is known."""
 
     total_bytes = 0
 

@@ -1,6 +1,4 @@
-"""What the checker of Multi-Paxos remembers: of each slot what was proposed and chosen, of each
-ballot what was promised to it, of each node what its log and its disk hold.
-"""
+"""The Multi-Paxos checker's records of slots, ballots and nodes."""
 
 from __future__ import annotations
 
@@ -11,18 +9,17 @@ from ringleader.sim.checker import BaseShadow
 
 _TERM = CONTROL_BIT - 1
 
-#: Of an entry: whether it is a control entry, and its payload.
+#: An entry's value: whether it is a control entry, and its payload.
 Value = tuple[bool, bytes]
 
 
 class Slot:
     """One slot of the group's history.
 
-    values          ballot -> the value that was proposed in it, or that is stamped with it where it
-                    was learned.
-    proposed        those of them in which its owner proposed it.
-    votes           ballot -> who has accepted in it, durably: bits by node.
-    value, ballot   what is chosen, and the lowest ballot in which it is; None and 0.
+    values          ballot -> the value proposed in it, or stamped with it when learned.
+    proposed        the ballots in which the owner proposed the value.
+    votes           ballot -> bit mask of the nodes that accepted durably.
+    value, ballot   the chosen value and its lowest ballot; or None and 0.
     """
 
     __slots__ = ("ballot", "proposed", "value", "values", "votes")
@@ -36,13 +33,12 @@ class Slot:
 
 
 class Phase1:
-    """What was promised to one ballot.
+    """The promises for one ballot.
 
-    reports         promiser -> of each of its complete answers, slot -> the highest ballot in which
-                    it has accepted there.
-    mask            who has promised, as bits.
-    last            the highest slot that any of them reported.
-    free            the sets of voters of which an election quorum has promised.
+    reports     node -> its complete answers. Each maps slot -> highest accepted ballot.
+    mask        bit mask of the nodes that promised.
+    last        the highest reported slot.
+    free        the sets of voters in which an election quorum has promised.
     """
 
     __slots__ = ("free", "last", "mask", "reports")
@@ -60,7 +56,7 @@ class Phase1:
 
 
 class Write:
-    """What one `Ready` does to the entries on disk."""
+    """The changes that one `Ready` makes to the entries on disk."""
 
     __slots__ = ("aside", "clears", "first", "ready", "snapshot", "words")
 
@@ -74,10 +70,10 @@ class Write:
 
 
 class Memory:
-    """The entries of an acceptor: what stands in its log and beside it.
+    """The entries of an acceptor, in its log and aside.
 
     words       by slot: the word of the column of terms; 0 where a snapshot covers it.
-    aside       slot -> the words of what stands aside there.
+    aside       slot -> the words of the entries set aside.
     """
 
     __slots__ = ("aside", "words")
@@ -93,7 +89,7 @@ class Memory:
         return other
 
     def highest(self, slot: int) -> int:
-        """The highest ballot in which it is accepted there; 0: none."""
+        """The highest ballot accepted for a slot, or 0."""
         ballot = self.words[slot] & _TERM if slot < len(self.words) else 0
         if slot in self.aside:
             ballot = max(ballot, *(word & _TERM for word in self.aside[slot]))
@@ -105,14 +101,14 @@ class Memory:
         )
 
     def slots(self, after: int) -> set[int]:
-        """All in which something is accepted, after one of them."""
+        """The slots above `after` that have an accepted value."""
         found = {slot for slot in self.aside if slot > after}
         words = self.words
         found.update(slot for slot in range(after + 1, len(words)) if words[slot])
         return found
 
     def put(self, write: Write) -> list[tuple[int, int]]:
-        """Do what a `Ready` does, in its order; the (slot, word) that are gone."""
+        """Apply a write in the order of its `Ready`. Return the removed (slot, word) pairs."""
         gone: list[tuple[int, int]] = []
         words = self.words
         if write.clears:
@@ -135,18 +131,18 @@ class Memory:
 
 
 class PaxosShadow(BaseShadow):
-    """What the checker knows of one node; see `BaseShadow`.
+    """The checker's record of one node; see `BaseShadow`.
 
-    written         what it has handed to its disk.  Advanced by `wrote`.
-    durable         the same for the disk.  Advanced by `synced`.
-    promise         the highest promise that was handed to the disk.
-    bit             it, in a set of acceptors.
-    pending         (ready, Write).
-    loaded          what the disk gave back when this life began.
-    probe           the last ballot that it asked about by a probe.
-    claimed         (ballot, first, last): the last acceptance that it told, which is true.
-    shown           the last block that it sent as a proposal, which is checked.
-    parts           the promise that it is telling: ballot and attempt, and the blocks so far.
+    written     the entries handed to the disk. Advanced by `wrote`.
+    durable     the entries confirmed by the disk. Advanced by `synced`.
+    promise     the highest promise handed to the disk.
+    bit         the node's bit in a mask of acceptors.
+    pending     (ready, Write).
+    loaded      the entries recovered at the last start.
+    probe       the ballot of its last probe.
+    claimed     (ballot, first, last) of its last Accepted, already checked.
+    shown       the last block that it proposed, already checked.
+    parts       the promise being sent: ballot, attempt, and the blocks so far.
     """
 
     __slots__ = (

@@ -1,8 +1,8 @@
-"""The worlds a simulated cluster lives in: named latency profiles, and named sets of faults.
+"""Named latency profiles and named sets of faults.
 
-Every number has its unit in its name.  `_rate` is a probability for each message, sync or crash;
-`_every_us` the mean time between two faults of a kind in the whole cluster, 0 for never; `_us`
-after a fault's name how long it lasts, from and to.
+Each name ends in its unit. `_rate` is a probability per message, sync or crash. `_every_us` is the
+mean time between two faults of a kind in the whole cluster; 0 means never. `_us` after a fault's
+name is its minimum and maximum duration.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from ringleader.errors import SettingError
 MS = 1_000
 SECOND = 1_000_000
 
-#: Entries of the table that a latency is drawn from: one draw of 12 bits.
+#: A latency is drawn from a table, with a random index of 12 bits.
 LATENCY_TABLE_BITS = 12
 _TABLE = 1 << LATENCY_TABLE_BITS
 
 
 @dataclass(frozen=True)
 class Latency:
-    """A distribution, given as people measure it: by its percentiles.  In between it is linear."""
+    """A distribution given by its percentiles, and linear between them."""
 
     min_us: int
     p50_us: int
@@ -39,12 +39,12 @@ class Latency:
             raise SettingError(f"percentiles that go back, or a negative latency: {self}")
 
     def plus(self, more_us: int) -> Latency:
-        """The same jitter on top of a longer way."""
+        """The same distribution, shifted by `more_us`."""
         return Latency(*(getattr(self, field.name) + more_us for field in fields(self)))
 
     def table(self) -> list[int]:
-        """`2**LATENCY_TABLE_BITS` equally likely latencies, ascending; in whole numbers, so that
-        they are the same on every machine."""
+        """`2**LATENCY_TABLE_BITS` equally likely latencies, ascending. They are integers, so they
+        are the same on every machine."""
         points = (
             (0, self.min_us),
             (_TABLE * 500 // 1000, self.p50_us),
@@ -65,7 +65,7 @@ def _interpolate(points: tuple[tuple[int, int], ...]) -> tuple[int, ...]:
     return (*table, points[-1][1])
 
 
-#: What every way adds to its base: queues, interrupts, a late process.
+#: Delay on top of a link's base latency: queues, interrupts, scheduling.
 JITTER_LAN = Latency(0, 20, 60, 300, 2 * MS, 10 * MS)
 JITTER_WAN = Latency(0, 500, 2 * MS, 8 * MS, 40 * MS, 250 * MS)
 #: A sync of an NVMe disk with power-loss protection.
@@ -74,12 +74,12 @@ SYNC_NVME = Latency(60, 120, 250, 1 * MS, 8 * MS, 50 * MS)
 
 @dataclass(frozen=True)
 class Profile:
-    """Where the nodes stand and how far apart.
+    """The locations of the nodes, and the latencies between them.
 
     nodes           the datacenter of each node; node ids are 1, 2, ... in this order.
-    rtt_us          {(dc, dc): round trip}, one of the two orders; within a datacenter it is
+    rtt_us          {(dc, dc): round trip}, in either order; within a datacenter it is
                     `rtt_local_us`.
-    tick_us         a tick of the core; election and heartbeat are counted in these.
+    tick_us         length of a tick, the unit of election and heartbeat times.
     sync, disk_bytes_per_s      the disks; see `ringleader.sim.disk`.
     """
 
@@ -152,7 +152,7 @@ def profile(name: str) -> Profile:
     """The latency profile of this name.
 
     Raises:
-        SettingError: there is none.
+        SettingError: the name is unknown.
     """
     try:
         return PROFILES[name]
@@ -162,22 +162,22 @@ def profile(name: str) -> Profile:
 
 @dataclass(frozen=True)
 class NetworkFaults:
-    """The rates hit each message; the others are events for whoever drives the faults."""
+    """The rates apply to each message. The nemesis schedules the other faults."""
 
     loss_rate: float = 0.0
     duplicate_rate: float = 0.0
-    #: The message leaves the order of its link, and takes up to `reorder_us` more.
+    #: The message is delivered out of order, up to `reorder_us` late.
     reorder_rate: float = 0.0
     reorder_us: int = 0
     partition_every_us: int = 0
     partition_us: tuple[int, int] = (0, 0)
-    #: Of the partitions, how many cut one direction only.
+    #: Share of partitions that cut only one direction.
     asymmetric_rate: float = 0.0
     clog_every_us: int = 0
     clog_us: tuple[int, int] = (0, 0)
     slow_every_us: int = 0
     slow_us: tuple[int, int] = (0, 0)
-    #: What a slow node adds to every message from and to it.
+    #: Extra delay of every message from or to a slow node.
     slow_delay_us: int = 0
 
 
@@ -185,18 +185,21 @@ class NetworkFaults:
 class CrashFaults:
     every_us: int = 0
     down_us: tuple[int, int] = (0, 0)
-    #: Of the crashes, how many take every node at once.
+    #: Share of crashes that hit all nodes at once.
     all_rate: float = 0.0
-    #: Of the crashes, how many lose what was not synced (power), not the process alone.
+    #: Share of crashes that are power failures, which lose unsynced data.
     power_rate: float = 1.0
 
 
 @dataclass(frozen=True)
 class DiskFaults:
-    """At a crash: `torn_rate`: of the unsynced bytes a part survives, cut anywhere (else all or
-    none); `fill_rate`: what was torn off reads as zeros or as garbage; `flip_unsynced_rate`: a bit
-    flips in what survived unsynced; `flip_synced_rate`: a bit flips in what a sync before the last
-    one made durable, which recovery must detect, so that the node is lost and must be wiped.
+    """The first four rates apply at a crash.
+
+    torn_rate           the unsynced bytes are cut anywhere. Otherwise all or none survive.
+    fill_rate           the part cut off reads as zeros or garbage.
+    flip_unsynced_rate  a bit flips in the surviving unsynced bytes.
+    flip_synced_rate    a bit flips in bytes that were durable before the last sync. Recovery must
+                        detect it. The node is then lost and must be wiped.
     """
 
     torn_rate: float = 0.0
@@ -205,7 +208,7 @@ class DiskFaults:
     flip_synced_rate: float = 0.0
     stall_rate: float = 0.0
     stall_us: tuple[int, int] = (0, 0)
-    #: For each sync: it fails, and nobody knows what is durable.
+    #: Per sync: it fails, and leaves unknown which bytes are durable.
     sync_error_rate: float = 0.0
     full_every_us: int = 0
     full_us: tuple[int, int] = (0, 0)
@@ -215,8 +218,8 @@ class DiskFaults:
 
 @dataclass(frozen=True)
 class ClockFaults:
-    """Rates lie within ±`drift_ppm_max`.  Jumps go beyond every bound, so leases are not safe with
-    them: none of the named sets has both."""
+    """Clock rates stay within ±`drift_ppm_max`. Jumps exceed any such bound and make leases unsafe,
+    so no named set has both."""
 
     drift_ppm_max: int = 0
     redraw_every_us: int = 0
@@ -229,7 +232,7 @@ class ClockFaults:
 
 @dataclass(frozen=True)
 class MembershipFaults:
-    """Not faults, but what operators do, at the worst of times."""
+    """Operator actions, at random times."""
 
     change_every_us: int = 0
     transfer_every_us: int = 0
@@ -238,27 +241,25 @@ class MembershipFaults:
 
 @dataclass(frozen=True)
 class GroupKinds:
-    """Not faults, but groups of other kinds than voters of whom a majority decides.  The rates are
-    for each run; a consensus that has no such groups passes over them."""
+    """Groups other than plain voters with majority quorums. The rates are per run. An algorithm
+    ignores the kinds that it does not support."""
 
     #: Some of the voters are witnesses, and more may join.
     witness_rate: float = 0.0
-    #: Few voters commit and many elect, or rows and columns do.
+    #: Small replication quorums with large election quorums, or a grid.
     flexible_rate: float = 0.0
-    #: The nodes run their group in a `RaftGroups`, next to others, which rest.
+    #: The nodes run their group in a `RaftGroups`, next to quiesced groups.
     shared_rate: float = 0.0
 
 
 @dataclass(frozen=True)
 class LossFaults:
-    """What is gone for good."""
+    """Permanent failures."""
 
-    #: A disk is lost with all on it.  After `disk_us` its machine comes back as a new member, in
-    #: the place of the old one.
+    #: A disk loses all its data. After `disk_us`, a new member replaces its node.
     disk_every_us: int = 0
     disk_us: tuple[int, int] = (0, 0)
-    #: For each run: after the healing the leader fails once more, and the others have to go on
-    #: without it.
+    #: Per run: the leader fails again after healing, and the others must continue without it.
     leader_rate: float = 0.0
 
 
@@ -328,7 +329,7 @@ _MEMBERSHIP = MembershipFaults(
 )
 _GROUPS = GroupKinds(witness_rate=0.4, flexible_rate=0.3, shared_rate=0.3)
 _LOSS = LossFaults(disk_every_us=8 * SECOND, disk_us=(100 * MS, 2 * SECOND), leader_rate=1.0)
-#: Disk faults show at crashes, so whatever has disks has them too.
+#: Disk faults show at crashes, so every set with disk faults has crashes too.
 FAULTS: dict[str, Faults] = {
     faults.name: faults
     for faults in (
@@ -358,7 +359,7 @@ def faults(names: str) -> Faults:
     """The set of faults of this name, or the union of several: `"network,crash"`.
 
     Raises:
-        SettingError: there is none of this name.
+        SettingError: a name is unknown.
     """
     union = Faults(names)
     for name in names.split(","):

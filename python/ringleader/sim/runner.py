@@ -1,9 +1,8 @@
-"""One seed, many seeds, and what to do with one that fails: shrink it.
+"""Run one seed or many, and shrink a failure.
 
-A run is a function of its `Settings`: the same settings give the same run to the byte, on any
-machine, which `Report.digest` shows.  A failure is therefore told by its settings; `shrink` looks
-for smaller ones (fewer faults, a shorter time, fewer clients and nodes) that break the same
-invariant.
+The same `Settings` give exactly the same run on any machine, as `Report.digest` shows. So the
+settings are enough to reproduce a failure. `shrink` looks for smaller settings that break the same
+invariant: fewer faults, less time, fewer clients and fewer nodes.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ SHRINK_RUNS_MAX = 400
 
 @dataclass(frozen=True)
 class Settings:
-    """What a run is a function of."""
+    """The inputs that determine a run."""
 
     seed: int
     profile: str = "wan-3dc"
@@ -45,7 +44,7 @@ class Settings:
 
     def check(self) -> None:
         """Raises:
-        SettingError: a name is unknown, or a number impossible.
+        SettingError: a name is unknown, or a number is invalid.
         """
         profile = profiles.profile(self.profile)
         profiles.faults(self.faults)
@@ -97,7 +96,7 @@ def _seconds(time_us: int) -> str:
 
 @dataclass(frozen=True)
 class Failure:
-    """The invariant that broke; number 0: the simulator itself failed."""
+    """The broken invariant. Number 0 means that the simulator itself failed."""
 
     number: int
     text: str
@@ -107,7 +106,7 @@ class Failure:
 
 @dataclass(frozen=True)
 class Report:
-    """What became of a run."""
+    """The result of a run."""
 
     settings: Settings
     digest: str
@@ -127,7 +126,7 @@ def run(
         SettingError: the settings cannot be run.
     """
     settings.check()
-    # What a run makes, it keeps; looking for garbage among it, over and over, costs a tenth.
+    # A run keeps most of its objects, so garbage collection would waste 10 % of the time.
     collects = gc.isenabled()
     gc.disable()
     try:
@@ -180,7 +179,7 @@ def run_many(
     core: CoreFactory | None = None,
     scenario: Scenario | None = None,
 ) -> Iterator[Report]:
-    """Simulate the same with each seed, in `jobs` processes (as many as CPUs), in any order."""
+    """Run each seed, in `jobs` processes (default: one per CPU). Reports come in any order."""
     settings.check()
     tasks = [(replace(settings, seed=seed), core, scenario) for seed in seeds]
     jobs = min(jobs or os.cpu_count() or 1, max(1, len(tasks)))
@@ -209,14 +208,13 @@ def shrink(
 ) -> Report:
     """Smaller settings that break the same invariant.
 
-    In turn, until nothing helps any more: end at the moment of the failure; leave out faults by
-    delta debugging (Zeller and Hildebrandt 2002); fewer clients; fewer nodes; kinds of faults that
-    strike single messages and syncs.
+    These steps repeat until none helps: stop at the time of the failure, drop faults by delta
+    debugging (Zeller and Hildebrandt 2002), use fewer clients, use fewer nodes.
 
     Args:
-        report: of a run that failed.
-        runs_max: how many runs this may take.
-        progress: called after each with the smallest settings so far and the number of runs.
+        report: the report of a failed run.
+        runs_max: maximum number of runs.
+        progress: called after each run with the smallest settings so far and the number of runs.
     """
     assert report.failure is not None
     best = report
@@ -277,7 +275,7 @@ def shrink(
 
 
 def _minimize(items: list[int], fails: Callable[[Sequence[int]], bool]) -> list[int]:
-    """A small part of `items` that still fails: no single one of it can be left out."""
+    """A subset of `items` that still fails, and from which no single item can be dropped."""
     pieces = 2
     while len(items) >= 2:
         size = -(-len(items) // pieces)

@@ -1,4 +1,4 @@
-"""Small scenarios of a few Raft nodes, written down as text, with what happens beside them.
+"""Small Raft scenarios as text: commands and their output.
 
 A transcript is a text of blocks, separated by empty lines:
 
@@ -9,10 +9,10 @@ A transcript is a text of blocks, separated by empty lines:
     1: pre-candidate, term 0
     ...
 
-Above `----` stand commands, one in each line; below it what they print.  `replay(text)` runs the
-commands on real cores and gives the text back with what they print now: a test compares the two,
-a rewrite writes the second.  Time passes only by `tick`, messages arrive only by `deliver` and
-`stabilize`, so that every order of things can be had.
+Commands go above `----`, one per line, and their output below. `replay(text)` runs the commands on
+real cores and returns the text with the current output. A test compares the two texts; a rewrite
+saves the new one. Only `tick` advances time, and only `deliver` and `stabilize` deliver messages,
+so any order of events can be written.
 
 Commands (N, M: nodes; [...] may be left out; `quiet COMMAND` prints nothing):
 
@@ -20,7 +20,7 @@ Commands (N, M: nodes; [...] may be left out; `quiet COMMAND` prints nothing):
                             nodes 1 ... N; settings are those of `Config` (priorities=1:5,2:3)
     add-node N              a node that knows of no group yet
     given N terms=1x3,4 [term=T] [vote=M] [commit=I]
-                            node N starts anew from a log of these terms (1x3: three of term 1)
+                            node N restarts from a log of these terms (1x3: three of term 1)
 
     tick N [COUNT]          one tick at a time; `tick all` ticks every node
     campaign N
@@ -32,20 +32,20 @@ Commands (N, M: nodes; [...] may be left out; `quiet COMMAND` prints nothing):
     transfer N M
     quiesce N, wake N
     snapshot N [keep=I] [pad=BYTES]
-                            save the state machine, compact the log (from I on it stays)
+                            save the state machine, compact the log (keep I and later)
 
-    deliver [N M] [COUNT]   what is under way now (from N to M; the first COUNT); replies stay
-    deliver together N      what is under way to N, as one batch
-    stabilize               deliver until nothing is under way
-    drop N M [COUNT]        lose what is under way from N to M (the first COUNT)
-    dup N M                 everything under way from N to M comes twice
-    hold N M, release N M   what goes from N to M stays under way; no longer
-    cut N M, heal [N M]     the two lose everything between them; no longer
+    deliver [N M] [COUNT]   the messages in flight (from N to M; the first COUNT); replies stay
+    deliver together N      the messages to N, as one batch
+    stabilize               deliver until nothing is in flight
+    drop N M [COUNT]        lose the messages from N to M (the first COUNT)
+    dup N M                 duplicate the messages from N to M
+    hold N M, release N M   keep messages from N to M in flight; undo that
+    cut N M, heal [N M]     lose all messages between N and M; undo that
     isolate N               cut from all others
 
-    async N, sync N         what N persists waits for `persist`; no longer
+    async N, sync N         make N's writes wait for `persist`; undo that
     persist N [COUNT]       complete the oldest writes
-    crash N, restart N      lose what was not persisted; start again from what was
+    crash N, restart N      lose unpersisted state; start from the persisted state
 
     status [N], log [N], progress N, membership N, under-way
 
@@ -76,17 +76,17 @@ from ringleader.sim.family import raft_core
 from ringleader.storage.memory import MemoryStorage
 
 SEPARATOR = "----"
-#: Messages that `stabilize` delivers before it says that they never end.
+#: `stabilize` gives up after this number of messages.
 DELIVERED_MAX = 10_000
 #: Payloads longer than this are shown by their length.
 SHOWN_BYTES = 12
 
 
 def replay(text: str) -> str:
-    """`text` with what its commands print now.
+    """Return `text` with the current output of its commands.
 
     Raises:
-        SettingError: a block without commands, or a command that there is not.
+        SettingError: a block has no commands, or a command is unknown.
     """
     scene = Scene()
     out: list[str] = []
@@ -105,7 +105,7 @@ def replay(text: str) -> str:
 
 
 class _Node:
-    """One node: its core, what is durable, and what its state machine has seen."""
+    """One node: its core, its storage and its applied commands."""
 
     def __init__(self, id: int, storage: MemoryStorage) -> None:
         self.id = id
@@ -120,7 +120,7 @@ class _Node:
 
 
 class Scene:
-    """Nodes, the messages under way between them, and the commands above."""
+    """The nodes, the messages in flight, and the commands above."""
 
     def __init__(self) -> None:
         self._nodes: dict[int, _Node] = {}
@@ -132,10 +132,10 @@ class Scene:
         self._out: list[str] = []
 
     def run(self, line: str) -> list[str]:
-        """Run one command; the lines that it prints.
+        """Run one command and return its output lines.
 
         Raises:
-            SettingError: there is no such command, or its arguments make no sense.
+            SettingError: the command is unknown, or its arguments are invalid.
         """
         self._out = []
         name, *words = line.split()
@@ -156,7 +156,7 @@ class Scene:
             raise SettingError(f"{line!r}: {error!r}") from error
         return [] if quiet else self._out
 
-    # --- the cast ----------------------------------------------------------------------------
+    # --- nodes -------------------------------------------------------------------------------
 
     def do_cluster(
         self,
@@ -230,7 +230,7 @@ class Scene:
         )
         self._work(node)
 
-    # --- what is done to a node --------------------------------------------------------------
+    # --- commands for a node -----------------------------------------------------------------
 
     def do_tick(self, id: str, count: str = "1") -> None:
         ids = list(self._nodes) if id == "all" else [int(id)]
@@ -361,7 +361,7 @@ class Scene:
 
     def do_cut(self, one: str, other: str) -> None:
         self._cut |= {(int(one), int(other)), (int(other), int(one))}
-        # What is under way is lost as well: from here on nothing passes.
+        # Messages in flight are lost too.
         self._under_way = [m for m in self._under_way if (m.sender, m.to) not in self._cut]
 
     def do_isolate(self, id: str) -> None:
@@ -383,7 +383,7 @@ class Scene:
     def _take(
         self, wanted: Callable[[Any], bool], count: int | None, held: bool = False
     ) -> list[Any]:
-        """Take out of the network, in the order in which they were sent."""
+        """Remove messages from the network, in sending order."""
         taken: list[Any] = []
         left: list[Any] = []
         for message in self._under_way:
@@ -439,7 +439,7 @@ class Scene:
     # --- a node at work ----------------------------------------------------------------------
 
     def _work(self, node: _Node) -> None:
-        """Persist, send, apply: what `consensus.driver` does, with a word about each."""
+        """Persist, send and apply like `consensus.driver`, and print each step."""
         core = node.core
         self._notice(node)
         while core is not None and core.has_ready:
@@ -482,7 +482,7 @@ class Scene:
                 self._print(f"{node.id}: rejects: {reason}")
         node.rejected = dict(core.rejected)
 
-    # --- looking -----------------------------------------------------------------------------
+    # --- inspection --------------------------------------------------------------------------
 
     def do_status(self, id: str | None = None) -> None:
         for node in self._nodes.values() if id is None else [self._nodes[int(id)]]:
@@ -549,7 +549,7 @@ class Scene:
         self._out.append(line)
 
 
-# --- how things are written ------------------------------------------------------------------
+# --- formatting ------------------------------------------------------------------------------
 
 
 def show(message: Any) -> str:
@@ -650,7 +650,7 @@ def _membership(membership: Membership) -> str:
     return " ".join(parts) + (" auto-leave" if membership.auto_leave else "")
 
 
-# --- how arguments are read ------------------------------------------------------------------
+# --- parsing ---------------------------------------------------------------------------------
 
 
 def _ids(text: str) -> list[int]:

@@ -10,19 +10,17 @@
     print(findings)                     # what was found, or that nothing was
     assert findings.ok
 
-The machine is any `consensus.driver.StateMachine`.  It runs on every node of a simulated group,
-through crashes, snapshots, partitions and changes of membership.  Besides the invariants of the
-group these are checked:
+The machine is any `consensus.driver.StateMachine`. It runs on every node of a simulated group,
+through crashes, snapshots, partitions and membership changes. The simulator checks the group's
+invariants, and these:
 
-    5   it is deterministic: a command gives the same result on every node, whether the node has
-        seen all commands, was restored from a snapshot, or started anew; and in the end all states
-        are equal
-    14  `apply`, `snapshot` and `restore` never raise; `apply` gives one result for each command
-    16  `invariant(machine)` holds on every node after each batch of commands, after each snapshot
-        that is restored, and whenever a linearizable read may be served
+    5   The machine is deterministic. A command gives the same result on every node, also after a
+        restart or a restore from a snapshot. All states are equal at the end.
+    14  `apply`, `snapshot` and `restore` never raise. `apply` returns one result per command.
+    16  `invariant(machine)` holds on every node after each batch of commands, after each restore,
+        and whenever a linearizable read may be served.
 
-What it cannot see: a machine that gives the same wrong answer on all nodes, unless `invariant` says
-so.
+If a machine gives the same wrong answer on all nodes, only `invariant` can detect it.
 """
 
 from __future__ import annotations
@@ -47,17 +45,17 @@ __all__ = ["Findings", "simulate"]
 
 M = TypeVar("M", bound=StateMachine)
 
-#: What stands before a user's snapshot: index, chain, bytes of filling.
+#: Header of a user's snapshot: index, chain, bytes of padding.
 _SNAPSHOT = struct.Struct("<QII")
-#: Of a client's operations, how many are reads.
+#: Share of a client's operations that are reads.
 READ_SHARE = 0.2
-#: Events of its story that a finding shows.
+#: Number of events shown with a finding.
 SHOWN_EVENTS = 8
 
 
 @dataclass(frozen=True)
 class _User(Generic[M]):
-    """The scenario made of what the user gave."""
+    """The scenario built from the user's functions."""
 
     make: Callable[[], M]
     commands: Callable[[Random], bytes]
@@ -82,9 +80,7 @@ class _User(Generic[M]):
         )
 
     def problem(self, history: Sequence[Operation]) -> str:
-        return (
-            ""  # the order of commands is that of the log; reads are checked when they are served
-        )
+        return ""  # the log orders the commands, and reads are checked at the time they are served
 
     def look(self, cluster: Cluster, node: NodeId, machine: M, when: str) -> None:
         if self.invariant is None:
@@ -115,7 +111,7 @@ class _Watched(Generic[M]):
         self.chain = 0
 
     def run_all(self, entries: Entries, items: Sequence[tuple[int, bytes]]) -> Sequence[Any]:
-        # The same entries without the names of the commands.
+        # The same entries without the command headers.
         log = Log(entries.first - 1, entries.term(entries.first) if entries.first > 1 else 0)
         commands = dict(items)
         for index in range(entries.first, entries.last + 1):
@@ -159,7 +155,7 @@ class _Watched(Generic[M]):
 
 
 class _Clients(Workload):
-    """Clients that ask for what the user's generator gives, and read now and then."""
+    """Clients that send the user's commands, and sometimes read."""
 
     def __init__(
         self,
@@ -189,7 +185,7 @@ class _Clients(Workload):
         return 0, ("command",), USER_COMMAND.pack(0, client.number, client.serial) + command
 
     def burst(self, node: SimNode, random: Random) -> None:
-        """Only the user's own clients know commands of the user's machine."""
+        """Do nothing: only the clients can make the user's commands."""
 
     def read(self, node: SimNode, key: int) -> Any:
         machine: Any = node.machine.inner
@@ -198,12 +194,12 @@ class _Clients(Workload):
 
 @dataclass(frozen=True)
 class Findings:
-    """What came of it.
+    """The result of `simulate`.
 
     Attributes:
         ok: nothing was found.
         failed: the first run that failed, or None.
-        smallest: the same failure with as little as possible around it.
+        smallest: the same failure after shrinking.
         total: all runs, added up.
     """
 
@@ -256,21 +252,21 @@ def simulate(
     """Run a state machine through faults, seed after seed, until one fails.
 
     Args:
-        machine: makes an empty one.
-        commands: draws a client's next command, from this generator of random numbers alone.
-        invariant: raises, or returns False, when a state is wrong.
-        state: what must be equal on all nodes in the end; by default `machine.snapshot()`, which
-            then has to be the same for equal states (sort what has no order).
-        seeds: one run for each.  The same seed gives the same run.
+        machine: creates an empty state machine.
+        commands: returns a client's next command. It must use only the given random generator.
+        invariant: raises, or returns False, if a state is wrong.
+        state: returns the value that must be equal on all nodes at the end. The default is
+            `machine.snapshot()`, which must then be equal for equal states: sort unordered data.
+        seeds: one run per seed. The same seed gives the same run.
         consensus: "raft" or "paxos".
         profile, faults: see `ringleader.sim.profiles`.
-        duration_s: how long faults go on in each run, in virtual time.
-        clients: in each run.
-        jobs: processes; with more than one, the functions given must be importable (no lambdas).
+        duration_s: length of each run's fault phase, in virtual time.
+        clients: number of clients.
+        jobs: number of processes. If above 1, the functions must be importable (no lambdas).
         shrinks: whether to look for a smaller failure.
 
     Raises:
-        SettingError: a name is unknown, or a number impossible.
+        SettingError: a name is unknown, or a number is invalid.
     """
     user = _User(machine, commands, invariant, state)
     settings = Settings(
@@ -288,7 +284,7 @@ def simulate(
             smallest = report
             if shrinks and report.failure.number:
                 smallest = shrink(report, scenario=user)
-                # What comes after the failure explains nothing.
+                # Faults after the failure are irrelevant.
                 until_us = min(smallest.virtual_us, smallest.settings.end_us)
                 smallest = replace(smallest, settings=replace(smallest.settings, until_us=until_us))
             return Findings(total, report, smallest)

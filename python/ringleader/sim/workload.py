@@ -1,13 +1,12 @@
-"""What the clients of a simulated group do: a key-value machine, and the history of its use.
+"""The clients of a simulated group, their key-value machine, and their history.
 
-A command names itself (client and number), so that the checker knows one that was applied twice, or
-applied though it was refused.  What a client knows of its operation in the end is one of
+Each command carries its client and a number. So the checker notices if it is applied twice, or
+after a refusal. An operation has one of three outcomes:
 
-    an answer       the operation stands in the history with its result
-    refused         it certainly never happened: it is tried again elsewhere, and in the end left
-                    out
-    unknown         a time-out, a crash, an outcome that the driver calls unknown: it stays open,
-                    and the client goes on under another name, as a client does that reconnects
+    answered    It enters the history with its result.
+    refused     It did not happen. The client retries elsewhere, and finally drops it.
+    unknown     After a timeout, a crash or the driver's "unknown", it stays open. The client
+                continues under a new name, as if it had reconnected.
 """
 
 from __future__ import annotations
@@ -34,13 +33,13 @@ _ABSENT = 0xFFFF
 
 #: Operation, key, client, number of the command, length of the expected value (cas).
 _COMMAND = struct.Struct("<BBIIH")
-#: What stands before a command of `ringleader.sim.user`: 0, the client and its number.
+#: Header of a command of `ringleader.sim.user`: 0, client, command number.
 USER_COMMAND = struct.Struct(">BIQ")
 _SNAPSHOT = struct.Struct("<QII")  # index, chain, count of keys
 _PAIR = struct.Struct("<BI")
-#: Values longer than this are set anew rather than appended to.
+#: Longer values are overwritten instead of appended to.
 VALUE_BYTES_MAX = 48
-#: The name under which commands come that no client waits for.
+#: The client id of commands that no client waits for.
 BURST_CLIENT = 2**32 - 1
 BURST_KEY = 200
 BURST_MAX = 60
@@ -49,20 +48,19 @@ BURST_MAX = 60
 class Machine(Protocol):
     """A scenario's state machine.
 
-    index, chain    the last command applied, and the checker's CRC of all up to it: they travel
-                    with a snapshot, so that a state that is not what it says is seen when it is
-                    restored.
+    index, chain    the last applied index, and the checker's CRC of all commands up to it.
+                    Snapshots include both, so a wrong state is detected on restore.
     """
 
     index: int
     chain: int
 
     def run_all(self, entries: Entries, items: Sequence[tuple[int, bytes]]) -> Sequence[Any]:
-        """Apply the commands of `entries`, which `items` lists; a result for each."""
+        """Apply the commands of `entries`, listed in `items`. Return one result each."""
         ...
 
     def state(self) -> object:
-        """What is equal on all nodes that have applied the same."""
+        """A value that is equal on all nodes that applied the same commands."""
         ...
 
     def snapshot(self) -> bytes: ...
@@ -70,10 +68,10 @@ class Machine(Protocol):
 
 
 class Scenario(Protocol):
-    """What is replicated in a simulated group, and what its clients do."""
+    """The state machine and the clients of a simulated group."""
 
     def machine(self, cluster: Cluster, node: NodeId) -> Machine:
-        """A machine for a node that begins a life."""
+        """A machine for a starting node."""
         ...
 
     def workload(
@@ -88,10 +86,10 @@ class Scenario(Protocol):
     ) -> Workload: ...
 
     def problem(self, history: Sequence[Operation]) -> str:
-        """What is wrong with the clients' history; "" when nothing is.
+        """The error in the clients' history, or "".
 
         Raises:
-            Undecided: it would take too long to tell.
+            Undecided: the check would take too long.
         """
         ...
 
@@ -135,7 +133,7 @@ def encode(
 
 
 def describe(command: bytes) -> str:
-    """A command in words, for the story of a failure."""
+    """A command as text, for a failure's trace."""
     if command[:1] == b"\0" and len(command) >= USER_COMMAND.size:
         _, client, number = USER_COMMAND.unpack_from(command)
         return f"{command[USER_COMMAND.size :]!r} by {client}/{number}"
@@ -149,9 +147,7 @@ def describe(command: bytes) -> str:
 class KeyValueMachine:
     """A map of small integers to bytes.
 
-    index, chain    the last command applied, and the checker's CRC of all up to it: they travel
-                    with a snapshot, so that a state that is not what it says is seen when it is
-                    restored.
+    index, chain    see `Machine`.
     """
 
     __slots__ = ("ballast", "chain", "data", "index")
@@ -160,7 +156,7 @@ class KeyValueMachine:
         self.data: dict[int, bytes] = {}
         self.index = 0
         self.chain = 0
-        #: Filling of a snapshot, so that it takes several chunks.
+        #: Bytes of padding, so that a snapshot takes several chunks.
         self.ballast = ballast
 
     def run_all(self, entries: Entries, items: Sequence[tuple[int, bytes]]) -> Sequence[Any]:
@@ -206,7 +202,7 @@ class KeyValueMachine:
         """Replace the state.
 
         Raises:
-            FormatError: the bytes are not what `snapshot` gave.
+            FormatError: the bytes did not come from `snapshot`.
         """
         whole = source.read(0, source.total_bytes)
         (crc,) = struct.unpack_from("<I", whole)
@@ -224,7 +220,7 @@ class KeyValueMachine:
 
 
 class Call:
-    """An operation as its client sees it; `closed` makes an `Operation` of the history of it."""
+    """An operation as its client sees it. `closed` converts it for the history."""
 
     __slots__ = ("call", "client", "invoked", "key", "result", "returned")
 
@@ -261,10 +257,10 @@ class Pending:
 
 
 class Client:
-    """Does one operation after the other.
+    """Runs one operation at a time.
 
-    serial      number of its operation; answers to earlier ones complete the history only.
-    waiting     the attempt that is out, or None.
+    serial      number of the current operation. Answers to earlier ones only enter the history.
+    waiting     the pending attempt, or None.
     """
 
     __slots__ = (
@@ -314,7 +310,7 @@ class Client:
         self.attempt(self.serial)
 
     def attempt(self, serial: int) -> None:
-        """Try the operation at some node: the leader, if one is known, but not always."""
+        """Try the operation on a node: usually the leader, if known."""
         if serial != self.serial or self.operation is None or self.stopped:
             return
         rng = self.rng
@@ -333,7 +329,7 @@ class Client:
         self.clock.after(delay_us + self.rng.randrange(delay_us), self.attempt, self.serial)
 
     def settle(self, pending: Pending, outcome: Any) -> None:
-        """An attempt came to its end."""
+        """Handle the outcome of an attempt."""
         if pending.settled:
             self.cluster.checker.violate(15, pending.node, "settles one call twice")
         pending.settled = True
@@ -359,7 +355,7 @@ class Client:
         if serial != self.serial or self.operation is None:
             return
         self.deadline = None
-        if self.waiting is None:  # it was refused, and is not under way anywhere
+        if self.waiting is None:  # it was refused, and is not pending anywhere
             self.workload.forget(self.operation)
             self.next()
         else:
@@ -393,12 +389,12 @@ class Workload:
     """The clients, and the history of what they did.
 
     Args:
-        clients: how many.
-        keys: how many keys they share.
+        clients: number of clients.
+        keys: number of keys that they share.
         think_us: mean pause between two operations of a client.
-        timeout_us: then an operation is given up.
-        read_share: of the operations.
-        elsewhere: how often a client asks some node though it knows the leader.
+        timeout_us: timeout of an operation.
+        read_share: share of operations that are reads.
+        elsewhere: probability that a client asks a random node although it knows the leader.
     """
 
     def __init__(
@@ -421,7 +417,7 @@ class Workload:
         self.read_share = read_share
         self.elsewhere = elsewhere
         self.clients_max = 1000
-        #: The last value that any client saw of a key: what it expects in a `cas`.
+        #: The last value that any client saw for each key. A `cas` expects it.
         self.seen: dict[int, bytes | None] = {}
         self.history: dict[int, Call] = {}
         #: Commands that were refused for good.
@@ -438,9 +434,8 @@ class Workload:
         return Client(self, number, seed)
 
     def burst(self, node: SimNode, random: Random) -> None:
-        """Propose many commands together, and do not wait for them.  Nobody reads their keys, so
-        they are no part of the history; that none is applied twice or after a refusal is checked.
-        """
+        """Propose many commands at once, without waiting. No client reads their keys, so the
+        history omits them. They must still not be applied twice or after a refusal."""
         calls: list[Call] = []
         commands: list[bytes] = []
         # No more than a core takes at once.
@@ -463,12 +458,12 @@ class Workload:
         node.propose_all(commands, done)
 
     def stop(self) -> None:
-        """Begin nothing more."""
+        """Start no more operations."""
         for client in self.clients:
             client.stopped = True
 
     def draw(self, client: Client) -> tuple[int, tuple[Any, ...], bytes | None]:
-        """A client's next operation: its key, the call, and the command if it is no read."""
+        """A client's next operation: key, call and command (None for a read)."""
         rng = client.rng
         key = rng.randrange(self.keys)
         kind = rng.random()
@@ -498,7 +493,7 @@ class Workload:
         return operation
 
     def forget(self, operation: Call) -> None:
-        """It never happened, or says nothing."""
+        """Drop an operation that never happened or carries no information."""
         self.history.pop(id(operation), None)
 
     def submit(self, pending: Pending, command: bytes | None) -> None:
@@ -550,12 +545,11 @@ class Workload:
             self.forget(pending.operation)
 
     def close(self, applied: Mapping[bytes, tuple[Any, int]]) -> Sequence[Operation]:
-        """The history.  A write that was never answered stands in it if it happened, as if it had
-        been answered when the first node applied it: from then on the others see it.  So the search
-        for an order has little to guess.
+        """Return the history. An unanswered write that took effect counts as answered when the
+        first node applied it, since it is visible from then on. This keeps the search small.
 
         Args:
-            applied: of each committed command, its result and when a node first applied it.
+            applied: for each committed command, its result and when a node first applied it.
         """
         for command, operation in self._by_command.items():
             if operation.returned is not None:
