@@ -121,9 +121,9 @@ LONG: dict[str, int] = {
     "python/ringleader/consensus/raft/groups.py": 1106,
     "python/ringleader/node/redis/server.py": 817,
     "python/ringleader/placement/partitions.py": 912,
-    "python/ringleader/sim/cluster.py": 1120,
-    "python/ringleader/sim/invariants.py": 856,
-    "python/ringleader/sim/paxos_invariants.py": 977,
+    "python/ringleader/sim/cluster.py": 1111,
+    "python/ringleader/sim/invariants.py": 852,
+    "python/ringleader/sim/paxos_invariants.py": 975,
     "pyx/log.pyx": 1338,
 }
 C_MAY_KNOW_PYTHON = re.compile(r"Python\.h|PyObject|numpy/")

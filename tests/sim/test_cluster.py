@@ -254,7 +254,7 @@ def test_a_refused_command_that_happens() -> None:
     command = encode(SET, 1, 1, 10**6, b"y")
     group.workload._by_command[command] = refused
     group.results[command] = None, 7
-    with pytest.raises(InvariantViolation, match=r"invariant 15 .* was refused, and happened"):
+    with pytest.raises(InvariantViolation, match=r"invariant 15 .* was refused, but applied"):
         group.check_history()
 
 

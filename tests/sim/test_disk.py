@@ -65,7 +65,7 @@ def test_files_are_what_was_done_to_them() -> None:
         with pytest.raises(StorageError, match="no such file"):
             refused()
     disk.create("a")
-    with pytest.raises(StorageError, match="of this name"):
+    with pytest.raises(StorageError, match="file exists"):
         disk.create("a")
 
 

@@ -169,7 +169,7 @@ class Test3LogMatching:
 
     def test_an_entry_of_a_term_without_a_leader(self, group: Group) -> None:
         group[2].term = 1
-        with broken(3, "None leads"):
+        with broken(3, "not from its leader, None"):
             group[2].write([b"a"])
 
     def test_a_control_entry_here_and_a_command_there(self, group: Group) -> None:
@@ -227,7 +227,7 @@ class Test6Durability:
         node = group[2]
         node.term, node.vote = 1, 1
         node.write(sync=False)
-        with broken(6, "durable is term 0"):
+        with broken(6, "durable term is 0"):
             node.send(VoteReply(2, 1, 1, True))
         node.sync()
         node.send(VoteReply(2, 1, 1, True))
@@ -240,14 +240,14 @@ class Test6Durability:
             node.send(VoteReply(2, 1, 1, True))
 
     def test_a_term(self, group: Group) -> None:
-        with broken(6, "durable is term 0"):
+        with broken(6, "durable term is 0"):
             group[2].send(AppendReply(2, 1, 1, 0, refused=True))
 
     def test_entries(self, group: Group) -> None:
         group.elect(1, 1)
         group[1].write([b"a"])
         group[2].write([b"a"], sync=False)
-        with broken(6, "durable are 0 entries"):
+        with broken(6, "0 entries are durable"):
             group[2].send(AppendReply(2, 1, 1, 1))
 
     def test_other_entries_than_the_leader_has(self, group: Group) -> None:
@@ -339,7 +339,7 @@ class Test6Durability:
         group[3].term = 1
         group[3].write([b"a"], sync=False)
         group[3].stable = 1
-        with broken(6, "takes entry 1 for durable"):
+        with broken(6, "considers entry 1 durable"):
             group[3].after()
 
     def test_a_log_that_changes_without_the_disk(self, group: Group) -> None:
@@ -499,7 +499,7 @@ class Test10Messages:
             node.send(RequestVote(2, 3, 2, 7, 1))
 
     def test_a_commit_index_of_the_future(self, group: Group) -> None:
-        with broken(7, "committed are 0 entries"):
+        with broken(7, "0 entries are committed"):
             group[1].send(AppendEntries(1, 3, 1, 2, 1, 2))
 
 

@@ -138,7 +138,7 @@ class Test1Ballots:
         node.promise(ballot(1, 1), 1)
         node.send(Prepare(1, 2, ballot(1, 1), 0))
         node.start(ballot(1, 1), 1)
-        with broken(1, "in an earlier life"):
+        with broken(1, "before a restart"):
             node.send(Prepare(1, 2, ballot(1, 1), 0))
 
     def test_led_by_another(self, group: Group) -> None:
@@ -149,7 +149,7 @@ class Test1Ballots:
 
     def test_promised_to_another(self, group: Group) -> None:
         group[2].term, group[2].vote = ballot(1, 1), 3
-        with broken(1, "takes 3 for the owner of 1.1"):
+        with broken(1, "considers 3 the owner of 1.1"):
             group[2].after()
 
 
@@ -310,7 +310,7 @@ class Test5StateMachineSafety(StateMachineSafety):
     def test_an_installed_snapshot_that_was_never_chosen(self, group: Group) -> None:
         ready = Ready(9)
         ready.snapshot = Snapshot(7, ballot(1, 1), VOTERS, BytesSource(b""), 0)
-        with broken(5, "chosen are the slots up to 2"):
+        with broken(5, "the chosen slots end at 2"):
             group.checker.wrote(3, group[3], ready)
 
 
@@ -319,15 +319,15 @@ class Test6Durability:
         node = group[2]
         node.term, node.vote = ballot(1, 1), 1
         node.write(sync=False)
-        with broken(6, "durable is term 0"):
+        with broken(6, "durable term is 0"):
             node.send(Promise(2, 1, ballot(1, 1)))
 
     def test_a_ballot_that_one_asks_for(self, group: Group) -> None:
-        with broken(6, "durable is term 0"):
+        with broken(6, "durable term is 0"):
             group[1].send(Prepare(1, 2, ballot(1, 1), 0))
 
     def test_a_refusal(self, group: Group) -> None:
-        with broken(6, "durable is term 0"):
+        with broken(6, "durable term is 0"):
             group[2].send(Nack(2, 1, ballot(2, 3), ballot(1, 1), 0))
 
     def test_an_acceptance(self, group: Group) -> None:
@@ -369,7 +369,7 @@ class Test6Durability:
         group.elect(1, 1)
         group[1].write([b"a"], sync=False)
         group[1].stable = 1
-        with broken(6, "takes slot 1 for durable"):
+        with broken(6, "considers slot 1 durable"):
             group[1].after()
 
     def test_applied_before_it_is_durable(self, group: Group) -> None:
@@ -398,7 +398,7 @@ class Test7Learning:
     def test_without_a_quorum(self, group: Group) -> None:
         group.elect(1, 1)
         group.replicate(1, [b"a"], to=())
-        with broken(7, "chosen are the slots up to 0"):
+        with broken(7, "the chosen slots end at 0"):
             group[1].commit_to(1)
 
     def test_in_two_ballots_is_not_in_one(self, group: Group) -> None:
@@ -408,7 +408,7 @@ class Test7Learning:
         group[3].promise(ballot(2, 3), 3)
         group.lead(3)
         group[3].write([b"a"])  # two of three hold it, in two ballots
-        with broken(7, "chosen are the slots up to 0"):
+        with broken(7, "the chosen slots end at 0"):
             group[3].commit_to(1)
 
     def test_a_gap(self, group: Group) -> None:
@@ -420,7 +420,7 @@ class Test7Learning:
             group[id].write(aside=[Block.pack(2, term, [b"b"])])
         assert group.checker.slots[2].value == (False, b"b")
         assert group.checker.coverage["slots chosen past a gap"] == 1
-        with broken(7, "up to 0"):
+        with broken(7, "end at 0"):
             group[2].commit_to(2)
 
     def test_another_value(self, group: Group) -> None:
@@ -463,7 +463,7 @@ class Test7Learning:
 
     def test_a_commit_index_of_the_future(self, group: Group) -> None:
         leader = group.elect(1, 1)
-        with broken(7, "chosen are 0 slots"):
+        with broken(7, "0 slots are chosen"):
             leader.send(Accept(1, 2, ballot(1, 1), 3))
 
     def test_a_chosen_slot_overwritten(self, group: Group) -> None:
@@ -511,7 +511,7 @@ class Test8Configurations:
         joined = Node(group.checker, 4)
         joined.promise(ballot(1, 1), 1)
         group.replicate(1, [b"c"], to=(2,))
-        with broken(7, "chosen are the slots up to 4"):
+        with broken(7, "the chosen slots end at 4"):
             leader.commit_to(5)
 
     def test_another_in_force_than_was_chosen(self, group: Group) -> None:
@@ -538,7 +538,7 @@ class Test8Configurations:
     def test_a_joint_one(self, group: Group) -> None:
         leader = group.elect(1, 1)
         joint = Membership((1, 4), outgoing=(1, 2, 3))
-        with broken(8, "is no configuration of this group"):
+        with broken(8, "is not valid for this group"):
             leader.write([MEMBERSHIP + joint.to_bytes()], control=True)
 
     def test_a_snapshot_of_another(self, group: Group) -> None:

@@ -134,7 +134,7 @@ def test_the_repro_is_one_line() -> None:
         ({"faults": "network,gremlins"}, "'gremlins'.*none, network"),
         ({"nodes": 4}, "has 1 to 3"),
         ({"clients": 0}, "clients=0"),
-        ({"duration_us": 0}, "longer than nothing"),
+        ({"duration_us": 0}, "must be positive"),
         ({"consensus": "chance"}, "'chance' is not one of raft, paxos"),
     ],
 )

@@ -321,13 +321,13 @@ class Checker(Generic[S]):
                 check(s, core, message)
 
     def _not_durable(self, s: S, message: Any) -> None:
-        self.violate(6, s.id, f"sends {message!r}; durable is term {s.durable_term} only")
+        self.violate(6, s.id, f"sends {message!r}; its durable term is {s.durable_term}")
 
     def _sent_timeout_now(self, s: S, core: Any, message: TimeoutNow) -> None:
         if message.term > s.durable_term:
             self._not_durable(s, message)
         if self.leaders.get(message.term) != s.id:
-            self.violate(10, s.id, f"sends {message!r}, and leads no such term")
+            self.violate(10, s.id, f"sends {message!r} but does not lead that term")
         self.told.add((message.term, message.to))
         self.coverage["transfers sent"] += 1
 
@@ -368,7 +368,7 @@ class Checker(Generic[S]):
         node claims (invariant 6)."""
         s.stable = stable
         if stable >= len(durable) or stable >= len(words) or durable[stable] != words[stable]:
-            self.violate(6, s.id, f"takes {self.place} {stable} for durable; it is not on the disk")
+            self.violate(6, s.id, f"considers {self.place} {stable} durable; it is not on the disk")
 
     def after_pre_vote(self, node: NodeId, core: Any, term: int, message: Any) -> None:
         """A node received a pre-vote request while in `term`."""
@@ -403,7 +403,7 @@ class Checker(Generic[S]):
             if at == len(chains):
                 chains.append(chain)
             elif chains[at] != chain:
-                self.violate(5, s.id, f"has applied other entries than others up to {at}")
+                self.violate(5, s.id, f"its applied entries differ from other nodes' up to {at}")
             at += 1
         while at <= last:
             self._apply_control(s, at, chain)

@@ -187,7 +187,7 @@ class Ticker:
 
     def __init__(self, clock: NodeClock, period_us: int, tick: Callable[[int], object]) -> None:
         if period_us < 1:
-            raise SettingError(f"a tick of {period_us} µs")
+            raise SettingError(f"a tick of {period_us} µs is too short")
         self._clock = clock
         self._period_us = period_us
         self._tick = tick

@@ -714,7 +714,7 @@ class Cluster:
             self.checker.violate(
                 12,
                 None,
-                f"nobody leads in the place of {leader.id}, {self.patience_us / 1e6:.0f} s on",
+                f"no leader has replaced {leader.id} after {self.patience_us / 1e6:.0f} s",
             )
         self.restart(leader)
 
@@ -871,7 +871,7 @@ class Cluster:
             if (
                 known.is_voter(id) and leader.id in known.members
             ):  # so it asks the leader for a vote
-                return f"node {id} was removed, and takes itself for a voter"
+                return f"node {id} was removed, but still acts as a voter"
         return self.neighbours.unsettled() if self.neighbours is not None else ""
 
     def check_history(self) -> None:

@@ -146,7 +146,7 @@ class SimDisk:
 
     def create(self, name: str) -> None:
         if name in self._files:
-            raise StorageError(f"{name}: there is a file of this name")
+            raise StorageError(f"{name}: the file exists")
         self._do((None, name, _File()))
 
     def append(self, name: str, data: Bytes) -> None:
@@ -185,7 +185,7 @@ class SimDisk:
     def rewrite(self, name: str, offset: int, data: Bytes) -> None:
         file = self._file(name)
         end = offset + len(data)
-        assert file.data[offset:end] == data, "what is rewritten is what was read"
+        assert file.data[offset:end] == data, "a rewrite must not change the data"
         if offset <= file.again:
             file.again = max(file.again, end)
 
@@ -242,7 +242,7 @@ class SimDisk:
         error = None
         file = request.file
         if faults.sync_error_rate and self._random.random() < faults.sync_error_rate:
-            error = StorageError("the disk reports an I/O error of a sync")
+            error = StorageError("I/O error during a sync")
             if file is not None:
                 file.lost = True
                 file.again = file.durable

@@ -333,12 +333,12 @@ class RaftChecker(Checker[Shadow]):
             run = self.runs.get(term)
             index = first + at
             if term < before:
-                self.violate(3, s.id, f"entry {index} of term {term} stands after term {before}")
+                self.violate(3, s.id, f"entry {index} of term {term} follows term {before}")
             if run is None:
                 leader = self.leaders.get(term)
                 if leader != s.id:
                     self.violate(
-                        3, s.id, f"entry {index} of term {term}, which {leader} leads, is not its"
+                        3, s.id, f"entry {index} of term {term} is not from its leader, {leader}"
                     )
                 run = self.runs[term] = _Run(index, before)
             elif before != term and (run.start != index or run.before != before):
@@ -493,7 +493,7 @@ class RaftChecker(Checker[Shadow]):
             if s.leads == core.term and core.commit != s.commit:
                 self._learn_commit(s, core)
             if words[-1] & _TERM > core.term:
-                self.violate(3, node, f"writes an entry of term {words[-1] & _TERM} in an earlier")
+                self.violate(3, node, f"writes an entry of the future term {words[-1] & _TERM}")
             self._check_run(s, first, words, items)
             if block.has_control or first <= last:
                 self._note_configs(s, first, words, items)
@@ -522,7 +522,7 @@ class RaftChecker(Checker[Shadow]):
                 self.violate(6, node, f"writes term {term} after term {s.durable_term}")
             if term == s.durable_term and s.durable_vote not in (None, vote):
                 self.violate(
-                    1, node, f"votes for {vote} in term {term} after it had for {s.durable_vote}"
+                    1, node, f"votes for {vote} in term {term} after voting for {s.durable_vote}"
                 )
             s.durable_term, s.durable_vote = term, vote
             if vote is not None:
@@ -603,7 +603,7 @@ class RaftChecker(Checker[Shadow]):
             self._learn_commit(s, core)
             if message.commit >= len(self.ledger):
                 self.violate(
-                    7, s.id, f"sends {message!r}; committed are {len(self.ledger) - 1} entries"
+                    7, s.id, f"sends {message!r}; {len(self.ledger) - 1} entries are committed"
                 )
         if s.leads != term:
             return  # it waited for the disk, and meanwhile the sender stepped down
@@ -647,7 +647,7 @@ class RaftChecker(Checker[Shadow]):
             return
         durable = s.durable
         if match >= len(durable):
-            self.violate(6, s.id, f"sends {message!r}; durable are {len(durable) - 1} entries")
+            self.violate(6, s.id, f"sends {message!r}; {len(durable) - 1} entries are durable")
         leader = self.shadows.get(message.to)
         if leader is not None and leader.leads == message.term and match < len(leader.words):
             if leader.words[match] != durable[match]:
@@ -660,18 +660,18 @@ class RaftChecker(Checker[Shadow]):
         elif leader is not None and leader.leads == message.term:
             run = self.runs.get(message.term)
             if run is None or match >= run.start + len(run.words):
-                self.violate(10, s.id, f"sends {message!r}, but its leader never had so many")
+                self.violate(10, s.id, f"sends {message!r}, but its leader has no such entry")
 
     def _sent_install(self, s: Shadow, core: Any, message: InstallSnapshot) -> None:
         if message.term > s.durable_term:
             self._not_durable(s, message)
         if self.leaders.get(message.term) != s.id:
-            self.violate(10, s.id, f"sends {message!r}, and leads no such term")
+            self.violate(10, s.id, f"sends {message!r} but does not lead that term")
         index = message.index
         if index >= len(self.ledger) or self.ledger[index] & _TERM != message.index_term:
             self.violate(10, s.id, f"sends {message!r}: no such entry was committed")
         if message.offset + len(message.data) > message.total_bytes:
-            self.violate(10, s.id, f"sends {message!r}: more than there is")
+            self.violate(10, s.id, f"sends {message!r}: the chunk exceeds the snapshot")
         self.coverage["snapshot chunks sent"] += 1
 
     def _sent_snapshot_reply(self, s: Shadow, core: Any, message: SnapshotReply) -> None:
@@ -798,11 +798,11 @@ class RaftChecker(Checker[Shadow]):
             )
         if commit < len(ledger):
             if ledger[commit] != word:
-                self.violate(4, s.id, f"commits another entry {commit} than was committed")
+                self.violate(4, s.id, f"its entry {commit} differs from the committed one")
             return
         begin = len(ledger)
         if words[begin - 1] != ledger[begin - 1]:
-            self.violate(4, s.id, f"commits {commit}, but its entry {begin - 1} is another")
+            self.violate(4, s.id, f"commits {commit}, but its entry {begin - 1} differs")
         ledger += words[begin : commit + 1]
         self.committed[core.term] = commit
         # A reply in flight can commit an entry after the next leader's election.

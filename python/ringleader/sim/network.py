@@ -225,7 +225,7 @@ class Network:
         #: Share of messages that have a fault.
         self._faulty = self._duplicate + faults.reorder_rate
         if self._faulty > 1:
-            raise SettingError("loss, duplicates and reordering: more than every message")
+            raise SettingError("loss, duplicate and reorder rates add up to more than 1")
 
     def cut(self, sources: Iterable[NodeId], targets: Iterable[NodeId]) -> None:
         """Lose everything that is sent from `sources` to `targets` (this direction only)."""

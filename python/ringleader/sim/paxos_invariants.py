@@ -281,8 +281,8 @@ class PaxosChecker(Checker[PaxosShadow]):
             self.violate(
                 6,
                 node,
-                f"its log begins after {base} with a snapshot at {snapshot_index}; chosen are the "
-                f"slots up to {self.chosen}",
+                f"its log begins after {base} with a snapshot at {snapshot_index}; the chosen "
+                f"slots end at {self.chosen}",
             )
         under_way = {item for _, write in s.pending for item in write.aside}
         for _, write in s.pending:
@@ -329,7 +329,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         slots = self.slots
         if slot >= len(slots):
             if slot > len(slots) + _LEAP_MAX:
-                self.violate(8, node, f"comes up with slot {slot}; there are {len(slots) - 1}")
+                self.violate(8, node, f"uses slot {slot}; there are {len(slots) - 1}")
             slots += [Slot() for _ in range(slot + 1 - len(slots))]
         return slots[slot]
 
@@ -351,7 +351,7 @@ class PaxosChecker(Checker[PaxosShadow]):
             violate(8, f"; its commit index is {core.commit}, the window {self.window}")
         membership = self.config_of(slot)
         if membership is None:
-            violate(8, "; who governs it is not decided")
+            violate(8, "; its configuration is not decided")
         phase_1 = self.phase_1[ballot]
         if slot > phase_1.last:
             if membership.voters not in phase_1.free:
@@ -399,7 +399,7 @@ class PaxosChecker(Checker[PaxosShadow]):
                 else f"{node}: none"
                 for node, reported in sorted(lowest.items(), key=str)
             )
-            violate(3, f"; reported were {told}, and voters are {membership!r}")
+            violate(3, f"; the reports were {told}, and voters are {membership!r}")
         if not taken and value == (True, NO_OP):
             self.coverage["gaps filled with no-ops"] += 1
 
@@ -407,7 +407,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         """A change of membership is proposed for the first time in this ballot (invariant 8)."""
         self.proposed[after] = None
         if after.joint or after.witnesses or not after.voters:
-            violate(8, f": {after!r} is no configuration of this group")
+            violate(8, f": {after!r} is not valid for this group")
         self._system(after.voters)
         if self.slots[slot].values:
             return  # proposed again
@@ -593,9 +593,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         """Check that a snapshot is at a chosen slot, and has the next slot's configuration."""
         index, membership = snapshot.index, snapshot.membership
         if index > self.chosen or snapshot.term < self.slots[index].ballot:
-            self.violate(
-                number, s.id, f"{snapshot!r}: chosen are the slots up to {self.chosen} only"
-            )
+            self.violate(number, s.id, f"{snapshot!r}: the chosen slots end at {self.chosen}")
         latest = [found for at, found in self.configs if at <= index][-1]
         if membership != self.config_of(index + 1) or membership != latest:
             self.violate(8, s.id, f"{snapshot!r}: after it comes {latest!r}")
@@ -625,7 +623,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         if owner_number(ballot) != number_of(s.id):
             self.violate(1, s.id, f"sends {message!r}: the ballot is not its own")
         if message.commit > self.chosen:
-            self.violate(10, s.id, f"sends {message!r}; chosen are {self.chosen} slots")
+            self.violate(10, s.id, f"sends {message!r}; {self.chosen} slots are chosen")
         if message.probe:
             s.probe = ballot
             self.coverage["probes asked for"] += 1
@@ -637,7 +635,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         self.coverage["prepares sent"] += 1
         if ballot in self.prepared:
             if self.prepared[ballot] != (s.id, s.life):
-                self.violate(1, s.id, f"sends {message!r}: it used the ballot in an earlier life")
+                self.violate(1, s.id, f"sends {message!r}: it used the ballot before a restart")
             return
         self.prepared[ballot] = (s.id, s.life)
         if message.asked_in:
@@ -687,7 +685,9 @@ class PaxosChecker(Checker[PaxosShadow]):
                         f"{describe(ballot)}; that is not durable",
                     )
                 if slots[slot].values[accepted] != (word > _TERM, payload):
-                    self.violate(10, s.id, f"reports {payload!r} in slot {slot}; it was another")
+                    self.violate(
+                        10, s.id, f"reports {payload!r} in slot {slot}; it accepted another"
+                    )
                 if accepted > report.get(slot, 0):
                     report[slot] = accepted
         after = self.asked.get((ballot, s.id), 0)
@@ -725,7 +725,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         if message.term > s.durable_term:
             self._not_durable(s, message)
         if message.commit > self.chosen:
-            self.violate(10, s.id, f"sends {message!r}; chosen are {self.chosen} slots")
+            self.violate(10, s.id, f"sends {message!r}; {self.chosen} slots are chosen")
         higher = message.term > message.ballot
         self.coverage[
             "refused for a higher promise" if higher else "refused for what is chosen"
@@ -740,7 +740,7 @@ class PaxosChecker(Checker[PaxosShadow]):
             if self.leaders.get(ballot) != s.id:
                 self.violate(10, s.id, f"sends {message!r} without having won its phase 1")
         if message.commit > self.chosen:
-            self.violate(7, s.id, f"sends {message!r}; chosen are {self.chosen} slots")
+            self.violate(7, s.id, f"sends {message!r}; {self.chosen} slots are chosen")
         block = message.block
         if block is None or block is s.shown:
             return
@@ -793,7 +793,7 @@ class PaxosChecker(Checker[PaxosShadow]):
 
     def _sent_learn(self, s: PaxosShadow, core: Any, message: Learn) -> None:
         if message.commit > self.chosen:
-            self.violate(7, s.id, f"sends {message!r}; chosen are {self.chosen} slots")
+            self.violate(7, s.id, f"sends {message!r}; {self.chosen} slots are chosen")
         for word, (slot, payload) in zip(*read_block(message.block), strict=True):
             record = self.slots[slot]
             if record.value != (word > _TERM, payload) or word & _TERM < record.ballot:
@@ -809,7 +809,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         if message.index > s.snapshot:
             self.violate(6, s.id, f"sends {message!r}; its snapshot is at {s.snapshot}")
         if message.offset + len(message.data) > message.total_bytes:
-            self.violate(10, s.id, f"sends {message!r}: more than there is")
+            self.violate(10, s.id, f"sends {message!r}: the chunk exceeds the snapshot")
         if message.offset == 0:
             membership = Membership.from_bytes(message.membership)
             snapshot: Any = Snapshot(
@@ -834,7 +834,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         if core.vote != s.vote:
             s.vote = core.vote
             if s.vote is not None and number_of(s.vote) != owner_number(term):
-                self.violate(1, node, f"takes {s.vote!r} for the owner of {describe(term)}")
+                self.violate(1, node, f"considers {s.vote!r} the owner of {describe(term)}")
         moved = core.commit != s.commit
         if moved and core.commit < s.commit:
             self.violate(7, node, f"its commit index goes back from {s.commit} to {core.commit}")
@@ -892,7 +892,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         """A node considers the slots up to `commit` chosen (invariant 7)."""
         words = s.written.words
         if commit > self.chosen:
-            self.violate(7, s.id, f"commits {commit}; chosen are the slots up to {self.chosen}")
+            self.violate(7, s.id, f"commits {commit}; the chosen slots end at {self.chosen}")
         if commit >= len(words):
             self.violate(7, s.id, f"commits {commit}; its log ends at {len(words) - 1}")
         slots = self.slots
@@ -944,7 +944,7 @@ class PaxosChecker(Checker[PaxosShadow]):
             self.violate(
                 5,
                 node,
-                f"applies {last}; its commit index is {core.commit}, chosen are the slots up to "
+                f"applies {last}; its commit index is {core.commit}, the chosen slots end at "
                 f"{self.chosen}",
             )
         for slot in range(first, last + 1):

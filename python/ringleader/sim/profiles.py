@@ -36,7 +36,7 @@ class Latency:
     def __post_init__(self) -> None:
         values = [getattr(self, field.name) for field in fields(self)]
         if values != sorted(values) or values[0] < 0:
-            raise SettingError(f"percentiles that go back, or a negative latency: {self}")
+            raise SettingError(f"percentiles must not decrease or be negative: {self}")
 
     def plus(self, more_us: int) -> Latency:
         """The same distribution, shifted by `more_us`."""
@@ -101,7 +101,7 @@ class Profile:
             return self.jitter_local.plus(self.rtt_local_us // 2)
         rtt_us = self.rtt_us.get((source, target)) or self.rtt_us.get((target, source))
         if rtt_us is None:
-            raise SettingError(f"profile {self.name!r} has no way between {source} and {target}")
+            raise SettingError(f"profile {self.name!r} has no route between {source} and {target}")
         return self.jitter_remote.plus(rtt_us // 2)
 
     @property

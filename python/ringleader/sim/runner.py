@@ -54,9 +54,9 @@ class Settings:
                 f"nodes={self.nodes}: profile {self.profile!r} has 1 to {len(profile.nodes)}"
             )
         if not 1 <= self.clients <= 1000:
-            raise SettingError(f"clients={self.clients} lies outside 1 ... 1000")
+            raise SettingError(f"clients={self.clients} is outside 1 ... 1000")
         if self.duration_us < 1 or (self.until_us is not None and self.until_us < 1):
-            raise SettingError("a run takes longer than nothing")
+            raise SettingError("a run's duration must be positive")
 
     @property
     def end_us(self) -> int:

@@ -336,7 +336,7 @@ class Scene:
                 self._arrive(message)
             delivered += len(batch)
             if delivered > DELIVERED_MAX:
-                raise SettingError(f"still messages after {delivered}: this never ends")
+                raise SettingError(f"not stable after {delivered} messages")
 
     def do_drop(self, *words: str) -> None:
         pair, count = _pair_and_count(words)

@@ -558,7 +558,7 @@ class Workload:
                 self.forget(operation)
             elif id(operation) not in self.history:
                 self.cluster.checker.violate(
-                    15, None, f"{describe(command)} was refused, and happened"
+                    15, None, f"{describe(command)} was refused, but applied"
                 )
             else:
                 operation.result, operation.returned = applied[command]
