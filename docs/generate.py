@@ -44,17 +44,14 @@ def table(head: Iterable[str], rows: Iterable[Iterable[object]]) -> str:
 
 
 def roles(core: ModuleType = raft) -> str:
-    return table(
-        ("", "from", "to", "when it"),
-        (
-            (number, core.ROLES[source], core.ROLES[target], cause)
-            for number, ((source, target), cause) in enumerate(core.TRANSITIONS.items(), 1)
-        ),
+    return "\n".join(
+        f"{number}. **{core.ROLES[source]} → {core.ROLES[target]}**: {cause}"
+        for number, ((source, target), cause) in enumerate(core.TRANSITIONS.items(), 1)
     )
 
 
 def roles_svg(core: ModuleType = raft) -> str:
-    """Figure 4 of the paper, with the numbers of the table."""
+    """Figure 4 of the paper, with the numbers of the list."""
     step, box_width, box_height, middle = 210, 130, 44, 110
     centre = [90 + step * role for role in range(len(core.ROLES))]
     parts = [
@@ -138,10 +135,7 @@ def _value(value: object) -> str:
 
 
 def invariants() -> str:
-    return table(
-        ("", "name", "what must hold"),
-        ((invariant.number, invariant.name, invariant.text) for invariant in INVARIANTS),
-    )
+    return "\n".join(f"{each.number}. **{each.name}**: {each.text}" for each in INVARIANTS)
 
 
 def profile_table() -> str:
@@ -167,7 +161,7 @@ def _round_trip_us(profile: profiles.Profile) -> int:
     return max(between, default=profile.rtt_local_us)
 
 
-def fault_table() -> str:
+def fault_list() -> str:
     rows = []
     for name, faults in profiles.FAULTS.items():
         parts = list(faults.parts)
@@ -177,8 +171,8 @@ def fault_table() -> str:
             words = "as `crash`, and: " + _in_words(faults, "disk")
         else:
             words = "; ".join(_in_words(faults, part) for part in parts) or "nothing"
-        rows.append((f"`{name}`", words))
-    return table(("set", "what goes wrong"), rows)
+        rows.append(f"- `{name}`: {words}")
+    return "\n".join(rows)
 
 
 def _in_words(faults: profiles.Faults, part: str) -> str:
@@ -191,9 +185,9 @@ def _in_words(faults: profiles.Faults, part: str) -> str:
         if value == field.default:
             continue
         if field.name.endswith("_rate"):
-            words.append(f"{name[:-5]} {value * 100:g} %")
+            words.append(f"{name[:-5]} {value * 100:g}%")
         elif field.name.endswith("_ppm_max"):
-            words.append(f"{name[:-8]} up to {value / 10_000:g} %")
+            words.append(f"{name[:-8]} up to {value / 10_000:g}%")
         elif isinstance(value, tuple):
             words.append(f"{name[:-3]} for {value[0] / 1e6:g} to {value[1] / 1e6:g} s")
         elif field.name.endswith("every_us"):
@@ -211,11 +205,10 @@ def better_placements() -> str:
     places = ["eu", "us", "ap", "sa", "af"]
     choices = better("eu=2,us=2,ap=1", node=0.999, dc=0.9995, datacenters=places)
     return table(
-        ("placement", "writes need", "available", "down a year", "survives any"),
+        ("placement", "available", "down a year", "survives any"),
         (
             (
                 f"`{choice.policy}`",
-                choice.write_quorum.words,
                 choice.write.percent,
                 choice.write.downtime,
                 choice.write_quorum.survives(choice.counts),
@@ -237,6 +230,10 @@ def measured() -> list[Measured]:
 def comparison() -> str:
     """The algorithms on a thousand nodes."""
     columns = {header: cell for header, cell in COLUMNS if header != "moved -1"}  # much as +1
+    moved, strays = columns["moved +1"], columns.pop("strays")  # few algorithms have strays
+    columns["moved +1"] = lambda row: (
+        moved(row) if strays(row) == "none" else f"{moved(row)}, {strays(row)} strays"
+    )
     return table(
         ("", *columns),
         (
@@ -322,7 +319,7 @@ PARTS: dict[str, dict[str, Callable[[], str]]] = {
     "design/simulator.md": {
         "invariants": invariants,
         "profiles": profile_table,
-        "faults": fault_table,
+        "faults": fault_list,
     },
 }
 FILES: dict[str, Callable[[], str]] = {

@@ -43,7 +43,7 @@ def test_what_is_made_of_the_code_is_up_to_date(generate: ModuleType) -> None:
 def test_every_transition_is_drawn(generate: ModuleType, core: ModuleType) -> None:
     drawing = generate.roles_svg(core)
     assert drawing.count("marker-end") == len(core.TRANSITIONS)
-    assert generate.roles(core).count("\n") == len(core.TRANSITIONS) + 1
+    assert len(generate.roles(core).splitlines()) == len(core.TRANSITIONS)
 
 
 def test_every_setting_is_described(generate: ModuleType) -> None:
