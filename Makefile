@@ -41,8 +41,9 @@ bench: $(BENCH_READY)
 	$(BENCH)/bin/python -m bench $(ARGS)
 
 compared: $(BUILT)
-	$(VENV)/bin/python -m ringleader compare consensus --json bench/results/consensus.json --force $(ARGS)
-	$(VENV)/bin/python docs/generate.py
+	mkdir -p build
+	$(VENV)/bin/python -m ringleader compare consensus --json build/consensus.json --force $(ARGS)
+	$(VENV)/bin/python docs/generate.py --compared build/consensus.json
 
 docs: $(BUILT)
 	$(VENV)/bin/python -m pip install --quiet --group docs

@@ -6,6 +6,7 @@ diagram of roles is a file of its own.  A test fails when any of it is out of da
 
 from __future__ import annotations
 
+import argparse
 import dataclasses
 import inspect
 import json
@@ -31,6 +32,7 @@ from ringleader.sim.comparison.verdicts import ms
 from ringleader.sim.invariants import INVARIANTS
 
 DOCS = Path(__file__).resolve().parent
+COMPARED = DOCS.parent / "bench" / "results" / "consensus.json"
 
 
 def table(head: Iterable[str], rows: Iterable[Iterable[object]]) -> str:
@@ -248,8 +250,13 @@ def comparison() -> str:
 
 
 def compared() -> str:
-    """Both in figures, of what `ringleader compare consensus --json` wrote."""
-    found = load(str(DOCS.parent / "bench" / "results" / "consensus.json"))
+    """The figures that `make compared` kept."""
+    return table(("", "Raft", "Multi-Paxos"), json.loads(COMPARED.read_text("utf-8")))
+
+
+def keep_compared(path: str) -> None:
+    """Keep the page's figures from a file of `ringleader compare consensus --json`."""
+    found = load(path)
     wan, few = "wan-3dc", "any 2 commit, any 4 elect"
 
     def row(text: str, column: Sequence[object], show: Callable[..., str], **case: object) -> list:
@@ -302,7 +309,8 @@ def compared() -> str:
             f"{sum(each.paxos for each in found.lines):,}",
         ],
     ]
-    return table(("", "Raft", "Multi-Paxos"), rows)
+    lines = ",\n".join(f" {json.dumps(each)}" for each in rows)
+    COMPARED.write_text(f"[\n{lines}\n]\n", encoding="utf-8")
 
 
 # --- writing ----------------------------------------------------------------------------------
@@ -344,5 +352,9 @@ def pages() -> dict[Path, str]:
 
 
 if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--compared", metavar="FILE", help=keep_compared.__doc__)
+    if raw := parser.parse_args().compared:
+        keep_compared(raw)
     for path, text in pages().items():
         path.write_text(text, encoding="utf-8")
