@@ -97,8 +97,6 @@ OUTSIDE: dict[str, set[str]] = {
 }
 #: Modules that import each other, if only in functions or for type checkers.  None may be added.
 CYCLES: list[tuple[str, str]] = [
-    ("cli.rings", "balance_plots look movement_plots plan"),
-    ("cli.rings", "compare_consensus compare_consensus_plots"),
     (
         "node.redis",
         "cluster_commands connection_commands dispatch keyspace_commands scripts server_commands "

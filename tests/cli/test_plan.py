@@ -14,7 +14,7 @@ from click.testing import Result
 from ringleader import HashRing, Node
 from ringleader.cli.rings import look
 from ringleader.cli.rings.amounts import bytes_in_words, parse_bytes, parse_rate, seconds_in_words
-from ringleader.cli.rings.plan import percent
+from ringleader.cli.rings.shared import BINS_MAX, bins_of, percent
 from ringleader.errors import SettingError
 from ringleader.placement import Replicas, load_ring
 
@@ -350,13 +350,13 @@ def test_bins() -> None:
     for count in (1, 2, 10, 1000):
         for spread in (1e-4, 0.01, 0.1, 3.0):
             values = np.abs(1 + spread * generator.standard_normal(count)).tolist()
-            bounds = look.bins_of(values)
+            bounds = bins_of(values)
             assert any(abs(bound - 1) < 1e-9 for bound in bounds)
             assert bounds[0] <= min(values)
             assert bounds[-1] >= max(values)
             counts = look.counts_in(values, bounds)
             assert sum(counts) == count
-            assert len(counts) <= look.BINS_MAX + 1
+            assert len(counts) <= BINS_MAX + 1
             for ascii_only in (True, False):
                 line = look.sparkline(counts, ascii_only)
                 assert [cell == " " for cell in line] == [count == 0 for count in counts]

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from ringleader.cli.plots import _ALERT, _FAINT, _HUES, _INK, _short
-from ringleader.cli.rings.look import bins_of, facts
+from ringleader.cli.rings.shared import bins_of, facts
 from ringleader.cli.sinks import replacing
 from ringleader.cli.tables import Load
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from ringleader.errors import FormatError, OutputExists
-from ringleader.sim.comparison.algorithms import GEOMETRIES, MAJORITY, Geometry, geometry
+from ringleader.sim.comparison.algorithms import GEOMETRIES, MAJORITY, Geometry
 from ringleader.sim.comparison.measures import (
     QUICK,
     Comparison,
@@ -21,9 +21,15 @@ from ringleader.sim.comparison.measures import (
     compare,
     percentile,
 )
-from ringleader.sim.comparison.verdicts import find_recovery, gain, ms, times_as, verdicts
-
-ALGORITHMS = {"raft": "Raft", "paxos": "Multi-Paxos"}
+from ringleader.sim.comparison.verdicts import (
+    TITLES,
+    find_recovery,
+    gain,
+    ms,
+    number,
+    times_as,
+    verdicts,
+)
 
 
 @click.command()
@@ -250,7 +256,7 @@ def recovery_table(found: Comparison) -> Shown:
     rows = []
     for place, quorums, each in _cases(found):
         cells = [place.name if quorums == MAJORITY.name else "", quorums]
-        for name in ALGORITHMS:
+        for name in TITLES:
             row = each[name]
             if row.refused:
                 cells += ["refused", "", "", "", "", ""]
@@ -258,7 +264,7 @@ def recovery_table(found: Comparison) -> Shown:
             cells += _recovery_cells(find_recovery(found, row))
         rows.append(cells)
     head = []
-    for title in ALGORITHMS.values():
+    for title in TITLES.values():
         head += [f"{title} p50", "p95", "missed", "elected", "committed", "rivals"]
     return Shown(
         "recovery",
@@ -298,7 +304,7 @@ def gap_table(found: Comparison) -> Shown:
         [
             [
                 row.profile,
-                ALGORITHMS[row.algorithm],
+                TITLES[row.algorithm],
                 number(row.early),
                 f"{row.kept:.0%}",
                 f"{row.sent:.2f}",
@@ -361,11 +367,6 @@ TABLES: dict[str, Callable[[Comparison], Shown]] = {
 }
 
 
-def number(value: float) -> str:
-    """With three digits that matter."""
-    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
-
-
 def _print(found: Comparison) -> None:
     from rich.table import Table
     from rich.text import Text
@@ -389,7 +390,3 @@ def _print(found: Comparison) -> None:
         out.print(Text(verdict.answer))
     if found.quick:
         out.print(Text("A quick run: too little to rely on.", style="yellow"))
-
-
-def geometry_title(name: str) -> str:
-    return f"{name}: {geometry(name).words}"

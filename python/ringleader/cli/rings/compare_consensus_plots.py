@@ -9,10 +9,10 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ringleader.cli.rings.compare_consensus import ALGORITHMS, geometry_title, number
 from ringleader.cli.sinks import replacing
-from ringleader.sim.comparison.algorithms import GEOMETRIES, MAJORITY
+from ringleader.sim.comparison.algorithms import GEOMETRIES, MAJORITY, geometry
 from ringleader.sim.comparison.measures import WORKLOADS, Comparison, Latency, percentile
+from ringleader.sim.comparison.verdicts import TITLES, number
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -83,9 +83,7 @@ def _key(figure: Figure, height: float) -> None:
     from matplotlib.patches import Patch
 
     figure.legend(
-        handles=[
-            Patch(facecolor=_COLOURS[name], label=title) for name, title in ALGORITHMS.items()
-        ],
+        handles=[Patch(facecolor=_COLOURS[name], label=title) for name, title in TITLES.items()],
         loc="center right",
         bbox_to_anchor=(0.985, 1 - 0.3 / height),
         ncols=2,
@@ -115,7 +113,7 @@ def _name_places(axes: Axes) -> None:
             axes.text(
                 0.004,
                 at - 0.68,
-                geometry_title(where),
+                f"{where}: {geometry(where).words}",
                 transform=axes.get_yaxis_transform(),
                 fontsize=8.5,
                 fontweight="bold",
@@ -133,7 +131,7 @@ def latency_figure(found: Comparison) -> Figure:
     by_case = {(row.geometry, row.quorums, row.algorithm): row for row in found.latencies}
     for at, where, quorums in _places():
         floor_us = None
-        for turn, name in enumerate(ALGORITHMS):
+        for turn, name in enumerate(TITLES):
             row = by_case[where, quorums, name]
             y = at - 0.17 + 0.34 * turn
             if row.refused or row.system is None:
@@ -164,7 +162,7 @@ def cdf_figure(found: Comparison) -> Figure:
         axes = figure.add_subplot(grid[at // 3, at % 3])
         _tidy(axes, f"{place.name}, ms")
         for turn, arrangement in enumerate(place.arrangements):
-            for name in ALGORITHMS:
+            for name in TITLES:
                 for row in found.latencies:
                     if (row.algorithm, row.geometry, row.quorums) == (
                         name,
@@ -227,7 +225,7 @@ def recovery_figure(found: Comparison) -> Figure:
     _tidy(axes)
     by_case = {(row.geometry, row.quorums, row.algorithm): row for row in found.recoveries}
     for at, where, quorums in _places():
-        for turn, name in enumerate(ALGORITHMS):
+        for turn, name in enumerate(TITLES):
             y = at - 0.17 + 0.34 * turn
             row = by_case.get((where, quorums, name))
             if row is None:
@@ -255,7 +253,7 @@ def throughput_figure(found: Comparison) -> Figure:
     for at, nodes in enumerate(sorted({row.nodes for row in found.throughputs})):
         axes = figure.add_axes((0.08 + 0.48 * at, 0.14, 0.41, 0.66))
         _tidy(axes, f"{nodes} nodes")
-        for name, title in ALGORITHMS.items():
+        for name, title in TITLES.items():
             rows = [row for row in found.throughputs if (row.algorithm, row.nodes) == (name, nodes)]
             axes.plot(
                 [row.batch for row in rows],

@@ -10,14 +10,13 @@ from typing import Any
 import click
 import numpy as np
 
+from ringleader.cli.rings.shared import bins_of, facts, parsed_policy, policy_options
 from ringleader.cli.tables import Load
 from ringleader.errors import EmptyRingError, SettingError
 from ringleader.placement import HashRing, Replicas, load_ring
 from ringleader.placement.movement import CIRCLE, due_shares, held_by
-from ringleader.placement.topology import SPREADS
 
-#: Rows of the histogram, and columns of its longest bar.
-BINS_MAX = 15
+#: Columns of the histogram's longest bar.
 BAR_COLUMNS = 40
 #: Number of nodes listed as the fullest, and as the emptiest.
 EXTREMES = 3
@@ -51,19 +50,6 @@ def replica_loads(ring: HashRing, policy: Replicas | None) -> list[Load]:
     ]
 
 
-def bins_of(values: Sequence[float], bins_max: int = BINS_MAX) -> list[float]:
-    """The bounds of equal bins that cover all values: round numbers, one of which is 1."""
-    bins_max = min(bins_max, 4 + round(2 * math.sqrt(len(values))))
-    least, most = min([*values, 1.0]), max([*values, 1.0])
-    width = 0.001
-    for step in range(60):  # 1, 2, 5, 10, 20, 50, ... thousandths
-        width = 0.001 * (1, 2, 5)[step % 3] * 10 ** (step // 3)
-        if math.floor((most - 1) / width) - math.floor((least - 1) / width) < bins_max:
-            break
-    below, above = math.floor((least - 1) / width), math.floor((most - 1) / width) + 1
-    return [1 + number * width for number in range(below, above + 1)]
-
-
 def counts_in(values: Sequence[float], bounds: Sequence[float]) -> list[int]:
     """The number of values in each bin [bounds[i], bounds[i+1])."""
     at = np.clip(np.searchsorted(bounds, values, side="right") - 1, 0, len(bounds) - 2)
@@ -78,39 +64,7 @@ def sparkline(counts: Sequence[int], ascii_only: bool) -> str:
     return "".join(_BLOCKS[math.ceil(8 * count / most)] for count in counts)
 
 
-def facts(loads: Sequence[Load]) -> dict[str, float]:
-    """Statistics of a group of loads.  At least one load must be finite."""
-    values = np.array([load.load for load in loads if not math.isnan(load.load)])
-    return {
-        "peak_to_mean": float(values.max()),
-        "least_to_mean": float(values.min()),
-        "deviation": float(values.std()),
-        "share": math.fsum(load.share for load in loads),
-        "ideal": math.fsum(load.ideal for load in loads),
-    }
-
-
 # --- balance --------------------------------------------------------------------------------------
-
-
-def policy_options(command: Any) -> Any:
-    """--policy and --spread."""
-    spread = click.option(
-        "--spread",
-        type=click.Choice(SPREADS),
-        help="Put replicas on different nodes, zones or datacenters.  [default: node]",
-    )
-    policy = click.option(
-        "--policy", metavar="REPLICAS", help="Number of replicas: 3, or eu=2,us=2,ap=1."
-    )
-    return policy(spread(command))
-
-
-def parsed_policy(policy: str | None, spread: str | None) -> Replicas | None:
-    """The policy from both options."""
-    if spread is not None and policy is None:
-        raise SettingError("--spread needs --policy")
-    return None if policy is None else Replicas.parse(policy, spread or "node")
 
 
 @click.command()

@@ -28,7 +28,7 @@ from ringleader.cli.plots import (
     _short,
     _visible,
 )
-from ringleader.cli.rings.plan import percent
+from ringleader.cli.rings.shared import percent
 from ringleader.cli.sinks import replacing
 from ringleader.cli.tables import Load
 from ringleader.placement import Movement, Ranges

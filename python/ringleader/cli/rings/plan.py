@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ringleader.cli.rings.amounts import bytes_in_words, parse_bytes, parse_rate, seconds_in_words
-from ringleader.cli.rings.look import parsed_policy, policy_options
+from ringleader.cli.rings.shared import parsed_policy, percent, policy_options
 from ringleader.errors import OutputExists, SettingError
 from ringleader.placement import Movement, Plan, load_locator
 from ringleader.placement.movement import CIRCLE
@@ -147,14 +147,6 @@ class _Amounts:
         if self.density is None:
             return percent(length / CIRCLE)
         return bytes_in_words(length * self.density / CIRCLE)
-
-
-def percent(share: float) -> str:
-    """A share in percent, with at least two significant digits."""
-    if share == 0:
-        return "0%"
-    digits = min(8, max(2, 1 - math.floor(math.log10(share * 100))))
-    return f"{share:.{digits}%}"
 
 
 def _print(plan: Plan, old: str, new: str) -> None:

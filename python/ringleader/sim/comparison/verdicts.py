@@ -19,6 +19,8 @@ from ringleader.sim.comparison.measures import (
     percentile,
 )
 
+#: Display name of each algorithm.
+TITLES = {"raft": "Raft", "paxos": "Multi-Paxos"}
 #: What differs by less is called the same.
 SAME = 0.1
 #: Quorums that make a commit so much faster are said to help.
@@ -80,6 +82,11 @@ def gain(found: Comparison, row: Latency) -> float:
 def ms(us: float) -> str:
     """Microseconds, as people read them: with three digits."""
     return f"{us / 1000:.3g} ms" if us < 1e6 else f"{us / 1e6:.2f} s"
+
+
+def number(value: float) -> str:
+    """With three digits that matter."""
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
 def times_as(value: float) -> str:

@@ -1,0 +1,73 @@
+"""Options and figures that several commands and their plots share."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+import numpy as np
+
+from ringleader.errors import SettingError
+from ringleader.placement import Replicas
+from ringleader.placement.topology import SPREADS
+
+if TYPE_CHECKING:
+    from ringleader.cli.tables import Load
+
+#: Most rows in a histogram.
+BINS_MAX = 15
+
+
+def policy_options(command: Any) -> Any:
+    """--policy and --spread."""
+    spread = click.option(
+        "--spread",
+        type=click.Choice(SPREADS),
+        help="Put replicas on different nodes, zones or datacenters.  [default: node]",
+    )
+    policy = click.option(
+        "--policy", metavar="REPLICAS", help="Number of replicas: 3, or eu=2,us=2,ap=1."
+    )
+    return policy(spread(command))
+
+
+def parsed_policy(policy: str | None, spread: str | None) -> Replicas | None:
+    """The policy from both options."""
+    if spread is not None and policy is None:
+        raise SettingError("--spread needs --policy")
+    return None if policy is None else Replicas.parse(policy, spread or "node")
+
+
+def percent(share: float) -> str:
+    """A share in percent, with at least two significant digits."""
+    if share == 0:
+        return "0%"
+    digits = min(8, max(2, 1 - math.floor(math.log10(share * 100))))
+    return f"{share:.{digits}%}"
+
+
+def bins_of(values: Sequence[float], bins_max: int = BINS_MAX) -> list[float]:
+    """The bounds of equal bins that cover all values: round numbers, one of which is 1."""
+    bins_max = min(bins_max, 4 + round(2 * math.sqrt(len(values))))
+    least, most = min([*values, 1.0]), max([*values, 1.0])
+    width = 0.001
+    for step in range(60):  # 1, 2, 5, 10, 20, 50, ... thousandths
+        width = 0.001 * (1, 2, 5)[step % 3] * 10 ** (step // 3)
+        if math.floor((most - 1) / width) - math.floor((least - 1) / width) < bins_max:
+            break
+    below, above = math.floor((least - 1) / width), math.floor((most - 1) / width) + 1
+    return [1 + number * width for number in range(below, above + 1)]
+
+
+def facts(loads: Sequence[Load]) -> dict[str, float]:
+    """Statistics of a group of loads.  At least one load must be finite."""
+    values = np.array([load.load for load in loads if not math.isnan(load.load)])
+    return {
+        "peak_to_mean": float(values.max()),
+        "least_to_mean": float(values.min()),
+        "deviation": float(values.std()),
+        "share": math.fsum(load.share for load in loads),
+        "ideal": math.fsum(load.ideal for load in loads),
+    }
