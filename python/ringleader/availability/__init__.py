@@ -1,12 +1,11 @@
-"""How available replicas are, and which placement would be better.
+"""Computes how available replicas are, and ranks placements.
 
     model = Model("eu=2,us=2,ap=1", node=0.999, dc=0.9995)
     model.availability("majority").percent      # '99.99962%'
 
-`Model` is the question (replicas in zones and datacenters, which fail independently), its
-`availability(quorum)` the exact answer; `better` ranks other placements beside it; `avoids` is the
-chance that a random quorum picked blindly meets no failed replica.  docs/howto/availability.md
-says what is assumed.
+A `Model` has replicas in zones and datacenters that fail independently. Its `availability(quorum)`
+is exact. `better` ranks other placements. `avoids` is the probability that a random quorum has no
+failed replica. docs/howto/availability.md lists the assumptions.
 """
 
 from ringleader.availability.compare import Choice, assess, better, ranked

@@ -1,4 +1,4 @@
-"""Which placement would be better: alternatives, ranked by how available they are."""
+"""Ranks placements by their availability."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from ringleader.limits import (
 )
 from ringleader.placement.topology import Replicas
 
-#: What is ranked by: writes, reads, or whichever of the two is less available.
+#: Rank by writes, by reads, or by the less available of the two.
 By: TypeAlias = Literal["write", "read", "worse"]
 RANKINGS: tuple[By, ...] = ("write", "read", "worse")
 
@@ -47,12 +47,12 @@ class Choice:
     """A placement with its quorums, and how available it is.
 
     Attributes:
-        model: the replicas and what they stand on.
-        read_quorum, write_quorum: what has to be live for either.
-        read, write: how often it is.
-        consistent: every read quorum meets every write quorum, and every two write quorums meet;
-            where it is False, a read may miss the last write.
-        given: it is the policy that was asked about.
+        model: the replicas, with their nodes, zones and datacenters.
+        read_quorum, write_quorum: the replicas that each operation needs.
+        read, write: the availability of each operation.
+        consistent: every write quorum intersects all read and write quorums. If False, a read may
+            miss the last write.
+        given: whether this is the caller's policy.
     """
 
     model: Model
@@ -70,26 +70,26 @@ class Choice:
 
     @property
     def policy(self) -> str:
-        """The same as text: `eu=2,us=2,ap=1`."""
+        """The policy as text: `eu=2,us=2,ap=1`."""
         return policy_text(self.model.counts)
 
     @property
     def quorums(self) -> tuple[Quorum, Quorum]:
-        """For reads, and for writes."""
+        """The read quorum and the write quorum."""
         return self.read_quorum, self.write_quorum
 
     @property
     def nodes_survived(self) -> int:
-        """Any so many replicas may fail, and writes go on."""
+        """Number of failed replicas that writes always survive."""
         return self.write_quorum.nodes_survived(self.counts)
 
     @property
     def datacenters_survived(self) -> int:
-        """Any so many datacenters may fail, and writes go on."""
+        """Number of failed datacenters that writes always survive."""
         return self.write_quorum.datacenters_survived(self.counts)
 
     def availability(self, by: By) -> Availability:
-        """What it is ranked by."""
+        """The availability to rank by."""
         if by == "worse":
             return min(self.read, self.write)
         return self.read if by == "read" else self.write
@@ -122,11 +122,11 @@ def assess(
 def ranked(choices: Iterable[Choice], by: By = "write") -> list[Choice]:
     """The choices, best first.
 
-    Where two are equally available for what is ranked by, the other operation decides, then fewer
-    replicas, fewer datacenters, and at last the policy's text: so the order is always the same.
+    Ties are broken by the other operation, then by fewer replicas, fewer datacenters, and the
+    policy's text. So the order is deterministic.
 
     Raises:
-        SettingError: `by` is none of `RANKINGS`.
+        SettingError: `by` is not in `RANKINGS`.
     """
     _check_by(by)
 
@@ -160,23 +160,20 @@ def better(
     sizes: bool = False,
     by: By = "write",
 ) -> list[Choice]:
-    """The policy beside every other way to place its replicas, best first.
+    """Rank the policy and all other placements of its replicas.
 
-    Tried are all distributions of as many replicas over the datacenters, some of which may get
-    none.  Datacenters that are alike (in their probabilities and zones, and not named by a
-    quorum) stand for each other: of placements that differ only by such an exchange, one is listed.
+    All distributions over the datacenters are tried, including those that leave some empty.
+    Datacenters with equal probabilities and zones are interchangeable, unless a quorum names them.
+    Placements that differ only by such an exchange are listed once.
 
     Args:
-        policy, node, dc, zone, zones: as `Model`; where they are mappings they speak of all
-            `datacenters`.  One probability for each replica, or replicas for each zone, cannot be
-            redistributed.
-        read, write: quorums by name or number, which every alternative binds for itself; one in
-            which a quorum is not possible is left out.
-        datacenters: that replicas may be placed in; those of the policy unless given.
-        replicas_max: try every number of replicas from 1 up to this; only the policy's unless
-            given.
-        sizes: try every pair of counts r + w = n + 1, w a majority, instead of `read` and
-            `write`: all that keep reads consistent and cannot be made smaller.
+        policy, node, dc, zone, zones: as in `Model`. Mappings must cover all `datacenters`.
+            Sequences (a probability per replica, or replicas per zone) are refused.
+        read, write: quorums by name or number. Placements that cannot have them are skipped.
+        datacenters: datacenters that may hold replicas. Default: those of the policy.
+        replicas_max: try 1 ... `replicas_max` replicas. Default: only the policy's number.
+        sizes: instead of `read` and `write`, try all smallest consistent quorums: r + w = n + 1,
+            where w is a majority.
         by: rank by "write", "read", or the "worse" of the two.
 
     Returns:
@@ -193,9 +190,9 @@ def better(
     totals = _totals(sum(counts.values()), replicas_max)
     for quorum in (read, write):
         if isinstance(quorum, Quorum):
-            raise SettingTypeError("name the quorums: each alternative binds them for itself")
+            raise SettingTypeError("name the quorums: a Quorum object fits only one placement")
     sites = _Sites(names, "zone" if asked.spread == "zone" else "node", node, dc, zone, zones)
-    # Raises what is wrong with the policy or the quorums asked for.
+    # Raises if the caller's policy or quorums are invalid.
     found = [assess(sites.model(counts), read, write, given=True)]
     groups = sites.alike({str(quorum).partition(":")[2].strip() for quorum in (read, write)})
     own = tuple(
@@ -207,7 +204,7 @@ def better(
         if sizes:
             pairs = [(total + 1 - w, w) for w in range(majority_of(total), total + 1)]
         for placed in _distributions([len(group) for group in groups], total):
-            # Datacenters that are alike may be exchanged: this one is the policy itself.
+            # `own` is the caller's policy, up to an exchange of equal datacenters.
             here = counts if placed == own else _by_name(names, groups, placed)
             for reads, writes in pairs:
                 tried += 1
@@ -219,14 +216,14 @@ def better(
                 try:
                     choice = assess(sites.model(here), reads, writes)
                 except QuorumError:
-                    continue  # this one cannot have such a quorum
+                    continue  # this placement cannot have the quorum
                 if here is not counts or choice.quorums != found[0].quorums:
                     found.append(choice)
     return ranked(found, by)
 
 
 class _Sites:
-    """The site of each datacenter with each number of replicas, made once."""
+    """A cache of sites, by datacenter and number of replicas."""
 
     def __init__(
         self,
@@ -253,13 +250,13 @@ class _Sites:
             for what in ("node", "zones"):
                 if is_sequence(own[what]):
                     raise SettingTypeError(
-                        f"{what} of {name!r} is about each replica, which placements with other "
-                        "numbers of them cannot share; give one value for the datacenter"
+                        f"{what} of {name!r} is a sequence, which fits only one number of "
+                        "replicas; give one value for the datacenter"
                     )
         self._known: dict[tuple[str, int], tuple[Site, Counted]] = {}
 
     def alike(self, apart: Collection[str]) -> list[list[str]]:
-        """The datacenters, in groups that differ in nothing; those in `apart` by themselves."""
+        """Group equal datacenters. Each one in `apart` gets its own group."""
         groups: dict[object, list[str]] = {}
         for name, own in self._settings.items():
             chances = tuple(as_probability(own[what], what) for what in ("node", "dc", "zone"))
@@ -293,7 +290,7 @@ def _by_name(
 
 
 def _descending(total: int, parts: int, most: int) -> Iterator[tuple[int, ...]]:
-    """Every way to write `total` as so many parts, none above `most` or the one before it."""
+    """All descending tuples of `parts` numbers, each at most `most`, that sum to `total`."""
     if parts == 0:
         if total == 0:
             yield ()
@@ -304,7 +301,7 @@ def _descending(total: int, parts: int, most: int) -> Iterator[tuple[int, ...]]:
 
 
 def _distributions(sizes: Sequence[int], total: int) -> Iterator[tuple[tuple[int, ...], ...]]:
-    """Every way to share `total` out over groups of so many parts; inside a group, descending."""
+    """All ways to split `total` over groups of these sizes, descending within each group."""
     if not sizes:
         if total == 0:
             yield ()

@@ -1,11 +1,10 @@
-"""How available replicas are: independent nodes, in zones and datacenters that fail as a whole.
+"""The failure model: independent nodes, in zones and datacenters that fail as a whole.
 
-A replica is *live* while its node, its zone and its datacenter are up.  Each of these is up with a
-probability of its own, independently of all others; so replicas of one zone, and of one
-datacenter, fail together as often as it does.
+A replica is *live* while its node, zone and datacenter are up. Each is up with its own probability,
+independently of all others. If a zone or datacenter fails, all its replicas fail.
 
-All replicas of a datacenter count the same for a quorum (see `quorums`), hence the number of live
-ones in each is all that matters, and its distribution is known exactly:
+A quorum depends only on the number of live replicas in each datacenter (see `quorums`). The
+distribution of this number is known exactly:
 
     zone         0 with probability 1 - z; else the sum of its nodes' coin tosses
     datacenter   0 with probability 1 - d; else the sum over its zones
@@ -48,30 +47,30 @@ from ringleader.placement.topology import Replicas
 Policy: TypeAlias = Replicas | Mapping[str, int] | str
 #: One probability for all, or one for each datacenter by name.
 PerDatacenter: TypeAlias = Probability | Mapping[str, Probability]
-#: The same, where a datacenter may have one for each of its replicas.
+#: The same, but a datacenter may have one probability per replica.
 PerNode: TypeAlias = Probability | Mapping[str, Probability | Sequence[Probability]]
 #: How many zones a datacenter's replicas are spread over, or how many replicas are in each zone.
 Zones: TypeAlias = int | Mapping[str, int | Sequence[int]] | None
 
-#: States drawn at a time by `Model.sample`: bounds its memory.
+#: States that `Model.sample` draws at a time, to bound its memory.
 _SAMPLE_BATCH = 1 << 16
 
 
 def checked_policy(policy: object) -> dict[str, int]:
     """Replicas in each datacenter, in the order given.
 
-    A number of replicas without datacenters is one datacenter without a name; with `spread="dc"`
-    it is a datacenter for each of them: "dc1", "dc2", ...
+    A plain number of replicas means one unnamed datacenter. With `spread="dc"`, it means one
+    datacenter per replica: "dc1", "dc2", ...
 
     Raises:
-        PolicyError, PolicyTypeError: it is no policy, as for `Replicas`.
+        PolicyError, PolicyTypeError: the policy is invalid; see `Replicas`.
         LimitError: more datacenters than can be modelled.
     """
     return _counts(as_replicas(policy))
 
 
 def as_replicas(policy: object) -> Replicas:
-    """What `Policy` allows, as a `Replicas`."""
+    """Convert a `Policy` to `Replicas`."""
     if isinstance(policy, Replicas):
         return policy
     if isinstance(policy, str):
@@ -110,7 +109,7 @@ class Counted:
 
     @classmethod
     def tosses(cls, chances: Sequence[Fraction]) -> Counted:
-        """How many of independent coin tosses succeed (a Poisson binomial distribution)."""
+        """The number of successes in independent trials (Poisson binomial distribution)."""
         n = len(chances)
         if n and chances.count(chances[0]) == n:
             up, of = chances[0].numerator, chances[0].denominator
@@ -125,7 +124,7 @@ class Counted:
         return made
 
     def only_if(self, chance: Fraction) -> Counted:
-        """0 unless a coin of its own comes up with this chance."""
+        """This count with probability `chance`, otherwise 0."""
         if chance == 1:
             return self
         up, of = chance.numerator, chance.denominator
@@ -155,7 +154,7 @@ class Zone:
     """Replicas that fail together when their zone does.
 
     Attributes:
-        up: the probability that the zone is.
+        up: the probability that the zone is up.
         nodes: for each replica, the probability that its node is up.
     """
 
@@ -168,7 +167,7 @@ class Site:
     """A datacenter's replicas.
 
     Attributes:
-        up: the probability that the datacenter is.
+        up: the probability that the datacenter is up.
         zones: where its replicas are.
     """
 
@@ -177,7 +176,7 @@ class Site:
 
     @property
     def replicas(self) -> int:
-        """How many, in all zones."""
+        """Number of replicas in all zones."""
         return sum(len(zone.nodes) for zone in self.zones)
 
     def counted(self) -> Counted:
@@ -190,13 +189,12 @@ class Site:
 
 @dataclass(frozen=True)
 class Estimate:
-    """What sampling says of an unavailability.
+    """An unavailability, estimated by sampling.
 
     Attributes:
         failures: samples in which the quorum did not hold.
-        samples: how many were drawn.
-        low, high: bounds of the unavailability that hold in 999 of 1000 such estimates (Wilson's
-            score interval).
+        samples: number of samples.
+        low, high: the 99.9% confidence interval (Wilson's score interval).
     """
 
     failures: int
@@ -211,7 +209,7 @@ class Estimate:
         middle = (share + z2 / (2 * samples)) / (1 + z2 / samples)
         half = z * math.sqrt(share * (1 - share) / samples + z2 / (4 * samples * samples))
         half /= 1 + z2 / samples
-        low = max(0.0, middle - half) if failures else 0.0  # exactly, where rounding would not be
+        low = max(0.0, middle - half) if failures else 0.0  # exactly 0, despite rounding
         high = min(1.0, middle + half) if failures < samples else 1.0
         return cls(failures, samples, low, high)
 
@@ -221,19 +219,18 @@ class Estimate:
 
 
 class Model:
-    """Replicas, and how often what they stand on is up.  Immutable.
+    """Replicas, and the uptime of their nodes, zones and datacenters. Immutable.
 
     Args:
-        policy: how many replicas in which datacenter: a `Replicas`, a mapping, text like
-            "eu=2,us=2,ap=1"; a number without datacenters is one without a name.
-        node: the probability that a node is up while its zone and datacenter are; a mapping
-            gives one for each datacenter, or a sequence with one for each of its replicas.
-        dc: that a datacenter is up; a mapping gives one for each.
-        zone: that a zone is up while its datacenter is.
-        zones: over how many zones the replicas of a datacenter are spread, replica i in zone
-            i mod zones; or, as a sequence, how many are in each zone, first ones first.  Where
-            it is not given: a zone for each replica if the policy says `spread="zone"`, else
-            one zone for all, the worst case.
+        policy: replicas per datacenter: a `Replicas`, a mapping, or text like "eu=2,us=2,ap=1". A
+            plain number means one unnamed datacenter.
+        node: the probability that a node is up while its zone and datacenter are. A mapping gives
+            each datacenter one probability, or a sequence with one per replica.
+        dc: the probability that a datacenter is up, or a mapping with one for each.
+        zone: the probability that a zone is up while its datacenter is.
+        zones: number of zones per datacenter; replica i is in zone i mod zones. A sequence gives
+            the number of replicas in each zone, in order. Default: one zone per replica with
+            `spread="zone"`, otherwise one zone for all (the worst case).
 
     Attributes:
         counts: datacenter -> replicas.
@@ -241,13 +238,13 @@ class Model:
         sites: datacenter -> its zones and nodes.
 
     Raises:
-        PolicyError: the policy asks for no replicas; or `node`, `dc`, `zone` or `zones` name a
-            datacenter that is not in it, or leave one out, or do not fit its replicas.
+        PolicyError: the policy has no replicas, or `node`, `dc`, `zone` or `zones` do not match its
+            datacenters and replicas.
         SettingError: a probability is not within 0 ... 1.
-        PolicyTypeError, SettingTypeError: something is of the wrong type.
-        LimitError: too much to be computed exactly (`limits.AVAILABILITY_*`).
+        PolicyTypeError, SettingTypeError: an argument has the wrong type.
+        LimitError: the model is too large to compute exactly (`limits.AVAILABILITY_*`).
 
-    Cost: O(replicas²) multiplications of integers, on the first question asked of it.
+    The first query takes O(replicas²) integer multiplications.
     """
 
     __slots__ = ("_counted", "_sum", "counts", "sites", "total")
@@ -304,7 +301,7 @@ class Model:
 
     @classmethod
     def of(cls, sites: Mapping[str, Site], counted: Mapping[str, Counted] | None = None) -> Model:
-        """A model of given sites; `counted` are their distributions where they are known."""
+        """Make a model from sites. `counted` has their distributions, if known."""
         made = cls.__new__(cls)
         made._init(sites, counted)
         return made
@@ -322,7 +319,7 @@ class Model:
             self._sum[dcs] = made
         return self._sum[dcs]
 
-    # --- what it says ---------------------------------------------------------------------------
+    # --- exact results --------------------------------------------------------------------------
 
     def live(self, dc: str | None = None) -> tuple[Fraction, ...]:
         """P(exactly i replicas are live) for i = 0, 1, ...: of all, or of one datacenter.
@@ -336,11 +333,11 @@ class Model:
         return tuple(Fraction(weight, found.total) for weight in found.weights)
 
     def quorum(self, wanted: QuorumLike) -> Quorum:
-        """The quorum of these replicas that a name or a number stands for (see `quorums`).
+        """Convert a name or number to a quorum of these replicas (see `quorums`).
 
         Raises:
-            QuorumError: it is not possible with these replicas.
-            SettingTypeError: it is no quorum at all.
+            QuorumError: these replicas cannot form the quorum.
+            SettingTypeError: `wanted` has the wrong type.
         """
         return bind(wanted, self.counts)
 
@@ -358,13 +355,13 @@ class Model:
         return Availability(Counted.tosses(enough).below(bound.count))
 
     def blind(self, k: int) -> Availability:
-        """How often `k` replicas picked at random, without a look at them, are all live.
+        """How often `k` replicas picked at random are all live.
 
-        What `avoids` says for a fixed number of failures, over their distribution.
+        This is `avoids`, averaged over the distribution of the number of failures.
 
         Raises:
             QuorumError: k is not 1 ... the number of replicas.
-            SettingTypeError: k is no int.
+            SettingTypeError: k is not an int.
         """
         bound = self.quorum(k)
         assert isinstance(bound, AtLeast)
@@ -375,16 +372,16 @@ class Model:
         every = math.comb(self.total, bound.count) * found.total
         return Availability(Fraction(every - alive, every))
 
-    # --- the same by sampling -------------------------------------------------------------------
+    # --- sampling -------------------------------------------------------------------------------
 
     def sample(self, count: int, seed: int = 0) -> dict[str, NDArray[np.uint16]]:
-        """Live replicas of each datacenter in `count` states drawn at random: toss by toss.
+        """Draw `count` random states, and count the live replicas of each datacenter.
 
-        It shares nothing with the exact answers, which it is there to check.
+        This checks the exact results, so it shares no code with them.
 
         Raises:
             SettingError: `count` is not positive, or `seed` is negative.
-            SettingTypeError: one of them is no int.
+            SettingTypeError: `count` or `seed` is not an int.
         """
         count, seed = checked_int("count", count, 1), checked_int("seed", seed, 0)
         rng = np.random.default_rng(seed)
@@ -503,16 +500,16 @@ def checked_int(name: str, value: object, least: int) -> int:
 
 
 def avoids_exactly(n: int, k: int, failed: int) -> Fraction:
-    """P(k of n replicas, picked at random, are none of the `failed` ones), exactly.
+    """The exact probability that k random replicas out of n include no failed one.
 
         prod_{i < k} (n - failed - i) / (n - i)  =  C(n - failed, k) / C(n, k)
 
-    which is the hypergeometric distribution at 0.  Zero where too few are left.
+    This is the hypergeometric distribution at 0. It is 0 if fewer than k are live.
 
     Raises:
         QuorumError: k is not 1 ... n.
         SettingError: n < 1, or failed is not 0 ... n.
-        SettingTypeError: an argument is no int.
+        SettingTypeError: an argument is not an int.
         LimitError: n is above `limits.REPLICAS_MAX`.
 
     Cost: O(k).
@@ -528,7 +525,7 @@ def avoids_exactly(n: int, k: int, failed: int) -> Fraction:
 
 
 def avoids(n: int, k: int, failed: int) -> float:
-    """P(k of n replicas, picked at random, are none of the `failed` ones), rounded once.
+    """The probability that k random replicas out of n include no failed one, as a float.
 
     Arguments, errors and formula as `avoids_exactly`.
     """

@@ -1,7 +1,7 @@
-"""Which replicas have to be live for an operation: quorums, by counts in datacenters.
+"""Quorums: the replicas that must be live for an operation.
 
-A replica counts the same as every other of its datacenter, so a quorum is a condition on how many
-are live in each.  There are two shapes, and every kind is one of them:
+Replicas of one datacenter are interchangeable, so a quorum is a condition on the number of live
+replicas in each. Every kind has one of two shapes:
 
     AtLeast      a number of the replicas in some datacenters together
     InEach       a number of the replicas inside each of some number of datacenters
@@ -11,10 +11,10 @@ are live in each.  There are two shapes, and every kind is one of them:
     local_quorum:DC         AtLeast floor(c / 2) + 1 of the c in that datacenter
     local_one:DC            AtLeast 1 of those
     each_quorum             InEach: a majority inside every datacenter
-    majorities:M            InEach: a majority inside M of the datacenters, whichever
+    majorities:M            InEach: a majority inside any M datacenters
 
-The names are those of Cassandra's consistency levels; `majorities:M` means the same sets as
-`consensus.quorum.Flexible.by_datacenter` with that many for replication (or election).
+The names are Cassandra's consistency levels. `majorities:M` has the same sets as
+`consensus.quorum.Flexible.by_datacenter` with M for replication (or election).
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _NUMBERS = {"one": 1, "two": 2, "three": 3}
 
 
 def majority_of(count: int) -> int:
-    """The least number that two disjoint sets of `count` cannot both have."""
+    """The smallest majority of `count`."""
     return count // 2 + 1
 
 
@@ -48,19 +48,19 @@ class Quorum(ABC):
 
     @abstractmethod
     def holds(self, live: Counts) -> bool:
-        """Whether so many live replicas in each datacenter suffice."""
+        """Whether these numbers of live replicas suffice."""
 
     @abstractmethod
     def nodes_survived(self, counts: Counts) -> int:
-        """The largest f so that, whichever f replicas fail, the others suffice."""
+        """The largest f such that the quorum survives any f failed replicas."""
 
     @property
     @abstractmethod
     def words(self) -> str:
-        """What has to be live: `3 of 5 replicas`."""
+        """The quorum in words: `3 of 5 replicas`."""
 
     def datacenters_survived(self, counts: Counts) -> int:
-        """The largest f so that, whichever f datacenters fail, the others suffice; 0 if none."""
+        """The largest f such that the quorum survives any f failed datacenters."""
         for lost in range(1, len(counts) + 1):
             for chosen in combinations(counts, lost):
                 if not self.holds({dc: 0 if dc in chosen else n for dc, n in counts.items()}):
@@ -68,7 +68,7 @@ class Quorum(ABC):
         raise AssertionError("a quorum of nobody")
 
     def survives(self, counts: Counts) -> str:
-        """Both in words: `2 nodes or 1 datacenter`, or `nothing`."""
+        """The failures survived, in words: `2 nodes or 1 datacenter`, or `nothing`."""
         survived = {
             "node": self.nodes_survived(counts),
             "datacenter": self.datacenters_survived(counts),
@@ -79,7 +79,7 @@ class Quorum(ABC):
 
 @dataclass(frozen=True)
 class AtLeast(Quorum):
-    """At least `count` live replicas in `dcs` together, which have `of`."""
+    """At least `count` of the `of` replicas in `dcs` are live."""
 
     count: int
     of: int
@@ -109,7 +109,7 @@ class InEach(Quorum):
         return sum(live[dc] >= need for dc, need in self.inside.items()) >= self.count
 
     def nodes_survived(self, counts: Counts) -> int:
-        # To break it takes len - count + 1 datacenters; whoever breaks it takes the cheapest.
+        # The worst case breaks the len - count + 1 datacenters that need the fewest failures.
         costs = sorted(counts[dc] - need + 1 for dc, need in self.inside.items())
         return sum(costs[: len(costs) - self.count + 1]) - 1
 
@@ -123,17 +123,17 @@ class InEach(Quorum):
         return f"a majority inside {self.count} of {total} datacenters"
 
 
-#: What `bind` takes: a name of `KINDS`, a number of replicas, or a quorum as it is.
+#: A name in `KINDS`, a number of replicas, or a quorum.
 QuorumLike: TypeAlias = str | int | Quorum
 
 
 def bind(wanted: QuorumLike, counts: Counts) -> Quorum:
-    """The quorum of these replicas that a name or a number stands for.
+    """Convert a name or number to a quorum of these replicas.
 
     Raises:
-        QuorumError: no such kind; more replicas or datacenters than there are, or none; a
-            datacenter that has no replicas.
-        SettingTypeError: it is neither text, nor an int, nor a `Quorum`.
+        QuorumError: the kind is unknown, a number of replicas or datacenters is out of range, or a
+            named datacenter has no replicas.
+        SettingTypeError: `wanted` is not a str, int or `Quorum`.
     """
     if isinstance(wanted, Quorum):
         _check_bound(wanted, counts)
@@ -183,7 +183,7 @@ def _named(text: str, counts: Counts) -> Quorum:
             return _of_all(int(kind), counts)
         if kind == "each_quorum":
             return InEach(len(counts), {dc: majority_of(n) for dc, n in counts.items()})
-    raise QuorumError(f"{text!r} is no kind of quorum; those are {', '.join(KINDS)}")
+    raise QuorumError(f"unknown quorum {text!r}; use one of {', '.join(KINDS)}")
 
 
 def _is_number(text: str) -> bool:
@@ -193,7 +193,7 @@ def _is_number(text: str) -> bool:
 def _check_bound(quorum: Quorum, counts: Counts) -> None:
     if isinstance(quorum, AtLeast):
         if unknown := set(quorum.dcs) - set(counts):
-            raise QuorumError(f"the quorum names {sorted(unknown)}, where no replicas are")
+            raise QuorumError(f"the quorum names {sorted(unknown)}, which have no replicas")
         total = sum(counts[dc] for dc in set(quorum.dcs))
         if len(set(quorum.dcs)) != len(quorum.dcs) or quorum.of != total:
             raise QuorumError(f"the quorum is of {quorum.of} replicas, but there are {total}")
@@ -215,10 +215,9 @@ def _check_bound(quorum: Quorum, counts: Counts) -> None:
 
 
 def meet(one: Quorum, other: Quorum, counts: Counts) -> bool:
-    """Whether every set of replicas that satisfies `one` shares one with each that satisfies
-    `other`: so that reads see the last write, and two writes see each other.
+    """Whether the two quorums always intersect, so that each operation sees the other's write.
 
-    Cost: for two `AtLeast` linear in the datacenters; else it tries the choices of them.
+    Two `AtLeast` take O(datacenters). Otherwise all combinations of datacenters are tried.
     """
     if isinstance(one, AtLeast) and isinstance(other, AtLeast):
         common = sum(counts[dc] for dc in one.dcs if dc in other.dcs)

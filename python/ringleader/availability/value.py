@@ -1,4 +1,4 @@
-"""Probabilities as they are given, exactly, and availability as people read it."""
+"""Reads probabilities exactly, and prints availabilities."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from ringleader.limits import PROBABILITY_BITS_MAX
 #: 0.999, "0.999", "99.9%", "999/1000", Decimal("0.999"), Fraction(999, 1000): all the same.
 Probability: TypeAlias = float | str | Decimal | Fraction
 
-#: Of a Julian year.
+#: Seconds in a Julian year.
 YEAR_S = 31_557_600
-#: Units of a time, from the longest on.
+#: Units of time, longest first.
 _UNITS_S = (("days", 86_400), ("h", 3_600), ("min", 60), ("s", 1))
 
 
@@ -30,11 +30,11 @@ def as_probability(value: object, what: str) -> Fraction:
     be a decimal, a percentage or a fraction.
 
     Args:
-        what: it is, for the message.
+        what: the value's name in errors.
 
     Raises:
         SettingError: it lies outside 0 ... 1, is not a number, or cannot be read.
-        SettingTypeError: it is of no such type.
+        SettingTypeError: it has the wrong type.
         LimitError: its denominator has more than `limits.PROBABILITY_BITS_MAX` bits.
     """
     made = _as_fraction(value, what)
@@ -67,7 +67,7 @@ def _as_fraction(value: object, what: str) -> Fraction:
     scale = 1
     if text.endswith("%"):
         text, scale = text[:-1].rstrip(), 100
-    # Digits and exponents without bound would take memory without bound.
+    # Limit digits and exponent, to bound memory.
     exponent = text.lower().rpartition("e")[2] if "e" in text.lower() else "0"
     if len(text) > 1200 or len(exponent.lstrip("+-")) > 4:
         raise SettingError(f"{what} is {value!r:.60}; write it with fewer digits")
@@ -82,9 +82,9 @@ def _as_fraction(value: object, what: str) -> Fraction:
 @total_ordering
 @dataclass(frozen=True)
 class Availability:
-    """How often something works, held as how often it does not: an exact fraction.
+    """How often something works, as an exact fraction.
 
-    `float(it)` is the availability; better ones compare as greater.
+    `float()` gives the availability. Higher availabilities compare as greater.
 
     Attributes:
         unavailable: the probability that it does not work.
@@ -102,18 +102,18 @@ class Availability:
         """-log10 of the unavailability: 3 for 99.9 %, infinite where it never fails."""
         if not self.unavailable:
             return math.inf
-        # Of integers, whose logarithms do not underflow where a float would be 0.
+        # Use the integers: a float of the fraction could underflow to 0.
         nines = math.log10(self.unavailable.denominator) - math.log10(self.unavailable.numerator)
         return nines + 0.0
 
     @property
     def down_s_per_year(self) -> float:
-        """Expected seconds without it in a year of 365.25 days."""
+        """Expected seconds of downtime in a year of 365.25 days."""
         return float(self.unavailable * YEAR_S)
 
     @property
     def percent(self) -> str:
-        """The availability in per cent, to two digits of what is missing: `99.99975%`."""
+        """The availability in percent, to two digits of the unavailability: `99.99975%`."""
         if not self.unavailable:
             return "100%"
         nines = self.nines
@@ -145,7 +145,7 @@ class Availability:
 
 
 def _scientific(value: Fraction) -> str:
-    """Two digits of a number that a float may be too small for."""
+    """Two digits of a number that may be too small for a float."""
     exponent = math.floor(math.log10(value.numerator) - math.log10(value.denominator))
     mantissa = f"{float(value / Fraction(10) ** exponent):.1f}"
     if mantissa == "10.0":
@@ -154,7 +154,7 @@ def _scientific(value: Fraction) -> str:
 
 
 def in_words(down_s: Fraction) -> str:
-    """Seconds in a year, in words: the two largest units, or how rare one second is."""
+    """Yearly downtime in its two largest units, or as `1 s in N years`."""
     if not down_s:
         return "never"
     if down_s < Fraction(1, 1000):
