@@ -346,7 +346,7 @@ def test_damaged_bytes_are_refused(make: Callable[..., Any]) -> None:
             continue
         assert type(on).from_bytes(read.to_bytes()) == read  # what is read is sound
         read.lookup(KEYS[:50])
-    with pytest.raises(errors.FormatError, match="belong to nothing"):
+    with pytest.raises(errors.FormatError, match="trailing bytes"):
         type(on).from_bytes(sealed(data[:-4] + b"\0" * 8))
     with pytest.raises(errors.VersionError, match="upgrade"):
         type(on).from_bytes(sealed(data[:16] + b"\2" + data[17:]))

@@ -185,7 +185,7 @@ def test_loads_are_bounded(locator: Any) -> None:
     some = keys(900)
     assert np.bincount(locator.assign_bounded(some, 1.1), minlength=9).max() <= 110
     assert (locator.assign_bounded(some) == placement.assign_bounded(locator, some)).all()
-    with pytest.raises(errors.SettingTypeError, match="a locator is wanted"):
+    with pytest.raises(errors.SettingTypeError, match="expected a locator"):
         placement.assign_bounded(5, some)  # type: ignore[arg-type]
 
 

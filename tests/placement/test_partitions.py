@@ -735,7 +735,7 @@ def test_saved_tables_that_make_no_sense() -> None:
     assert data[cells_at : cells_at + 16] == table.cells[0].astype("<u2").tobytes()
     second = data[cells_at + 16 : cells_at + 18]
     for bad, match in (
-        (patched(cells_at, b"\x05\0"), "partition 0 of the saved table is on a node"),
+        (patched(cells_at, b"\x05\0"), "partition 0 of the saved table is on an unknown"),
         (patched(cells_at, second), "partition 0 of the saved table is twice on one node"),
         (patched(cells_at, b"\xff\xff"), "lacks a replica"),
         (patched(cells_at + 16, b"\xff\xff"), "lacks a replica"),
@@ -757,7 +757,7 @@ def test_saved_tables_that_make_no_sense() -> None:
         Partitions.from_bytes("text")  # type: ignore[arg-type]
     from ringleader import HashRing
 
-    with pytest.raises(errors.FormatError, match="no saved table of partitions"):
+    with pytest.raises(errors.FormatError, match="not a saved table of partitions"):
         Partitions.from_bytes(HashRing(NAMES).to_bytes())
 
 

@@ -351,7 +351,7 @@ def test_damaged_bytes_are_refused(make: Callable[..., Rendezvous]) -> None:
         assert Rendezvous.from_bytes(read.to_bytes()) == read
         if any(node.weight for node in read.nodes):
             read.lookup(KEYS[:50])
-    with pytest.raises(errors.FormatError, match="belong to nothing"):
+    with pytest.raises(errors.FormatError, match="trailing bytes"):
         Rendezvous.from_bytes(sealed(data[:-4] + b"\0" * 8))
     with pytest.raises(errors.VersionError, match="upgrade"):
         Rendezvous.from_bytes(sealed(data[:16] + b"\2" + data[17:]))

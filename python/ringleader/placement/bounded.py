@@ -13,12 +13,11 @@ Three forms:
 
     assign_bounded(locator, keys, c)    a whole column at once
     BoundedLoads(locator, c)            counters: acquire(key) gives a node, release(node) ends it
-    BoundedKeys(locator, c)             the keys themselves are kept, and moved when they should be
+    BoundedKeys(locator, c)             remembers the keys, and moves them when needed
 
-Floats stand for the shortest decimal that reads back as them, so that c = 1.1 and 10 keys give 11
-and not 12.  Shares c * w_i / sum are exact fractions as long as they fit 62 bits over one
-denominator; weights of very different sizes, or of many digits, are rounded to about 2**-40 of the
-largest, and c to a fraction below 2**-20.
+A float means its shortest decimal form, so c = 1.1 and 10 keys give 11, not 12. The shares c * w_i
+/ sum are exact if they fit in 62 bits over one denominator. Otherwise weights are rounded to about
+2**-40 of the largest, and c to within 2**-20.
 """
 
 from __future__ import annotations
@@ -56,14 +55,13 @@ def checked_bound(c: object) -> Fraction:
 
     Raises:
         SettingError: it is not above 1, not finite, or above `limits.BOUND_MAX`.
-        SettingTypeError: it is no number.
+        SettingTypeError: it is not a number.
     """
     if isinstance(c, bool) or not isinstance(c, Real):
         raise SettingTypeError(f"c must be a number, not {type(c).__name__}")
     if not 1 < cast(float, c) <= BOUND_MAX:  # false for NaN, too
         raise SettingError(
-            f"c is {c}; it must be above 1, as nodes with no more than their fair share leave no "
-            f"room, and at most {BOUND_MAX}"
+            f"c is {c}; it must be above 1, to leave spare capacity, and at most {BOUND_MAX}"
         )
     return Fraction(c) if isinstance(c, Fraction | int) else Fraction(repr(float(c)))
 
@@ -103,7 +101,7 @@ def capacities(nodes: Sequence[Node], count: int, c: float | Fraction = 1.25) ->
     """How many of `count` keys each node may hold: ceil(c * count * weight / all weights).
 
     Raises:
-        SettingError, SettingTypeError: `c` is not above 1, or no number.
+        SettingError, SettingTypeError: `c` is not a number above 1.
         EmptyRingError: no node has a positive weight.
     """
     shares, whole = shares_of(weights_of(nodes), checked_bound(c))
@@ -127,9 +125,9 @@ def weights_of(nodes: Sequence[Node]) -> list[float]:
 
 
 def check_locator(locator: object) -> None:
-    """Refuse what cannot place keys; bounded loads need only these of the protocol."""
+    """Check for the parts of `Locator` that bounded loads need."""
     if not all(hasattr(locator, name) for name in ("nodes", "lookup", "get_nodes")):
-        raise SettingTypeError(f"a locator is wanted, not {type(locator).__name__}")
+        raise SettingTypeError(f"expected a locator, not {type(locator).__name__}")
 
 
 def assign_bounded(
@@ -139,45 +137,40 @@ def assign_bounded(
     out: NDArray[np.uint32] | None = None,
     threads: int = 1,
 ) -> NDArray[np.uint32]:
-    """The position of the node that each key of a column goes to, none above its capacity.
+    """Assign each key to a node within the capacities, and return the nodes' positions.
 
     Round 1: every node keeps as many of the keys it owns as its capacity allows.  Round 2: the rest
     go, one by one, to the first node on their walk that still has room.
 
-    Never more: each node gets at most `capacities(...)` of the keys.
+    Each node gets at most `capacities(...)` keys.
 
-    Fewest diversions: a key leaves its owner only if that is full of keys it owns itself, so
-    sum_i max(0, owned_i - capacity_i) keys do.  No assignment within these capacities diverts
-    fewer: of the owned_i keys of node i at most capacity_i can stay, so at least owned_i -
-    capacity_i must go; every key has one owner, so these add up.  (Serving the keys one after the
-    other, as they come, diverts more: a key that was diverted to a node takes a place from one
-    that the node owns and that comes later.)
+    A key leaves its owner only if the owner is full of its own keys. So sum_i max(0, owned_i -
+    capacity_i) keys are diverted. This is the minimum: each key has one owner, and node i can keep
+    at most capacity_i. Assigning keys in order of arrival diverts more, because a diverted key can
+    take the place of a later key of that node.
 
-    Of the set of keys alone: who stays and who is served first in round 2 is decided by a rank, a
-    mix of the key's hash, so the order of the column plays no part.  Only equal keys (and those of
-    one 64-bit hash) take turns in the order of the column; which of the two goes where changes
-    nothing for the nodes.  The capacities depend on how many keys there are: the same key may go
-    elsewhere in a longer column.
+    The order of the column does not matter: both rounds rank keys by a mix of their hash. Only keys
+    with equal 64-bit hashes keep the column's order, which changes no load. Capacities depend on
+    the number of keys, so a key may go elsewhere in a longer column.
 
     Args:
-        locator: any; nodes of weight 0 get nothing.
+        locator: any locator. Nodes of weight 0 get no keys.
         keys, threads: as for `lookup`; threads share the hashing.
-        c: how much more than its fair share a node may get; smaller is more even and diverts more.
-        out: where to write: uint32, shape (len(keys),), C-contiguous.
+        c: the bound, as a multiple of the fair share. Smaller is more even, but diverts more.
+        out: array for the result: uint32, shape (len(keys),), C-contiguous.
 
     Returns:
         `out`, or a new uint32 array of shape (len(keys),).
 
     Raises:
-        SettingError, SettingTypeError: c is not above 1 (or NaN), or no number; `threads`.
+        SettingError, SettingTypeError: `c` is not a number above 1, or `threads` is invalid.
         KeyTypeError, KeyRangeError, KeyEncodingError, ColumnError: as for `lookup`.
         OutputError, OutputTypeError: `out` does not fit; nothing was written.
         EmptyRingError: no node has a positive weight.
-        SettingTypeError: `locator` is none.
+        SettingTypeError: `locator` is not a locator.
 
-    Cost: for a ring O(1) a key, and amortised O(1) more for one that is diverted; for other
-    locators a diverted key costs calls of `get_nodes`.  Memory: 8 bytes a key for its hash, 16 for
-    each one owned by a node that is full.
+    On a ring, a key takes O(1), amortised if it is diverted. On other locators, a diverted key
+    calls `get_nodes`. Memory: 8 bytes per key, plus 16 if its owner is full.
     """
     check_locator(locator)
     bound = checked_bound(c)
@@ -197,7 +190,7 @@ def assign_bounded(
     if isinstance(keys, Iterator):
         keys = list(keys)
     column = as_column(keys)
-    # Ours take the column as it is; others need only know the usual containers.
+    # Built-in locators accept a `Column`. Others get the caller's container.
     given: Any = column if isinstance(locator, Located) else keys
     hashes = hashing.xxh3_64_column(cast("KeyColumn", column), threads=threads)
     nodes = locator.nodes
@@ -222,7 +215,7 @@ def _room(nodes: Sequence[Node], count: int, c: Fraction) -> NDArray[np.uint64]:
 
 
 def walk(locator: Locator, key: Key, live: int) -> Iterator[str]:
-    """All nodes in the order of the key's walk, asked for a few at a time."""
+    """Yield all nodes in the order of the key's walk, looking up a few at a time."""
     yield locator.get_node(key)
     seen, wanted = 1, 4
     while seen < live:
@@ -258,37 +251,34 @@ class BoundedLoads(kernels.bounded.LoadsBase):
         try: send(node, request)
         finally: loads.release(node)
 
-    For load balancers and worker pools: a key goes to its owner, or, while that is full, to the
-    next node on its walk that is not.  Keys are not remembered; see `BoundedKeys` for that.
+    For load balancers and worker pools. A key goes to its owner or, if the owner is full, to the
+    next node on its walk with room. Unlike `BoundedKeys`, this does not remember keys.
 
-    With m places taken on the nodes there are now, the new one included, node i has room while it
-    holds fewer than ceil(c * m * w_i / sum of w).  What is guaranteed:
+    Let m be the load of all current nodes, including the new key. Node i has room while its load is
+    below ceil(c * m * w_i / sum of w). Guarantees:
 
-        1  `acquire` never takes a node above that.
+        1  `acquire` never takes a node above this bound.
         2  It diverts a key only if its owner is full, and then to the first node that is not.
-        3  It always finds one.
+        3  It always finds a node.
         4  The answer depends on the locator, the loads and the key alone.
 
-    `release` makes m smaller and with it everybody's bound, and so do changes of the locator; what
-    a node then holds above the bound, `excess()`, it keeps until it is released: work in flight is
-    not moved.  It gets nothing new meanwhile.
+    `release` and changes of the locator can lower the bounds. Work in flight is never moved: a node
+    keeps its `excess()` until it is released, and gets nothing new meanwhile.
 
-    The locator may be changed at any time.  Its new nodes begin at 0; a node that was removed keeps
-    what it holds until that is released, and no longer counts in m.
+    The locator may change at any time. New nodes begin at 0. A removed node keeps its load until it
+    is released, but no longer counts in m.
 
-    Any number of threads may use it at once: each operation is one step.
+    It is thread-safe: each operation is atomic.
 
     Args:
-        locator: a ring, or any other locator; asked again whenever it has changed.
+        locator: any locator.
         c: above 1; smaller is more even and diverts more keys.
 
     Raises:
-        SettingError, SettingTypeError: c is not above 1 (or NaN), or no number; `locator` is
-            no locator.
+        SettingError, SettingTypeError: `c` is not a number above 1, or `locator` is not a locator.
 
-    Cost: on a ring `acquire` and `release` take well under a microsecond; on other locators a key
-    whose owner is full costs calls of `get_nodes`.  After a change of the locator the next call is
-    O(nodes).
+    On a ring, `acquire` and `release` take well under a microsecond. On other locators, a diverted
+    key calls `get_nodes`. The first call after the locator changes takes O(nodes).
     """
 
     def __init__(self, locator: Locator, c: float | Fraction = 1.25) -> None:
@@ -300,7 +290,7 @@ class BoundedLoads(kernels.bounded.LoadsBase):
 
     @property
     def c(self) -> Fraction:
-        """How much more than its fair share a node may hold, exactly."""
+        """The bound, as an exact multiple of the fair share."""
         return self._c
 
     @property
@@ -316,7 +306,7 @@ class BoundedLoads(kernels.bounded.LoadsBase):
         return self._nodes_seen
 
     def _follow(self, source: Any) -> None:
-        """Go over to the locator's nodes as they are in `source`."""
+        """Switch to the nodes of `source`."""
         nodes = source.nodes if isinstance(self._ring, Located) else source
         shares, whole = shares_of(weights_of(nodes), self._c)
         before, old_names, _, present, loads = self._bound
@@ -325,7 +315,7 @@ class BoundedLoads(kernels.bounded.LoadsBase):
         mapping = []
         for slot, name in enumerate(old_names):
             if name not in slots:
-                if slot >= present and not loads[slot]:  # it left, and can hold nothing any more
+                if slot >= present and not loads[slot]:  # removed, and its load is released
                     mapping.append(_ABSENT)
                     continue
                 slots[name] = len(names)
@@ -341,11 +331,11 @@ class BoundedLoads(kernels.bounded.LoadsBase):
             for name in walk(self._ring, key, live):
                 if self._take(source, slots.get(name, -1)):
                     return name
-            # Others took what was free, or the locator changed: look again.
+            # Other threads took the free capacity, or the locator changed: retry.
             self._counts()
 
     def loads(self) -> dict[str, int]:
-        """What each node holds, by name; nodes that have left and hold something come last."""
+        """The load of each node, by name. Removed nodes that still have load come last."""
         names, present, loads, _, _ = self._counts()
         return {
             name: load
@@ -354,15 +344,15 @@ class BoundedLoads(kernels.bounded.LoadsBase):
         }
 
     def capacities(self) -> dict[str, int]:
-        """What each node may hold for as many places as are taken now."""
+        """The capacity of each node at the current total load."""
         names, present, loads, shares, whole = self._counts()
         total = sum(loads[:present])
         return {names[slot]: -(-total * shares[slot] // whole) for slot in range(present)}
 
     def excess(self) -> dict[str, int]:
-        """What nodes hold above their capacity, by name; whoever has left: all it holds.
+        """The load above each node's capacity, by name. For a removed node, its whole load.
 
-        Empty while places are only taken; what shows here is for you to drain, or to wait for.
+        `acquire` alone never causes excess. Drain it yourself, or wait for its release.
         """
         names, present, loads, shares, whole = self._counts()
         total = sum(loads[:present])

@@ -1,23 +1,21 @@
-"""Bounded loads with the keys kept: who holds which, and what has to move when something changes.
+"""Bounded loads that remember each key's node, and report the keys that must move.
 
 Mirrokni, Thorup and Zadimoghaddam, "Consistent Hashing with Bounded Loads", SODA 2018.  Between any
 two operations:
 
-    1  No node holds more than its capacity for as many keys as are held.
+    1  No node holds more than its capacity for the current number of keys.
     2  Every node that a key's walk passes before the one that holds it is full.
 
-A key that is added goes to the first node with room and displaces nobody.  What moves is what
-these two then demand: where room appears (a key left, a capacity grew, a node joined) a key that
-had passed by comes back, which leaves room where it was; where a node is over (its capacity
-shrank) one of its keys goes on along its walk.  The paper proves that an operation moves
-O(1 / (c - 1)**2) keys on average, whatever the number of keys and nodes.  Its capacities grow one
-at a time; these are everywhere ceil(c * average), so all nodes of one weight grow at once, and
-before that not at all for some operations.
+A new key goes to the first node with room, and displaces no other key. Keys move only to restore
+the two invariants. If a node gets room (a key left, its capacity grew, or it joined), a key that
+passed it comes back, which frees room elsewhere. If a capacity falls below the load, a key
+continues its walk. The paper proves O(1 / (c - 1)**2) moves per operation on average, for any
+number of keys and nodes. Its capacities grow one at a time. Here they are all ceil(c * average), so
+nodes of equal weight grow together.
 
-Theory of operation.  For each node there are the keys it holds, its own and guests, and those that
-have passed it by: they wait.  `_up` and `_down` are heaps of the numbers of keys at which a node
-gets room for one that waits, or has to give one up; their entries are hints, checked when they come
-up, and written whenever a node's load changes.
+Each node has its own keys, guests (diverted keys), and waiting keys, which passed it. The heaps
+`_up` and `_down` hold the key counts at which a node gets room for a waiting key, or must shed one.
+Entries are hints: they are pushed whenever a load changes, and checked when popped.
 """
 
 from __future__ import annotations
@@ -40,10 +38,10 @@ from ringleader.placement.node import Node
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """A key that another node holds now.
+    """A key that moved to another node.
 
     Attributes:
-        key: as it was acquired.
+        key: the key, as passed to `acquire`.
         source: the name of the node that held it.
         target: the name of the node that holds it now.
     """
@@ -68,7 +66,7 @@ class _Held:
 
 
 class _Place:
-    """A node, what it holds, and what waits for it; dicts because they keep their order."""
+    """A node with its held and waiting keys, in dicts to keep their order."""
 
     __slots__ = ("guests", "name", "own", "share", "waiting")
 
@@ -93,22 +91,19 @@ class BoundedKeys:
         for move in workers.rebalance():    # Move(key='task:1', source='worker-7', target=...)
             ...
 
-    Other keys may move when one is acquired or released, too: `moves()` tells.  What is held where
-    depends on what happened before; `assign_bounded` is the form that depends on the set of keys
-    alone.
+    Acquiring or releasing a key may move others: see `moves()`. Placement depends on the order of
+    operations. `assign_bounded` depends only on the set of keys.
 
-    Any number of threads may use it at once; they take turns.
+    It is thread-safe: operations take a lock.
 
     Args:
-        locator: a ring, or any other locator.  It may be changed at any time: the next operation
-            begins with the moves that this asks for.
+        locator: any locator. If it changes, the next operation first makes the necessary moves.
         c: above 1; smaller is more even, diverts more keys and moves more of them.
 
     Raises:
-        SettingError, SettingTypeError: c is not above 1 (or NaN), or no number; `locator` is
-            no locator.
+        SettingError, SettingTypeError: `c` is not a number above 1, or `locator` is not a locator.
 
-    Cost: some microseconds an operation, and for each move; a change of the locator O(keys).
+    Each operation and each move takes microseconds. A change of the locator takes O(keys).
     """
 
     def __init__(self, locator: Locator, c: float | Fraction = 1.25) -> None:
@@ -116,21 +111,21 @@ class BoundedKeys:
         check_locator(locator)
         self._locator = locator
         self._lock = threading.Lock()
-        self._seen: object = None  # the state of the locator that the rest is about
+        self._seen: object = None  # the locator's state at the last `_sync`
         self._live = 0
         self._whole = 1
         self._places: dict[str, _Place] = {}
         self._held: dict[bytes, _Held] = {}
-        self._total = 0  # Invariant: len(_held), but for the key an operation is about
+        self._total = 0  # Invariant: len(_held), except for the key in progress
         self._up: list[tuple[int, str]] = []
         self._down: list[tuple[int, str]] = []
-        self._origins: dict[bytes, str] = {}  # of keys that the operation under way has moved
+        self._origins: dict[bytes, str] = {}  # sources of the current operation's moves
         self._moves: list[Move] = []
 
     # --- operations -----------------------------------------------------------------------------
 
     def acquire(self, key: Key) -> str:
-        """The name of the node that holds `key` from now on; of one that is held, who does.
+        """Place `key`, unless it is already held, and return the name of its node.
 
         Raises:
             KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key; nothing changed.
@@ -150,7 +145,7 @@ class BoundedKeys:
             return held.place.name
 
     def release(self, key: Key) -> str:
-        """Let go of `key`; the name of the node that held it.
+        """Release `key`, and return the name of the node that held it.
 
         Raises:
             KeyNotHeld: it is not held.
@@ -165,14 +160,14 @@ class BoundedKeys:
             self._total -= 1
             place = held.place
             self._leave(data, held, 0)
-            # In this order: a key that is shed finds all that it has passed full.
+            # Pull first, so that all nodes that a shed key has passed are full.
             self._pull([place])
             self._shed_all()
             self._settle()
             return place.name
 
     def rebalance(self) -> list[Move]:
-        """Go over to the locator as it is now; all moves since they were last asked for.
+        """Apply the locator's changes, and return all moves not yet reported.
 
         Raises:
             EmptyRingError: no node has a positive weight; nothing changed.
@@ -183,19 +178,19 @@ class BoundedKeys:
             return moves
 
     def moves(self) -> list[Move]:
-        """What operations have moved since this, or `rebalance`, was last called, in order.
+        """The moves since the last call of `moves` or `rebalance`, in order.
 
-        A list that nobody asks for grows.
+        Moves accumulate until you fetch them.
         """
         with self._lock:
             moves, self._moves = self._moves, []
             return moves
 
-    # --- what it holds --------------------------------------------------------------------------
+    # --- queries --------------------------------------------------------------------------------
 
     @property
     def c(self) -> Fraction:
-        """How much more than its fair share a node may hold, exactly."""
+        """The bound, as an exact multiple of the fair share."""
         return self._c
 
     def __getitem__(self, key: Key) -> str:
@@ -216,7 +211,7 @@ class BoundedKeys:
         return len(self._held)
 
     def __iter__(self) -> Iterator[Key]:
-        """The keys held, as they were acquired; of one moment."""
+        """Iterate over a snapshot of the held keys, as passed to `acquire`."""
         with self._lock:
             return iter([held.key for held in self._held.values()])
 
@@ -227,7 +222,7 @@ class BoundedKeys:
             return {name: place.load for name, place in self._places.items()}
 
     def capacities(self) -> dict[str, int]:
-        """How many each node may hold for as many as are held now."""
+        """The capacity of each node for the current number of keys."""
         with self._lock:
             self._sync()
             return {
@@ -244,7 +239,7 @@ class BoundedKeys:
     def __repr__(self) -> str:
         return f"<{type(self).__name__} of {len(self)} keys, c={float(self._c):g}>"
 
-    # --- rooms ----------------------------------------------------------------------------------
+    # --- capacity -------------------------------------------------------------------------------
 
     def _walk(self, key: Key) -> Iterator[_Place]:
         return (self._places[name] for name in walk(self._locator, key, self._live))
@@ -257,9 +252,9 @@ class BoundedKeys:
         return (place.load - 1) * self._whole >= self._total * place.share and place.load > 0
 
     def _note(self, place: _Place) -> None:
-        """Write down at which numbers of keys this node will need attention."""
+        """Record the key counts at which this node must pull or shed."""
         if len(self._up) + len(self._down) > 64 + 8 * len(self._places):
-            self._up, self._down = [], []  # most of it was outdated
+            self._up, self._down = [], []  # most entries are outdated
             for other in self._places.values():
                 self._note(other)
             return
@@ -280,7 +275,7 @@ class BoundedKeys:
         self._note(place)
 
     def _leave(self, data: bytes, held: _Held, kept: int) -> None:
-        """Hold it no more; of its path only the first `kept` nodes remain."""
+        """Take a key off its node, and cut its path to the first `kept` nodes."""
         place = held.place
         (place.guests if held.path else place.own).pop(data)
         for passed in held.path[kept:]:
@@ -289,7 +284,7 @@ class BoundedKeys:
         self._note(place)
 
     def _go_on(self, data: bytes, held: _Held, onward: Iterator[_Place]) -> None:
-        """To the first place with room on the rest of its walk."""
+        """Put a key on the first node with room on the rest of its walk."""
         for place in onward:
             if self._has_room(place):
                 self._enter(data, held, place)
@@ -298,7 +293,7 @@ class BoundedKeys:
         raise AssertionError("the capacities add up to more than the keys")
 
     def _pull(self, places: list[_Place]) -> None:
-        """Let keys that wait come back to these nodes while they have room; and so on."""
+        """Fill these nodes with waiting keys, then the nodes that those keys left."""
         while places:
             place = places.pop()
             while place.waiting and self._has_room(place):
@@ -310,21 +305,21 @@ class BoundedKeys:
                 places.append(left)
 
     def _fill_rooms(self) -> None:
-        """The number of keys has grown: whoever got room takes one that waits."""
+        """After the key count grew, nodes that got room take waiting keys."""
         while self._up and self._up[0][0] <= self._total:
             place = self._places.get(heappop(self._up)[1])
             if place is not None:
                 self._pull([place])
 
     def _shed_all(self) -> None:
-        """The number of keys has fallen: whoever is over gives up keys."""
+        """After the key count fell, nodes above capacity shed keys."""
         while self._down and -self._down[0][0] >= self._total:
             place = self._places.get(heappop(self._down)[1])
             if place is not None:
                 self._shed(place)
 
     def _shed(self, place: _Place) -> None:
-        """The youngest guest goes on along its walk, or the youngest key of its own."""
+        """Move excess keys along their walk: guests first, newest first."""
         while self._is_over(place):
             keys = place.guests or place.own
             data = next(reversed(keys))
@@ -339,7 +334,7 @@ class BoundedKeys:
             self._go_on(data, held, onward)
 
     def _settle(self) -> None:
-        """The operation is over: note who is somewhere else than before it."""
+        """Record the moves of the finished operation."""
         for data, source in self._origins.items():
             held = self._held.get(data)
             if held is not None and held.place.name != source:
@@ -349,11 +344,11 @@ class BoundedKeys:
     # --- the locator ----------------------------------------------------------------------------
 
     def _sync_if_possible(self) -> None:
-        with suppress(EmptyRingError):  # the last nodes there were stand until there are others
+        with suppress(EmptyRingError):  # keep the last nodes until there are new ones
             self._sync()
 
     def _sync(self) -> None:
-        """Go over to the locator as it is now."""
+        """Apply the locator's changes."""
         locator: Any = self._locator
         seen = locator.table if isinstance(locator, Located) else locator.nodes
         if seen is self._seen or (isinstance(seen, tuple) and seen == self._seen):
@@ -367,7 +362,7 @@ class BoundedKeys:
         for place, share in zip(self._places.values(), shares, strict=True):
             place.share = share
         self._up, self._down = [], []
-        # Everybody stays, if its node does, and waits for all that its walk now passes.
+        # A key stays if its node does, and waits for all nodes that its walk now passes.
         homeless = []
         for data, held in self._held.items():
             source = held.place.name

@@ -1,19 +1,18 @@
-"""What each tier of a cluster is due of a table of partitions.
+"""Computes each tier's share of a table of partitions.
 
-Nodes stand in a tree: region (`Node.dc`), zone (`Node.zone`), server, node.  Three questions are
-answered here, in this order, each for every tier of the tree:
+Nodes form a tree: region (`Node.dc`), zone (`Node.zone`), server, node. Three values are computed
+for every tier, in this order:
 
-1. `shares`: how many replicas of an average partition belong there, a real number.  By weight
-   alone it would be the node's weight; for replicas to stand as far apart as they can, the tiers
-   with few nodes must take more.  `overload` says how much more than its weight a node may take.
-2. `cells`: the same in whole cells of the table, so that a parent's are the sum of its children's.
-   Of the two whole numbers around a share, the nearer one, and of equals the one that moves less.
+1. `shares`: its replicas of an average partition, a real number. Shares follow the weights, but
+   tiers with few nodes take more to keep replicas apart. `overload` limits how much more.
+2. `cells`: its share in whole cells. A parent has the sum of its children. Shares are rounded to
+   the nearest number, and ties to the one that moves less.
 3. `limits`: the most replicas of one partition.
 
-The tiers, and the notion of "as unique as possible" up to an overload, are those of OpenStack
-Swift's ring (docs.openstack.org/swift/latest/overview_ring.html).  What differs: Swift scales the
-way from weights to full dispersion by one factor for the whole cluster, so that the node in
-greatest need decides for all; here each node goes up to its own bound.
+The tiers, and "as unique as possible" up to an overload, come from OpenStack Swift's ring
+(docs.openstack.org/swift/latest/overview_ring.html). Swift scales from weights to full dispersion
+by one factor for the cluster, set by the node that needs the most. Here each node goes up to its
+own bound.
 """
 
 from __future__ import annotations
@@ -29,12 +28,12 @@ from ringleader.placement.node import Node
 
 LEVELS = 4
 SERVER_TAG = "server"
-#: Rounding errors of the shares stay far below it, and no share of weight is as small.
+#: Far above the rounding errors of shares, and below any share by weight.
 EPSILON = 1e-9
 
 
 def server_of(node: Node) -> str:
-    """The server that a node stands on: its tag "server", or the host of its address, or "".
+    """A node's server: its tag "server", or the host of its address, or "".
 
     A host is what precedes the port: "10.0.0.1" of "10.0.0.1:6200", "::1" of "[::1]:6200".  A node
     without either is a server of its own.
@@ -60,12 +59,12 @@ class Topology:
 
     Attributes:
         nodes: in the order of their positions.
-        first_child: where the children of each tier that is no leaf begin, and their end.
+        first_child: the first child of each inner tier, followed by the number of tiers.
         parents: the parent of each tier; 0 for the root.
         paths: uint32, shape (leaves, 4): region, zone, server and leaf of each leaf.
         leaf_of: uint32: the leaf of each position.
         position_of: uint32: the position of each leaf (counted from the first leaf).
-        weights: of the leaves, float64, none above 1.
+        weights: weights of the leaves, float64, at most 1.
     """
 
     def __init__(self, nodes: tuple[Node, ...]) -> None:
@@ -95,27 +94,27 @@ class Topology:
         self.leaf_of[self.position_of] = np.arange(self.leaf_first, self.tier_count)
         weights = np.array([nodes[position].weight for _, position in named], dtype=np.float64)
         largest = weights.max(initial=0.0)
-        if largest > 0:  # sums must not overflow, and no weight vanish beside a much larger one
+        if largest > 0:  # scale so that sums cannot overflow, nor tiny weights become 0
             least = np.where(weights > 0, np.finfo(np.float64).tiny, 0.0)
             weights = np.maximum(weights / largest, least)
         self.weights = weights
 
     def children(self, tier: int) -> range:
-        """The tiers below one that is no leaf."""
+        """The children of an inner tier."""
         return range(self.first_child[tier], self.first_child[tier + 1])
 
     def summed(self, of_leaves: Sequence[Any] | NDArray[Any]) -> list[Any]:
-        """A number for each leaf, as sums for each tier."""
+        """Sum the values of the leaves for each tier."""
         sums = [0] * self.leaf_first + list(of_leaves)
         for tier in range(self.tier_count - 1, 0, -1):
             sums[self.parents[tier]] += sums[tier]
         return sums
 
     def even(self, replicas: float, *, rounded: bool) -> list[float]:
-        """Replicas of each tier if all children of a tier had as many; 0 where no weight is.
+        """Replicas of each tier if split evenly among siblings; 0 for tiers without weight.
 
         Args:
-            replicas: of the root.
+            replicas: replicas of the root.
             rounded: round up at each level, for the most that a partition needs at a tier.
         """
         live = self.summed((self.weights > 0).astype(int).tolist())
@@ -137,7 +136,7 @@ def by_weight(weights: NDArray[np.float64], replicas: float) -> list[float]:
     There are at least `replicas` positive weights.
     """
     order = sorted(range(len(weights)), key=lambda i: (-weights[i], i))
-    behind = np.cumsum(weights[order][::-1])[::-1].tolist()  # of this one and all lighter ones
+    behind = np.cumsum(weights[order][::-1])[::-1].tolist()  # this weight plus all lighter ones
     shares = [0.0] * len(weights)
     left = replicas
     for rank, i in enumerate(order):
@@ -156,7 +155,7 @@ def by_weight(weights: NDArray[np.float64], replicas: float) -> list[float]:
 def _filled(
     amount: float, rates: list[float], least: list[float], most: list[float]
 ) -> list[float]:
-    """`amount` in proportion to `rates`, each part within its bounds, which allow it."""
+    """Split `amount` in proportion to `rates`, within bounds. The bounds must be feasible."""
     parts = [0.0] * len(rates)
     active = [i for i in range(len(rates)) if rates[i] > 0]
     left = amount
@@ -166,7 +165,7 @@ def _filled(
         high = [i for i in active if rates[i] * rate > most[i]]
         over = math.fsum(least[i] - rates[i] * rate for i in low)
         under = math.fsum(rates[i] * rate - most[i] for i in high)
-        # Whichever bound matters more holds in the end, too.
+        # The side with the larger violation also binds in the final result.
         settled, bound = (low, least) if over > under else (high, most)
         if not settled:
             for i in active:
@@ -183,9 +182,9 @@ def _filled(
 def shares(topology: Topology, replicas: float, overload: float) -> list[float]:
     """The replicas of an average partition that belong to each tier.
 
-    The sum over siblings is their parent's.  A node gets at most its share by weight times
-    1 + overload, and at most 1.  Within that every tier is kept between the whole numbers around
-    an even split, as far as it goes: then no partition has two replicas where one would do.
+    Siblings sum to their parent. A node gets at most its share by weight times 1 + overload, and at
+    most 1. If that allows it, each tier stays between the floor and the ceiling of an even split.
+    Then no partition has two replicas in a tier where one would do.
     """
     weighted_leaves = by_weight(topology.weights, replicas)
     weighted = topology.summed(weighted_leaves)
@@ -206,7 +205,7 @@ def shares(topology: Topology, replicas: float, overload: float) -> list[float]:
         ]
         if math.fsum(least) > due[tier] + EPSILON:  # the tier itself gets less than an even split
             least = [0.0] * len(children)
-        if math.fsum(most) < due[tier] - EPSILON:  # no way but to crowd some
+        if math.fsum(most) < due[tier] - EPSILON:  # some children must take more
             least, most = most, caps
         parts = _filled(due[tier], [weighted[child] for child in children], least, most)
         for child, part in zip(children, parts, strict=True):
@@ -220,14 +219,13 @@ def cells(
     """The cells of the table that each tier wants: `due` times `parts`, in whole numbers.
 
     Args:
-        total: of the root.
-        now: the cells that each tier has; of equally good roundings the one that moves less is
-            taken.
+        total: cells of the root.
+        now: current cells of each tier. They break ties in rounding, so that less moves.
     """
     wanted = [0] * topology.tier_count
     wanted[0] = total
     most = topology.summed([parts if share > 0 else 0 for share in due[topology.leaf_first :]])
-    if most[0] < total:  # shares so small that they were rounded to nothing are needed after all
+    if most[0] < total:  # nodes whose shares were rounded to 0 are needed
         most = topology.summed([parts if weight > 0 else 0 for weight in topology.weights])
     for tier in range(topology.leaf_first):
         children = [child for child in topology.children(tier) if most[child]]

@@ -1,6 +1,4 @@
-"""How the table of `Partitions` is built, and rebuilt when what is staged differs; csrc/rebalance.h
-moves the cells.
-"""
+"""Builds and rebalances the table of `Partitions`. csrc/rebalance.h moves the cells."""
 
 from __future__ import annotations
 
@@ -16,7 +14,7 @@ from ringleader.placement import partition_plan
 from ringleader.placement.node import Node
 from ringleader.placement.partition_plan import Topology
 
-#: No node: where a replica was not there before.
+#: Marks a replica that does not exist.
 NO_NODE = 2**32 - 1
 _ABSENT = 2**32 - 2
 _HOLE = 2**32 - 1
@@ -24,13 +22,13 @@ _HOLE = 2**32 - 1
 
 @dataclass(frozen=True)
 class Staged:
-    """What the next rebalance aims at.
+    """The nodes and settings for the next rebalance.
 
     Attributes:
         nodes: in the order of their names.
-        replicas: of a partition, on average.
-        overload: what a node may take above its share, as a fraction of it.
-        min_move_seconds: between two moves of one partition.
+        replicas: average replicas per partition.
+        overload: the fraction by which a node may exceed its share.
+        min_move_seconds: minimum time between two moves of a partition.
     """
 
     nodes: tuple[Node, ...]
@@ -41,16 +39,16 @@ class Staged:
 
 @dataclass(frozen=True, eq=False)
 class Built:
-    """A table and what belongs to it: never changed.
+    """An immutable table with its settings.
 
     Attributes:
-        topology: of the nodes that the table was made for.
-        replicas, overload: it was made for.
+        topology: the tree of its nodes.
+        replicas, overload: the settings that it was built with.
         cells: uint32, shape (rows, 2**power): positions, NO_NODE where a partition has no replica
             (in the last row only).
         moved_at: uint32, for each partition the second of its last move; 0: never.
         version: rebalances so far.
-        state: the kernel's, made of all this.
+        state: the kernel's state for this table.
     """
 
     topology: Topology
@@ -90,7 +88,7 @@ class Built:
         if counts[~live].any():
             return math.inf
         weights = np.maximum(weights[live] / weights.max(), np.finfo(np.float64).tiny)
-        with np.errstate(over="ignore"):  # by as much as a double holds, or infinitely
+        with np.errstate(over="ignore"):  # overflow gives infinity
             ideal = weights * (self.total / weights.sum())
             return float(np.abs(counts[live] / ideal - 1).max() * 100)
 
@@ -104,14 +102,14 @@ class Built:
 
 @dataclass(frozen=True, eq=False)
 class Moves:
-    """What moves between two tables: columns, a row for each replica, by partition.
+    """The moves between two tables, as columns: one row per replica, sorted by partition.
 
     Attributes:
         before, after: the nodes of the two tables, by position.
         partitions: uint32.
         replicas: uint32: the row of the table; 0 is the primary.
         sources: uint32 positions in `before`; 2**32 - 1 (NO_NODE) for a replica that is new.
-        targets: uint32 positions in `after`; NO_NODE for a replica that is no more.
+        targets: uint32 positions in `after`; NO_NODE for a replica that was dropped.
     """
 
     before: tuple[Node, ...]
@@ -130,16 +128,16 @@ class Rebalance:
     """What a rebalance did, and what it left for later.
 
     Attributes:
-        moves: which replicas moved, whence and whither.
+        moves: the replicas that moved, with sources and targets.
         balance: percent by which the worst node is off its share by weight; infinite while a node
             of weight 0 holds partitions.
-        dispersion: percent of all replicas that are less far apart than they could be.
-        waiting: replicas that should still leave their nodes, and did not because ...
-        too_young: ... their partition moved less than `min_move_seconds` ago;
-        just_moved: ... another replica of their partition moved in this rebalance;
-        stuck: ... no place was found for them that is better.
-        ready_at: the second when the first of those too young may move; None if there is none.
-            For those just moved, it is `min_move_seconds` after this rebalance.
+        dispersion: percentage of replicas that are closer together than necessary.
+        waiting: replicas that still have to move: the sum of the next three.
+        too_young: replicas whose partition moved less than `min_move_seconds` ago.
+        just_moved: replicas whose partition had another move in this rebalance.
+        stuck: replicas for which no better node was found.
+        ready_at: the time when the first `too_young` replica may move, or None. `just_moved`
+            replicas may move `min_move_seconds` after this rebalance.
     """
 
     moves: Moves
@@ -213,7 +211,7 @@ def _as_positions(cells: NDArray[np.uint32], topology: Topology) -> NDArray[np.u
 def _wanted(
     topology: Topology, staged: Staged, power: int, now: list[int]
 ) -> tuple[list[int], kernels.partitions.Tree]:
-    """The cells that each tier wants, and the tree that knows."""
+    """The target cells of each tier, and the kernel's tree with these targets."""
     parts = 1 << power
     due = partition_plan.shares(topology, staged.replicas, staged.overload)
     total = math.floor(staged.replicas * parts)
@@ -242,7 +240,7 @@ def built_of(
 
 
 def first_table(kernel_hash: tuple[int, int, int], staged: Staged, power: int) -> Built:
-    """A table from nothing."""
+    """Build a new table."""
     check_live(staged)
     topology = Topology(staged.nodes)
     _, tree = _wanted(topology, staged, power, [0] * topology.tier_count)
@@ -260,8 +258,8 @@ def next_table(
     ready: NDArray[np.uint8],
     now: int,
 ) -> tuple[Built, NDArray[np.uint32], int, list[int]]:
-    """The table after `built`: also which rows of each partition changed, how many cells are on
-    nodes with more than they want, and how many each tier wants."""
+    """Return the next table, the changed rows of each partition, the number of excess cells, and
+    each tier's target."""
     check_live(staged)
     same = built.nodes == staged.nodes
     topology = built.topology if same else Topology(staged.nodes)
@@ -302,8 +300,8 @@ def _reversed_bits(parts: int) -> NDArray[np.uint32]:
 def _with_rows(cells: NDArray[np.uint32], total: int) -> NDArray[np.uint32]:
     """The table with `total` replicas: rows cut off, or added as holes.
 
-    Where not all partitions have the last one, those with the lowest numbers, bits reversed, come
-    first and go last, so that each run of partitions has its share of them.
+    A partial last row is filled in bit-reversed order of partitions, and emptied in the opposite
+    order. So each run of partitions has its share of that row.
     """
     parts = cells.shape[1]
     rows = -(-total // parts)
@@ -346,8 +344,8 @@ def report_of(
         topology = after.topology
         due = np.array(wanted, dtype=np.int64)[topology.leaf_of]
         over = after.counts() - due
-        # Which of a node's cells wait is nobody's to say; of those that cannot move as many are
-        # counted as it has too many.
+        # Any of a node's cells could be the waiting ones. Count its blocked cells, up to its
+        # excess.
         young = np.zeros(len(over), dtype=np.int64)
         moved = np.zeros(len(over), dtype=np.int64)
         old = (ready == 0) & (changed == 0)

@@ -1,29 +1,26 @@
 """A fixed table of 2^power partitions, in the manner of OpenStack Swift's ring.
 
-A key's partition is the top bits of its hash, and never changes; a table says which nodes hold a
-partition.  So data moves by whole partitions, when the table changes and not before, and the table
-can be as even, and its replicas as far apart, as whole partitions allow: within one partition of
-what weights and topology ask for.  The price is a history: the table depends on all changes before,
-and is saved whole.
+A key's partition is the top bits of its hash, and never changes. A table says which nodes hold each
+partition, so data moves in whole partitions, and only when the table changes. Balance and
+dispersion are within one partition of what weights and topology require. The disadvantage: the
+table depends on all earlier changes, and must be saved whole.
 
-Regions are datacenters (`Node.dc`), zones are `Node.zone`, a server is the node's tag "server", or
-the host of its address, or else the node itself; a node is Swift's device.  `partition_plan` says
-how many partitions each of them is due, csrc/rebalance.h how the table gets there:
+Regions are `Node.dc`, zones are `Node.zone`, and a node is Swift's device. A server is the node's
+tag "server", else the host of its address, else the node itself. `partition_plan` computes the
+share of each tier, and csrc/rebalance.h fills the table:
 
-- A new table is filled by halving: the cells that each node is due are split between the two
-  halves of the partitions, and so on down to single partitions, where odd ones are settled within
-  servers first, then zones, then regions.  Every tier then has its due of the table, of every
-  aligned run of 2^k partitions, and of every single one, rounded down or up: nothing is left to
-  chance or repair.  Which nodes meet in a partition is random, so that many help to restore one.
-- A change moves what it must: cells of removed nodes; the one replica of a partition that stands
-  too close to the others; cells of nodes that have too many, to nodes that have too few.  What
-  cannot go directly goes through a third node, or by taking back another choice of this rebalance.
+- A new table is filled by halving. Each node's cells are split between the two halves of the
+  partitions, recursively. Odd cells are settled within servers first, then zones, then regions. So
+  every tier has its share, rounded down or up, of every aligned run of 2^k partitions, from one to
+  all. Nodes share partitions at random, so that many help to restore a failed one.
+- A change moves only cells of removed nodes, replicas that are too close to their partition's
+  others, and cells from overfull to underfull nodes. A cell that cannot move directly goes through
+  a third node, or undoes another move of this rebalance.
 - The node in the first row is a partition's primary, the one that `lookup` gives.  A node has its
   share of each row, not only of the table.
 
-Source of the idea and of the words: Swift's "The Rings", docs.openstack.org/swift/latest/
-overview_ring.html.  Swift computes partitions of MD5 and builds by a randomised greedy choice; its
-tables and these are not interchangeable.
+Idea and terms are from Swift's "The Rings", docs.openstack.org/swift/latest/overview_ring.html.
+Swift uses MD5 and a randomised greedy builder, so its tables are not compatible with these.
 """
 
 from __future__ import annotations
@@ -96,12 +93,12 @@ Self = TypeVar("Self", bound="Partitions")
 
 @dataclass(frozen=True, eq=False, repr=False, kw_only=True)
 class PartitionStats(RingStats):
-    """How evenly partitions are spread; `share` and what follows from it are of the primaries.
+    """How evenly partitions are spread. `share` and the loads count only primaries.
 
     Attributes:
         points: the partitions that each node holds as any replica, uint32.
         primaries: those that it holds as the primary, uint32.
-        due: what it should hold by weight, topology and overload, float64.
+        due: its target by weight, topology and overload, float64.
         balance, dispersion: as in `Rebalance`.
     """
 
@@ -122,38 +119,36 @@ class Partitions(PlacerLocator):
     """A table of 2**power partitions with `replicas` nodes each: `partitions[key]` is the primary.
 
     Args:
-        power: 0 ... 24.  A partition should be small against a node: 100 of them or more on a node
-            of average weight keep it within 1 percent of its share.
-        replicas: of each partition, on distinct nodes, 1 ... 32.  A fraction gives that fraction
-            of the partitions one more.
+        power: 0 ... 24. With at least 100 partitions, a node of average weight is within 1% of its
+            share.
+        replicas: replicas per partition, on distinct nodes, 1 ... 32. With 3.25, a quarter of the
+            partitions have a fourth.
         nodes: names, `Node` objects, or a mapping of names to weights.
         hash: "xxh3" (default), "xxh64", "murmur3" (x64-128, first half) or "siphash13" (keyed:
             for keys that an adversary chooses).
-        seed: of the hash; for siphash13 the 128-bit key as a little-endian integer.
-        overload: how much more than its share by weight a node may take (0.1: ten percent) so that
-            replicas stand farther apart.
-        min_move_seconds: between two moves of a partition: long enough to copy one.
+        seed: the hash's seed. For siphash13, the 128-bit key as a little-endian integer.
+        overload: how far a node may exceed its share (0.1: by 10%) to keep replicas apart.
+        min_move_seconds: minimum time between two moves of a partition. Allow enough to copy one.
 
-    The first table is made at once, and is a function of the arguments.  Later changes
-    (`add_node`, `remove_node`, `set_weight`, ...) are *staged*: they do nothing before
-    `rebalance()`, which makes the next table of the last one.  `nodes`, positions and all lookups
-    are those of the table; `staged_nodes` are what the next one is for.
+    The first table is built at once, and depends only on the arguments. Later changes (`add_node`,
+    `remove_node`, `set_weight`, ...) are *staged* until `rebalance()`. `nodes`, positions and
+    lookups refer to the current table, `staged_nodes` to the next.
 
-    In one rebalance at most one replica of a partition moves, and none if the partition moved less
-    than `min_move_seconds` ago: so the other replicas can be read meanwhile.  Replicas of removed
-    nodes have nothing left to be read from, and always move.
+    A rebalance moves at most one replica of a partition, so the others stay readable. It moves none
+    if the partition moved less than `min_move_seconds` ago. Replicas of removed nodes are
+    unreadable anyway, and always move.
 
     `get_nodes` and `lookup_replicas` give a key's replicas, primary first, and beyond them its
     hand-offs (`handoffs`), up to all nodes of positive weight.
 
-    Any number of threads may look up while others change: a rebalance publishes a whole new table.
+    Any number of threads may look up keys during changes: a rebalance publishes a new table.
 
-    Cost: a lookup is a hash and one access to the table, a row of which takes 2 bytes a partition
-    (4 from 65,535 nodes on).  A rebalance is O(2**power * replicas) and what moves.
+    A lookup takes a hash and one table access, a rebalance O(2**power * replicas) plus its moves.
+    Memory: 2 bytes per cell, or 4 from 65,535 nodes on.
 
     Raises:
         DuplicateNode, NodeError, NodeTypeError, WeightError: as `Node` and `add_node`.
-        TooFewNodes: fewer nodes of positive weight than replicas (but none at all may be given).
+        TooFewNodes: fewer nodes of positive weight than replicas. Empty `nodes` are allowed.
         SettingError, SettingTypeError: a setting is out of range.
         LimitError: more nodes or cells than `ringleader.limits` allows.
     """
@@ -187,7 +182,7 @@ class Partitions(PlacerLocator):
         if staged.nodes:
             self._adopt(first_table(self._kernel_hash, staged, power))
 
-    # --- what it is -----------------------------------------------------------------------------
+    # --- properties -----------------------------------------------------------------------------
 
     @property
     def power(self) -> int:
@@ -202,7 +197,7 @@ class Partitions(PlacerLocator):
 
     @property
     def overload(self) -> float:
-        """What a node may take above its share, as staged."""
+        """How far a node may exceed its share, as staged."""
         return self._staged.overload
 
     @property
@@ -245,13 +240,13 @@ class Partitions(PlacerLocator):
     def cells(self) -> NDArray[np.uint32]:
         """A copy of the table: uint32 positions, shape (rows, 2**power).
 
-        With a fraction of replicas, the last row has 2**32 - 1 for partitions without that one.
+        With fractional replicas, missing ones are 2**32 - 1 in the last row.
         """
         return self._whole().cells.copy()
 
     @property
     def moved_at(self) -> NDArray[np.uint32]:
-        """A copy of the second of each partition's last move; 0 for never."""
+        """The time of each partition's last move, in seconds; 0 for never. A copy."""
         return self._whole().moved_at.copy()
 
     @property
@@ -264,7 +259,7 @@ class Partitions(PlacerLocator):
 
     @property
     def dispersion(self) -> float:
-        """Percent of all replicas that are less far apart than they could be.
+        """Percentage of replicas that are closer together than necessary.
 
         A partition needs at most ceil(replicas / regions) in one region, ceil of that divided by
         the region's zones in one zone, and so on.  Each replica above that counts once.
@@ -272,7 +267,7 @@ class Partitions(PlacerLocator):
         return self._whole().dispersion()
 
     def required_overload(self) -> float:
-        """The least `overload` with which the staged nodes' weights do not keep replicas close."""
+        """The smallest `overload` that fully disperses replicas over the staged nodes."""
         staged = self._staged
         check_live(staged)
         topology = Topology(staged.nodes)
@@ -309,7 +304,7 @@ class Partitions(PlacerLocator):
         )
 
     def stats(self) -> PartitionStats:
-        """What each node holds, against what it should.
+        """Each node's partitions, compared with its target.
 
         Cost: O(2**power * replicas).
         """
@@ -367,24 +362,23 @@ class Partitions(PlacerLocator):
     def handoffs(
         self, key: Key, n: int | Replicas | None = None, limit: int | None = None
     ) -> list[str]:
-        """Who stands in for the nodes of `key`, in order, should these fail.
+        """The nodes that stand in if the nodes of `key` fail, in order.
 
-        In the order of the partitions behind the key's: first nodes of regions in which none of
-        the key's nodes (or of the hand-offs before) stands, then of such zones, then of such
-        servers, then all others.  Draining nodes are none.
+        They come from the partitions after the key's. First come nodes in regions that no replica
+        or earlier hand-off uses, then in unused zones, then on unused servers, then all others.
+        Draining nodes are skipped.
 
         Args:
-            n: None for all nodes of the partition; or the replicas that are stood in for, as in
-                `lookup_replicas`.
-            limit: at most so many; None for all there are.
+            n: the replicas to stand in for, as in `lookup_replicas`; None for the whole partition.
+            limit: maximum number of nodes; None for all.
 
         Raises:
-            SettingError, SettingTypeError: `limit` is negative, or no int.
+            SettingError, SettingTypeError: `limit` is negative, or not an int.
             KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key.
             EmptyRingError: there is no table yet.
             TooFewNodes, PolicyError: as `get_nodes`.
 
-        Cost: O(limit) in a cluster of even weights; all of the table where few nodes are left.
+        With even weights, this takes O(limit). If few nodes are left, it scans the whole table.
         """
         if n is not None:
             return super().handoffs(key, n, limit)
@@ -397,11 +391,11 @@ class Partitions(PlacerLocator):
 
     @property
     def space(self) -> Space:
-        """Which hash space the partitions cut into ranges."""
+        """The hash space that the partitions divide into ranges."""
         return Space("hash", self.hash, self.seed)
 
     def ranges(self, n: int | Replicas = 1) -> Ranges:
-        """Which nodes own which range of the hash space: one range a partition.
+        """The ranges of the hash space and their owners: one range per partition.
 
         Args:
             n: how many nodes, or a policy, as in `lookup_replicas`.
@@ -410,8 +404,7 @@ class Partitions(PlacerLocator):
             EmptyRingError: there is no table yet.
             TooFewNodes, PolicyError, SettingTypeError: as `lookup_replicas`.
 
-        Cost: a copy of the table; of O(nodes) for each partition where `n` goes beyond its rows, or
-        is a policy that they alone do not settle.
+        This copies the table. If its rows alone cannot satisfy `n`, each partition takes O(nodes).
         """
         built = self._whole()
         policy = n if isinstance(n, Replicas) else None
@@ -449,7 +442,7 @@ class Partitions(PlacerLocator):
 
         Args:
             node: a name, or a `Node`, which carries its own weight.
-            weight: of a node given by name.
+            weight: the weight of a node given by name.
 
         Raises:
             DuplicateNode: there is a node of this name.
@@ -459,7 +452,7 @@ class Partitions(PlacerLocator):
             self._staged = _with_node(self._staged, as_node(node, weight))
 
     def add_nodes(self, nodes: Iterable[str | Node] | Mapping[str, float]) -> None:
-        """Stage nodes: all of them in one step, or none.
+        """Stage several nodes. If an error is raised, none is staged.
 
         Raises:
             DuplicateNode: a name is given twice, or there is already a node of this name.
@@ -473,8 +466,8 @@ class Partitions(PlacerLocator):
             self._staged = staged
 
     def remove_node(self, name: str) -> None:
-        """Stage a node's removal: at the next rebalance its replicas move at once, whatever else
-        holds.  For a node that still works, `set_weight(name, 0)` first drains it with care.
+        """Stage a node's removal. The next rebalance moves all its replicas at once. If the node
+        still works, drain it first with `set_weight(name, 0)`.
 
         Raises:
             NodeNotFound: there is no node of this name.
@@ -483,7 +476,7 @@ class Partitions(PlacerLocator):
             self._staged = _without_node(self._staged, name)
 
     def remove_nodes(self, names: Iterable[str]) -> None:
-        """Stage the removal of nodes: all of them in one step, or none.
+        """Stage several removals. If an error is raised, none is staged.
 
         Raises:
             NodeNotFound: there is no node of one of these names.
@@ -511,17 +504,17 @@ class Partitions(PlacerLocator):
 
         Raises:
             NodeNotFound: there is no node of this name.
-            NodeTypeError: it is no `Node`.
+            NodeTypeError: `node` is not a `Node`.
         """
         if not isinstance(node, Node):
-            raise NodeTypeError(f"a node to replace another is a Node, not {type(node).__name__}")
+            raise NodeTypeError(f"the replacement must be a Node, not {type(node).__name__}")
         with self._changing:
             nodes = self._staged.nodes
             at = found_position(nodes, node.name)
             self._staged = replace(self._staged, nodes=(*nodes[:at], node, *nodes[at + 1 :]))
 
     def set_replicas(self, replicas: float) -> None:
-        """Stage another number of replicas.  Of those no longer wanted, the last rows go.
+        """Stage a new number of replicas. A lower number drops the last rows.
 
         Raises:
             SettingError, SettingTypeError, LimitError: as the class.
@@ -541,7 +534,7 @@ class Partitions(PlacerLocator):
             self._staged = replace(self._staged, overload=checked)
 
     def set_min_move_seconds(self, seconds: int) -> None:
-        """Another time between two moves of a partition, from the next rebalance on.
+        """Set the minimum time between two moves of a partition, for later rebalances.
 
         Raises:
             SettingError, SettingTypeError: as the class.
@@ -551,7 +544,7 @@ class Partitions(PlacerLocator):
             self._staged = replace(self._staged, min_move_seconds=checked)
 
     def discard_changes(self) -> None:
-        """Forget what was staged since the last rebalance (but `min_move_seconds` stays)."""
+        """Discard all staged changes, except `min_move_seconds`."""
         with self._changing:
             built = self._built
             self._staged = replace(
@@ -564,21 +557,21 @@ class Partitions(PlacerLocator):
     # --- changes: done --------------------------------------------------------------------------
 
     def rebalance(self, now: float | None = None, *, ignore_age: bool = False) -> Rebalance:
-        """Make the next table, for the staged nodes and settings, and move as little as that takes.
+        """Apply the staged changes, and move as few replicas as possible.
 
-        To see what would happen, rebalance a `copy()`, which costs nothing.
+        For a dry run, rebalance a `copy()`, which takes O(1).
 
         Args:
             now: seconds since 1970, 1 ... 2**32 - 1; the system's clock if None.
-            ignore_age: move partitions whatever `min_move_seconds` says.
+            ignore_age: ignore `min_move_seconds`.
 
         Returns:
-            What moved, and what is left for later; call again then.
+            A report of the moves. If some replicas still wait, call again later.
 
         Raises:
             TooFewNodes: fewer nodes of positive weight than replicas; nothing changed.
             EmptyRingError: there are no nodes at all.
-            SettingError, SettingTypeError: `now` is no time.
+            SettingError, SettingTypeError: `now` is invalid.
         """
         second = _checked_now(now)
         with self._changing:
@@ -592,7 +585,7 @@ class Partitions(PlacerLocator):
         weights: Mapping[str, float] | None = None,
         now: float | None = None,
     ) -> Rebalance:
-        """Stage several changes and rebalance, or refuse all of it.
+        """Stage several changes and rebalance. If an error is raised, nothing changes.
 
         Args:
             add: nodes, as for the class.
@@ -618,14 +611,13 @@ class Partitions(PlacerLocator):
             return self._rebalance(staged, second, False)
 
     def set_power(self, power: int) -> None:
-        """Split every partition into 2**(power - self.power), all on the nodes it is on.
+        """Split every partition into 2**(power - self.power) partitions on the same nodes.
 
-        Takes effect at once: no data moves to another node, though what was one partition there is
-        several now.
+        This takes effect at once. No data moves between nodes.
 
         Raises:
-            SettingError: that would be fewer partitions than there are, or too many.
-            SettingTypeError: `power` is no int.
+            SettingError: `power` is below the current one, or too large.
+            SettingTypeError: `power` is not an int.
             LimitError: the table would have too many cells.
         """
         power = _checked_power(power)
@@ -688,7 +680,7 @@ class Partitions(PlacerLocator):
     # --- copies and bytes -----------------------------------------------------------------------
 
     def copy(self: Self) -> Self:
-        """A table that is equal now and changes on its own.  Shares what never changes: O(1)."""
+        """Make a copy. Later changes of one do not affect the other. O(1)."""
         twin = type(self).__new__(type(self))
         with self._changing:
             twin._kernel_hash = self._kernel_hash
@@ -707,7 +699,7 @@ class Partitions(PlacerLocator):
         return self.copy()
 
     def to_bytes(self) -> bytes:
-        """The table, saved whole with its history and what is staged (docs/formats/saved.md)."""
+        """Save the table, its history and staged changes (docs/formats/saved.md)."""
         with self._changing:
             built, staged = self._built, self._staged
         body = saved.Writer()
@@ -734,12 +726,12 @@ class Partitions(PlacerLocator):
 
     @classmethod
     def from_bytes(cls: type[Self], data: bytes | bytearray | memoryview) -> Self:
-        """The table that `to_bytes` saved.  Bytes of any origin are refused or read, never worse.
+        """Load what `to_bytes` saved. Bytes from an untrusted source are safe to load.
 
         Raises:
-            FormatError: the bytes are cut short, altered, or no saved table of partitions.
+            FormatError: the bytes are truncated, altered, or not a saved table of partitions.
             VersionError: they were written by a newer version.
-            FormatTypeError: `data` is no bytes.
+            FormatTypeError: `data` is not bytes.
         """
         power, settings, staged, built = saved.unframe(data, KIND, _read)
         twin = cls(
@@ -766,7 +758,7 @@ def _with_node(staged: Staged, node: Node) -> Staged:
             f"there is a node {node.name!r} already; set_weight() and replace_node() change it"
         )
     if len(staged.nodes) >= limits.PARTITION_NODES_MAX:
-        raise LimitError(f"there are {len(staged.nodes)} nodes, as many as there may be")
+        raise LimitError(f"there are already {len(staged.nodes)} nodes, the maximum")
     nodes = (*staged.nodes[:position], node, *staged.nodes[position:])
     return replace(staged, nodes=nodes)
 
@@ -863,7 +855,7 @@ def _read(
     kernel_hash = resolve_hash(*settings)
     built = _read_built(reader, kernel_hash, power, version) if flags & _HAS_TABLE else None
     if built is None and version:
-        raise FormatError(f"the saved table has version {version}, and is not there")
+        raise FormatError(f"the saved table has version {version}, but no cells")
     nodes = () if built is None else built.nodes
     if flags & _HAS_STAGED:
         staged_nodes = reader.nodes()
@@ -879,7 +871,7 @@ def _read_built(
     replicas, overload, rows = reader.take(_BUILT)
     _checked_replicas(replicas, power)
     _checked_overload(overload)
-    if not 1 <= version < 2**63:  # there is room for more rebalances than there can be
+    if not 1 <= version < 2**63:  # later rebalances cannot overflow the u64
         raise FormatError(f"the saved table of partitions has version {version}")
     parts = 1 << power
     nodes = reader.nodes()
@@ -900,9 +892,7 @@ def _read_built(
         raise FormatError("a partition of the saved table lacks a replica")
     if (cells[~absent] >= len(nodes)).any():
         partition = int(np.nonzero((cells >= len(nodes)) & ~absent)[1][0])
-        raise FormatError(
-            f"partition {partition} of the saved table is on a node that is not there"
-        )
+        raise FormatError(f"partition {partition} of the saved table is on an unknown node")
     ordered = np.sort(cells, axis=0)
     twice = (ordered[1:] == ordered[:-1]).any(axis=0)
     if twice.any():

@@ -3,7 +3,7 @@
 All numbers are little-endian.  A text is its UTF-8 length as u16, then its bytes.
 
     magic "RLRG" | u16 format version | u16 kind | u64 total bytes, checksum included
-    the body, of which each kind has its own
+    the body, which depends on the kind
     u32 CRC32C of everything before it
 
 Kind 1, a hash ring: settings and nodes, never the points.
@@ -52,7 +52,7 @@ MAGIC = b"RLRG"
 FORMAT_VERSION = 1
 PLACEMENT_VERSION = 1
 
-#: What may be saved; the numbers stand in files: never reuse or renumber.
+#: Kinds of locators. Saved files contain the numbers: never reuse or change one.
 KINDS = {
     1: "hash ring",
     2: "balanced ring",
@@ -88,7 +88,7 @@ Loaded = TypeVar("Loaded")
 
 
 class Writer:
-    """Puts fields one behind the other."""
+    """Appends fields to a buffer."""
 
     def __init__(self) -> None:
         self.data = bytearray()
@@ -108,7 +108,7 @@ class Writer:
         self.put(_HASH, HASHES[name], seed.to_bytes(16, "little"))
 
     def array(self, values: NDArray[Any]) -> None:
-        """The cells of an array, little-endian; its length is the caller's to write."""
+        """Write the cells of an array, little-endian. The caller writes its length."""
         self.data += values.astype(values.dtype.newbyteorder("<"), copy=False).tobytes()
 
     def nodes(self, nodes: Sequence[Node]) -> None:
@@ -127,10 +127,10 @@ class Writer:
 
 
 class Reader:
-    """Takes fields off the front; every read is checked against the end.
+    """Reads fields in order, and never past the end.
 
     Raises:
-        FormatError: by every method, when the bytes end too soon or are not what they should be.
+        FormatError: from any method, if the bytes are truncated or invalid.
     """
 
     def __init__(self, data: bytes, at: int, end: int, what: str) -> None:
@@ -146,10 +146,10 @@ class Reader:
         return fields
 
     def version(self, known: int = 1) -> int:
-        """The version of what follows, a u16: one that this ringleader knows.
+        """Read and check the body's version, a u16.
 
         Raises:
-            VersionError: it is a newer one.
+            VersionError: the version is newer than `known`.
         """
         version: int = self.take(_LENGTH)[0]
         if version > known:
@@ -173,7 +173,7 @@ class Reader:
             raise FormatError(f"a text of the saved {self.what} is not UTF-8") from None
 
     def hash(self) -> tuple[str, int]:
-        """A hash's name and its seed, which fit each other."""
+        """Read and check a hash's name and seed."""
         number, seed_bytes = self.take(_HASH)
         if number not in _HASH_NAMES:
             raise FormatError(f"hash {number} of the saved {self.what} is unknown")
@@ -182,7 +182,7 @@ class Reader:
         return name, seed
 
     def array(self, dtype: Any, count: int) -> NDArray[Any]:
-        """`count` cells, as an array of one's own."""
+        """Read `count` cells into a new array."""
         little = np.dtype(dtype).newbyteorder("<")
         if not 0 <= count <= (self.end - self.at) // little.itemsize:
             raise FormatError(f"the saved {self.what} is too short for the {count} cells it claims")
@@ -223,7 +223,7 @@ def frame(kind: int, body: Writer) -> bytes:
     """The bytes of a locator of this kind.
 
     Raises:
-        LimitError: there would be more of them than are read back.
+        LimitError: the result would be too large to load.
     """
     total = _HEADER.size + len(body.data) + _CHECKSUM.size
     if total > limits.SAVED_RING_BYTES_MAX:
@@ -236,10 +236,10 @@ def frame(kind: int, body: Writer) -> bytes:
 
 
 def kind_of(source: bytes | bytearray | memoryview) -> int:
-    """The kind that the bytes say they are; nothing else is checked.
+    """The kind in the header. The rest is not checked.
 
     Raises:
-        FormatError, FormatTypeError: these are no saved locator, or not bytes at all.
+        FormatError, FormatTypeError: `source` is not a saved locator, or not bytes.
     """
     if not isinstance(source, (bytes, bytearray, memoryview)):
         raise FormatTypeError(f"a saved ring is bytes, not {type(source).__name__}")
@@ -257,12 +257,12 @@ def kind_of(source: bytes | bytearray | memoryview) -> int:
 def unframe(
     source: bytes | bytearray | memoryview, kind: int, body: Callable[[Reader], Loaded]
 ) -> Loaded:
-    """What `body` makes of the fields in these bytes, which it has to read to their end.
+    """Check the frame, and return the result of `body`, which must read all fields.
 
     Raises:
-        FormatError, VersionError: they are not a locator of this kind that this version reads;
-            or `body` raised an error of ringleader's.
-        FormatTypeError: not bytes at all.
+        FormatError, VersionError: the bytes are not a readable locator of this kind, or `body`
+            raised a `RingleaderError`.
+        FormatTypeError: `source` is not bytes.
     """
     if not isinstance(source, (bytes, bytearray, memoryview)):
         raise FormatTypeError(f"a saved ring is bytes, not {type(source).__name__}")
@@ -286,7 +286,9 @@ def unframe(
     if version != FORMAT_VERSION or found_kind != kind:
         found = KINDS.get(found_kind)
         says = f"it is a saved {found}" if found and version == FORMAT_VERSION else "it is unknown"
-        raise FormatError(f"version {version}, kind {found_kind} is no saved {KINDS[kind]}: {says}")
+        raise FormatError(
+            f"version {version}, kind {found_kind} is not a saved {KINDS[kind]}: {says}"
+        )
     if total != len(data):
         raise FormatError(
             f"the saved {what} says it has {total} bytes, but there are {len(data)}: "
@@ -304,7 +306,7 @@ def unframe(
     except RingleaderError as error:
         raise FormatError(f"the saved {what} is not valid: {error}") from error
     if reader.at != reader.end:
-        raise FormatError(f"the saved {what} has bytes that belong to nothing")
+        raise FormatError(f"the saved {what} has trailing bytes")
     return loaded
 
 
@@ -312,7 +314,7 @@ def unframe(
 
 
 class SavedRing(NamedTuple):
-    """What the bytes of a hash ring hold."""
+    """The contents of a saved hash ring."""
 
     vnodes: int
     hash: str
@@ -334,7 +336,7 @@ def load(source: bytes | bytearray | memoryview) -> SavedRing:
 
     Raises:
         FormatError, VersionError: they are not a ring that this version reads.
-        FormatTypeError: not bytes at all.
+        FormatTypeError: `source` is not bytes.
     """
     return unframe(source, KIND_HASH_RING, _body)
 
@@ -354,7 +356,7 @@ def _settings(reader: Reader) -> tuple[int, str, int]:
     if placement != PLACEMENT_VERSION or hash_number not in _HASH_NAMES:
         raise FormatError(f"placement version {placement} with hash {hash_number} is unknown")
     if not 1 <= vnodes <= limits.VNODES_MAX:
-        raise FormatError(f"the saved ring has {vnodes} virtual nodes a node")
+        raise FormatError(f"the saved ring has {vnodes} virtual nodes per node")
     hash_name = _HASH_NAMES[hash_number]
     seed = int.from_bytes(seed_bytes, "little")
     resolve_hash(hash_name, seed)
@@ -368,7 +370,7 @@ TOKEN_UNIT = 4
 
 
 class SavedBalanced(NamedTuple):
-    """What the bytes of a balanced ring hold."""
+    """The contents of a saved balanced ring."""
 
     ring: SavedRing
     replicas: Replicas | None
@@ -402,7 +404,7 @@ def load_balanced(source: bytes | bytearray | memoryview) -> SavedBalanced:
 
     Raises:
         FormatError, VersionError: they are not a ring that this version reads.
-        FormatTypeError: not bytes at all.
+        FormatTypeError: `source` is not bytes.
     """
     return unframe(source, KIND_BALANCED_RING, _balanced_body)
 
@@ -420,7 +422,7 @@ def _policy(reader: Reader) -> Replicas | None:
     for _ in range(number):
         dc = reader.text()
         if dc in by_dc:
-            raise FormatError(f"datacenter {dc!r} stands twice in the saved {reader.what}")
+            raise FormatError(f"datacenter {dc!r} appears twice in the saved {reader.what}")
         (by_dc[dc],) = reader.take("B")
     return Replicas(by_dc, SPREADS[spread])
 
@@ -441,13 +443,13 @@ def _balanced_body(reader: Reader) -> SavedBalanced:
     if total > limits.POINTS_MAX:
         raise LimitError(f"there are {total} points; at most {limits.POINTS_MAX} are allowed")
     if (tokens % np.uint64(TOKEN_UNIT)).any():
-        raise FormatError(f"a token of a saved balanced ring is no multiple of {TOKEN_UNIT}")
+        raise FormatError(f"a token of a saved balanced ring is not a multiple of {TOKEN_UNIT}")
     if total:
         ascends = tokens[1:] > tokens[:-1]
         ends = np.cumsum(counts[counts > 0], dtype=np.int64)[:-1]
-        ascends[ends - 1] = True  # from one node to the next, anything goes
+        ascends[ends - 1] = True  # tokens of different nodes have no order
         if not ascends.all():
             raise FormatError("the tokens of a saved balanced ring's node do not ascend")
         if policy is None and len(np.unique(tokens)) != total:
-            raise FormatError("two points of a saved balanced ring stand in the same place")
+            raise FormatError("two points of a saved balanced ring have the same token")
     return SavedBalanced(SavedRing(vnodes, hash_name, seed, nodes), policy, counts, tokens)

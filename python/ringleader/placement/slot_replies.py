@@ -1,6 +1,4 @@
-"""Which slots a Redis Cluster says that its masters have: CLUSTER SHARDS, SLOTS and NODES, as they
-come from the wire and as redis-py gives them.
-"""
+"""Parses replies to CLUSTER SHARDS, SLOTS and NODES, raw or from redis-py."""
 
 from __future__ import annotations
 
@@ -14,7 +12,7 @@ def _text(value: Any) -> str:
     if isinstance(value, bytes):
         return value.decode()
     if not isinstance(value, str):
-        raise TypeError(f"{type(value).__name__} where a text should be")
+        raise TypeError(f"expected text, not {type(value).__name__}")
     return value
 
 
@@ -56,7 +54,7 @@ def _of_slot_rows(rows: Sequence[Any]) -> Iterator[tuple[str, int, int]]:
 
 
 def _of_slot_mapping(reply: Mapping[Any, Any]) -> Iterator[tuple[str, int, int]]:
-    """CLUSTER SLOTS by redis-py: (first, last) to primary (host, port) and replicas."""
+    """CLUSTER SLOTS from redis-py: (first, last) to primary (host, port) and replicas."""
     for (first, last), found in reply.items():
         host, port = found["primary"][:2]
         yield _address(host, port), int(first), int(last)
@@ -82,7 +80,7 @@ def _of_shards(shards: Sequence[Any]) -> Iterator[tuple[str, int, int]]:
 
 
 def _of_node_mapping(reply: Mapping[Any, Any]) -> Iterator[tuple[str, int, int]]:
-    """CLUSTER NODES by redis-py: "host:port" to slots as pairs, or single, of text."""
+    """CLUSTER NODES from redis-py: "host:port" to ranges or single slots, as text."""
     for name, found in reply.items():
         for ends in found["slots"]:
             yield _text(name), int(ends[0]), int(ends[-1])
@@ -95,9 +93,9 @@ def _of_node_lines(lines: Sequence[str]) -> Iterator[tuple[str, int, int]]:
         if not fields:
             continue
         if len(fields) < 8:
-            raise SlotTypeError(f"the line {line!r} is not one of CLUSTER NODES")
+            raise SlotTypeError(f"the line {line!r} is not from CLUSTER NODES")
         for ends in fields[8:]:
-            if ends.startswith("["):  # a slot that is being moved is still its source's
+            if ends.startswith("["):  # a migrating slot still belongs to its source
                 continue
             first, _, last = ends.partition("-")
             yield fields[1].partition("@")[0], int(first), int(last or first)

@@ -6,9 +6,8 @@
 
 (https://redis.io/docs/reference/cluster-spec)
 
-The table is a state of its own: it may be built evenly, or read from a cluster, and a change of the
-nodes moves as few slots as the new weights allow.  With d_i = 16384 * weight / total of node i, by
-name:
+The table is built evenly or read from a cluster. A change moves as few slots as the new weights
+allow. Let d_i = 16384 * weight / total for node i, in the order of names:
 
     a new table   gives node i the slots from floor(d_0 + ... + d_(i-1) + 1/2) on
     a change      gives each node floor(d) or ceil(d) slots.  Nodes that have more than floor(d) are
@@ -57,47 +56,45 @@ Self = TypeVar("Self", bound="RedisSlots")
 KIND = 12
 VERSION = 1
 SLOTS = 16384
-#: Where slots stand in the 64 bits of a hash (csrc/hash.h).
+#: Position of a slot in the 64 bits of a hash (csrc/hash.h).
 SHIFT = 50
 
-#: What a table says of a node: ranges (first, last), both included, and single slots.
+#: A node's slots: inclusive ranges (first, last), and single slots.
 SlotRanges = Iterable["int | tuple[int, int]"]
 Owners = NDArray[np.uint16]
-#: A slot without a node, while a table is put together: never a position, which are below 16384.
+#: Marks an unassigned slot while a table is built. Positions are below 16384.
 NOBODY = 2**16 - 1
 
 
 class RedisSlots(PlacerLocator):
-    """Which node of a Redis Cluster a key lives on.
+    """Maps keys to the nodes of a Redis Cluster.
 
     Args:
         nodes: names, `Node` objects, or a mapping of names to weights, in any order; may be left
             out where `slots` names all of them.
-        slots: which slots belong to which node, as `{"a": [(0, 5460)], "b": [(5461, 16383)]}`:
-            ranges with both ends, or single slots.  Each slot exactly once.  Without it the slots
-            are dealt out in the order of the nodes' names, in one range each, by weight.
+        slots: each node's inclusive ranges or single slots, as in
+            `{"a": [(0, 5460)], "b": [(5461, 16383)]}`. Each slot must occur once. Default: one
+            range per node, by weight, in the order of names.
 
-    Keys are what Redis is sent: text or bytes.  An int key is hashed as its 8 bytes
-    (docs/formats), not as its decimal text, which is what a Redis client makes of a number: pass
-    `str(number)`.
+    Pass numbers as `str(number)`: an int key is hashed as 8 bytes, but Redis clients send its
+    decimal text.
 
-    `add_node`, `remove_node` and `set_weight` leave every node within one slot of its due, its
-    share of the 16384 by weight, and move the fewest slots that allow it, as does `rebalance()`;
-    `assign()` gives particular slots to a node and moves nothing else.  A node of weight 0 has no
-    slots.
+    `add_node`, `remove_node`, `set_weight` and `rebalance` bring every node within one slot of its
+    share by weight, with the fewest moves. `assign` moves only the given slots. A node of weight 0
+    has no slots.
 
-    `get_nodes(key, n)` are the owner and n - 1 other nodes with slots, drawn by the slot in
-    proportion to their slots: a hand-off order of ringleader's own.  The replicas of a Redis master
-    are not nodes of this table.
+    `get_nodes(key, n)` gives the owner and n - 1 other nodes, drawn by the slot in proportion to
+    their slots. This hand-off order is ringleader's own. The replicas of a Redis master are not
+    nodes of this table.
 
     Any number of threads may look up while others change the table, as in a `HashRing`.
 
-    Cost: a lookup one CRC and one load; a change O(nodes + 16384).  Memory: 32 KiB.
+    A lookup takes one CRC and one load, a change O(nodes + 16384). Memory: 32 KiB.
 
     Raises:
         DuplicateNode, NodeError, NodeTypeError, WeightError: as `HashRing`.
-        NodeNotFound: `slots` names a node that `nodes` has not.
-        SlotError: slots are given to nobody or twice, or to a node of weight 0, or are none.
+        NodeNotFound: `slots` names a node that is not in `nodes`.
+        SlotError: a slot is out of range, unassigned, assigned twice, or on a node of weight 0.
         SlotTypeError: `slots` is of the wrong type.
         LimitError: more than 16384 nodes.
     """
@@ -128,7 +125,7 @@ class RedisSlots(PlacerLocator):
         for name, ranges in slots.items():
             position, found = position_of(members, name) if isinstance(name, str) else (0, False)
             if not found:
-                raise NodeNotFound(f"slots are given to {name!r}, which is no node of the table")
+                raise NodeNotFound(f"slots are given to {name!r}, which is not a node of the table")
             for first, last in _checked_ranges(name, ranges):
                 taken = owners[first : last + 1]
                 if (taken != NOBODY).any():
@@ -150,14 +147,14 @@ class RedisSlots(PlacerLocator):
             reply: the reply to `CLUSTER SHARDS`, `CLUSTER SLOTS` or `CLUSTER NODES`, as redis-py
                 gives it (`client.cluster_shards()`, `cluster_slots()`, `cluster_nodes()`) or as it
                 comes from the wire (lists; for `NODES` the text).
-            weights: of the nodes, by name; 1 for the others.
+            weights: weights by node name. Default: 1.
 
         Returns:
             A table whose nodes are the masters that have slots, named "host:port".
 
         Raises:
-            SlotTypeError: the reply is none of these.
-            SlotError: it leaves slots to nobody (the cluster is incomplete), or gives some twice.
+            SlotTypeError: the reply has another form.
+            SlotError: a slot is unassigned (the cluster is incomplete), or assigned twice.
             NodeNotFound: `weights` names a node that has no slots.
         """
         slots: dict[str, list[int | tuple[int, int]]] = {}
@@ -168,8 +165,7 @@ class RedisSlots(PlacerLocator):
             raise
         except (KeyError, IndexError, TypeError, ValueError, AttributeError) as error:
             raise SlotTypeError(
-                "this is no reply to CLUSTER SHARDS, SLOTS or NODES that can be read: "
-                f"{type(error).__name__}: {error}"
+                f"invalid reply to CLUSTER SHARDS, SLOTS or NODES: {type(error).__name__}: {error}"
             ) from error
         weights = dict(weights or {})
         for name in weights:
@@ -186,10 +182,10 @@ class RedisSlots(PlacerLocator):
         """The slot of every key, uint16, shape (n,): see `ringleader.hashing`."""
         return hashing.redis_slot_column(keys, out=out, threads=threads)
 
-    # --- what the table is ----------------------------------------------------------------------
+    # --- properties -----------------------------------------------------------------------------
 
     def _state(self) -> tuple[tuple[Node, ...], Owners]:
-        """Nodes and owners of one moment; owners is empty when nobody has a slot."""
+        """A consistent pair of nodes and owners. `owners` is empty if no node has slots."""
         with self._changing:
             return self.nodes, self._owners
 
@@ -225,11 +221,11 @@ class RedisSlots(PlacerLocator):
 
     @property
     def space(self) -> Space:
-        """Which numbers the table cuts into ranges: slots."""
+        """The space that the table divides into ranges: slots."""
         return Space("redis-slots", "redis", bits=14)
 
     def ranges(self, n: int | Replicas = 1) -> Ranges:
-        """Who owns which range of slots, shifted to the top of 64 bits.
+        """The ranges of slots and their owners, shifted to the top of 64 bits.
 
         Args:
             n: 1.  The replicas of a key follow from its hash, and keys of one slot differ in them.
@@ -270,22 +266,22 @@ class RedisSlots(PlacerLocator):
     # --- changes --------------------------------------------------------------------------------
 
     def _settle(self, members: Sequence[Node], owners: Owners) -> None:
-        """Publish this table; owners is empty when nobody has a slot."""
+        """Publish this table. `owners` is empty if no node has slots."""
         state = kernels.slots.State(owners, len(members)) if len(owners) else None
         self._publish(kernels.placer.Placer(state, tuple(members)))
         self._owners = owners
 
     def _reshard(self, members: tuple[Node, ...], old: NDArray[np.int64]) -> None:
-        """Publish the balanced table that differs least from `old`, which has -1 for nobody."""
+        """Publish the balanced table closest to `old`, in which -1 is an unassigned slot."""
         _check_count(members)
         self._settle(members, _resharded(members, old))
 
     def add_node(self, node: str | Node, weight: float = 1.0) -> None:
-        """Add a node, which gets its due of the slots.
+        """Add a node, which gets its share of the slots.
 
         Args:
             node: a name, or a `Node`, which carries its own weight.
-            weight: of a node given by name.
+            weight: the weight of a node given by name.
 
         Raises:
             DuplicateNode: the table has a node of this name.
@@ -294,7 +290,7 @@ class RedisSlots(PlacerLocator):
         self.add_nodes([as_node(node, weight)])
 
     def add_nodes(self, nodes: Iterable[str | Node] | Mapping[str, float]) -> None:
-        """Add nodes, which get their due of the slots: all of them in one step, or none.
+        """Add several nodes in one step. If an error is raised, none is added.
 
         Raises:
             DuplicateNode: a name is given twice, or there is already a node of this name.
@@ -315,7 +311,7 @@ class RedisSlots(PlacerLocator):
         self.remove_nodes([name])
 
     def remove_nodes(self, names: Iterable[str]) -> None:
-        """Remove nodes; the others take their slots over: all of them in one step, or none.
+        """Remove several nodes in one step. If an error is raised, none is removed.
 
         Raises:
             NodeNotFound: there is no node of one of these names.
@@ -331,7 +327,7 @@ class RedisSlots(PlacerLocator):
             self._reshard(members, places[self._owners.astype(np.int64)])
 
     def set_weight(self, name: str, weight: float) -> None:
-        """Change a node's weight, and with it its due of the slots; 0 drains it.
+        """Change a node's weight, and so its share of the slots. 0 drains the node.
 
         Raises:
             NodeNotFound: the table has no node of this name.
@@ -345,19 +341,19 @@ class RedisSlots(PlacerLocator):
             self._reshard(members, self._owners.astype(np.int64))
 
     def rebalance(self) -> int:
-        """Bring every node within one slot of its due; returns how many slots were moved: the
-        fewest that do it."""
+        """Bring every node within one slot of its share with the fewest moves, and return their
+        number."""
         with self._changing:
             before = self._owners
             self._reshard(self.nodes, before.astype(np.int64))
             return int(np.count_nonzero(before != self._owners))
 
     def assign(self, name: str, slots: SlotRanges) -> int:
-        """Give these slots to a node, wherever they were; returns how many were moved.
+        """Give these slots to a node, and return how many moved.
 
         Raises:
             NodeNotFound: the table has no node of this name.
-            SlotError: they are no slots, or the node has weight 0.
+            SlotError: a slot is out of range, or the node has weight 0.
             SlotTypeError: `slots` is of the wrong type.
         """
         with self._changing:
@@ -375,7 +371,7 @@ class RedisSlots(PlacerLocator):
     # --- copies and bytes -----------------------------------------------------------------------
 
     def copy(self: Self) -> Self:
-        """A table that is equal now and changes on its own.  Shares the slots: O(1)."""
+        """Make a copy. Later changes of one do not affect the other. O(1)."""
         twin = type(self).__new__(type(self))
         twin._changing = threading.Lock()
         with self._changing:
@@ -390,7 +386,7 @@ class RedisSlots(PlacerLocator):
         return self.copy()
 
     def to_bytes(self) -> bytes:
-        """The table, saved (docs/formats/saved.md): nodes and runs of slots, checksummed."""
+        """Save the nodes and runs of slots, with a checksum (docs/formats/saved.md)."""
         nodes, owners = self._state()
         ends = np.array(_run_ends(owners), np.uint16)
         body = saved.Writer()
@@ -406,9 +402,9 @@ class RedisSlots(PlacerLocator):
         """The table that `to_bytes` saved.
 
         Raises:
-            FormatError: the bytes are cut short, altered, or no saved table of slots.
+            FormatError: the bytes are truncated, altered, or not a saved table of slots.
             VersionError: they were written by a newer version.
-            FormatTypeError: `data` is no bytes.
+            FormatTypeError: `data` is not bytes.
         """
 
         def body(reader: saved.Reader) -> tuple[tuple[Node, ...], Owners]:
@@ -425,7 +421,7 @@ class RedisSlots(PlacerLocator):
             if (np.diff(ends) < 1).any() or ends[-1] != SLOTS - 1:
                 raise FormatError("the runs of the saved table of Redis slots are not in order")
             if (run_owners[1:] == run_owners[:-1]).any() or run_owners.max() >= len(nodes):
-                raise FormatError("a run of the saved table of Redis slots belongs to nobody")
+                raise FormatError("a run of the saved table of Redis slots has an invalid node")
             owners = np.repeat(run_owners, np.diff(ends, prepend=-1))
             _check_live(nodes, owners)
             return nodes, owners
@@ -482,7 +478,7 @@ def _check_whole(owners: Owners) -> None:
             break
         last = int(slot)
     raise SlotError(
-        f"{len(missing)} slots belong to nobody, the first of them {first} to {last}; "
+        f"{len(missing)} slots are unassigned, the first of them {first} to {last}; "
         f"each of the {SLOTS} slots needs a node"
     )
 
@@ -512,14 +508,14 @@ def _run_ends(owners: Owners) -> list[int]:
 
 
 def _dues(members: Sequence[Node]) -> list[Fraction]:
-    """What each node should have of the slots, exactly."""
+    """Each node's exact share of the slots."""
     weights = [Fraction(node.weight) for node in members]
     total = sum(weights)
     return [weight * SLOTS / total for weight in weights] if total else []
 
 
 def _dealt(members: Sequence[Node]) -> Owners:
-    """All slots, one range for each node; a range ends at the rounded sum of the dues up to it."""
+    """Give each node one range, which ends at the rounded cumulative share."""
     ends, due = [0], Fraction(0)
     for share in _dues(members):
         due += share
@@ -528,13 +524,10 @@ def _dealt(members: Sequence[Node]) -> Owners:
 
 
 def _resharded(members: Sequence[Node], old: NDArray[np.int64]) -> Owners:
-    """The table with every node within one slot of its due that differs from `old` in the fewest
-    slots; -1 there is nobody.
+    """The balanced table closest to `old`, in which -1 is an unassigned slot.
 
-    A node's new count is its due, rounded up or down.  Rounding up saves a move where the node has
-    more slots than its due now, so those nodes come first, then the larger fractions.  Each node
-    gives its last slots away; they go, ascending, to the nodes that lack some, in the order of
-    names.
+    The module's docstring has the rule. Nodes above their share are rounded up first, because that
+    saves a move.
     """
     dues = _dues(members)
     if not dues:

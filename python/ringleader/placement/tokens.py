@@ -60,8 +60,8 @@ def checked_tokens(name: str, tokens: object) -> Tokens:
     """The tokens of a node, ascending.
 
     Raises:
-        TokenTypeError: they are no iterable of ints.
-        TokenError: one is out of range or given twice, or there are none.
+        TokenTypeError: `tokens` is not an iterable of ints.
+        TokenError: a token is out of range or given twice, or `tokens` is empty.
     """
     if isinstance(tokens, (str, bytes)) or not isinstance(tokens, Iterable):
         raise TokenTypeError(
@@ -90,39 +90,36 @@ def checked_tokens(name: str, tokens: object) -> Tokens:
 
 
 def generated_tokens(node: Node, vnodes: int) -> Tokens:
-    """The tokens of a node that has none of its own: of the keys "<name>-0", "<name>-1", ..."""
+    """Generate a node's tokens from the keys "<name>-0", "<name>-1", ..."""
     texts = (f"{node.name}-{i}" for i in range(points_of(node, vnodes)))
     return np.sort(hashing.cassandra_token_column(texts))
 
 
 class TokenRing(PointRing):
-    """A ring of Cassandra's tokens: which node is a partition's first replica.
+    """Cassandra's token ring: maps a partition key to its first replica.
 
     Args:
         nodes: names, `Node` objects, or a mapping of names to weights, in any order; may be left
             out where `tokens` names all of them.
-        tokens: of each node, as `nodetool ring` or `system.peers` shows them; a node without gets
-            generated ones.
+        tokens: each node's tokens, as in `nodetool ring` or `system.peers`. Other nodes get
+            generated tokens.
         vnodes: generated tokens of a node of weight 1.
 
-    Keys are partition keys as Cassandra serializes them: text as UTF-8 and blobs as they are, so
-    `str` and `bytes` fit; numbers are big-endian there (`number.to_bytes(8, "big", signed=True)`
-    for a bigint), whereas an int key is hashed here as everywhere in ringleader, as its 8
-    little-endian bytes; `partition_key()` puts composite keys together.  Cassandra refuses an empty
-    key.
+    Keys are partition keys as Cassandra serializes them. `str` and `bytes` need no conversion. Pass
+    a bigint as `number.to_bytes(8, "big", signed=True)`: an int key is hashed as 8 little-endian
+    bytes. `partition_key()` builds composite keys. Cassandra refuses an empty key.
 
-    A node's own tokens stay as they are whatever its weight, which then only says what `stats()`
-    compares with; weight 0 drains the node.  Generated tokens are as many as `HashRing` would make.
-    Equal tokens of two nodes are refused where they are given; a generated one belongs to the first
-    of the names.
+    If a node's tokens are given, its weight only sets the ideal share in `stats()`, but weight 0
+    drains it. Other nodes get as many tokens as in `HashRing`. A token given to two nodes is
+    refused. If a generated token collides, the first name owns it.
 
-    Cost: a lookup one hash and O(1) on average; building, and each change, O(points).
+    A lookup takes one hash and O(1) on average. Building the ring and each change take O(points).
 
     Raises:
         DuplicateNode, NodeError, NodeTypeError, WeightError: as `HashRing`.
-        NodeNotFound: `tokens` names a node that `nodes` has not.
-        TokenError, TokenTypeError: tokens that no ring can have.
-        SettingError, SettingTypeError: vnodes.
+        NodeNotFound: `tokens` names a node that is not in `nodes`.
+        TokenError, TokenTypeError: the tokens are invalid.
+        SettingError, SettingTypeError: `vnodes` is invalid.
         LimitError: more tokens or nodes than `ringleader.limits` allows.
     """
 
@@ -150,7 +147,9 @@ class TokenRing(PointRing):
         given: dict[str, Tokens] = {}
         for name, numbers in (tokens or {}).items():
             if not isinstance(name, str) or not position_of(members, name)[1]:
-                raise NodeNotFound(f"tokens are given for {name!r}, which is no node of the ring")
+                raise NodeNotFound(
+                    f"tokens are given for {name!r}, which is not a node of the ring"
+                )
             given[str(name)] = checked_tokens(name, numbers)
         self._changing = threading.Lock()
         self._vnodes = vnodes
@@ -159,7 +158,9 @@ class TokenRing(PointRing):
     def _settle(self, members: Sequence[Node], given: dict[str, Tokens]) -> None:
         """Publish the ring of these nodes, sorted by name, or raise and change nothing."""
         if len(members) > limits.NODES_MAX:
-            raise LimitError(f"{len(members)} nodes are too many; at most {limits.NODES_MAX} are")
+            raise LimitError(
+                f"{len(members)} nodes are too many; at most {limits.NODES_MAX} are allowed"
+            )
         own = [(node.name, given[node.name]) for node in members if node.name in given]
         if own:
             everyone = np.concatenate([tokens for _, tokens in own])
@@ -201,8 +202,8 @@ class TokenRing(PointRing):
 
     @staticmethod
     def partition_key(*components: Key) -> bytes:
-        """A composite partition key, serialized: of each component its length as two big-endian
-        bytes, its bytes, and a zero byte.  A single component is a key by itself.
+        """Serialize a composite partition key. Each component becomes its length (two big-endian
+        bytes), its bytes and a zero byte. A single component stays as it is.
 
         Raises:
             LimitError: a component has more than 65,535 bytes.
@@ -222,7 +223,7 @@ class TokenRing(PointRing):
                 )
         return b"".join(len(part).to_bytes(2, "big") + part + b"\0" for part in parts)
 
-    # --- what the ring is -----------------------------------------------------------------------
+    # --- properties -----------------------------------------------------------------------------
 
     @property
     def vnodes(self) -> int:
@@ -249,7 +250,7 @@ class TokenRing(PointRing):
 
     @property
     def space(self) -> Space:
-        """Which hash space the ring cuts into ranges: tokens with the sign bit flipped."""
+        """The hash space that the ring divides into ranges: tokens with the sign bit flipped."""
         return Space("hash", "cassandra")
 
     def _state(self) -> tuple[tuple[Node, ...], dict[str, Tokens]]:
@@ -280,15 +281,15 @@ class TokenRing(PointRing):
 
         Args:
             node: a name, or a `Node`, which carries its own weight.
-            weight: of a node given by name.
-            tokens: its own; generated if left out.
+            weight: the weight of a node given by name.
+            tokens: the node's tokens. Default: generated.
 
         Raises:
             DuplicateNode: the ring has a node of this name.
             NodeError, NodeTypeError, WeightError, LimitError: as `Node`.
             TokenError, TokenTypeError: as for the class.
 
-        Cost: that of building the ring.
+        This rebuilds the ring.
         """
         added = as_node(node, weight)
         own = None if tokens is None else checked_tokens(added.name, tokens)
@@ -298,13 +299,13 @@ class TokenRing(PointRing):
             self._settle(list(together), given)
 
     def add_nodes(self, nodes: Iterable[str | Node] | Mapping[str, float]) -> None:
-        """Add nodes, whose tokens are generated: all of them in one step, or none.
+        """Add several nodes with generated tokens. If an error is raised, none is added.
 
         Raises:
             DuplicateNode: a name is given twice, or there is already a node of this name.
             NodeError, NodeTypeError, WeightError, LimitError: as `Node`.
 
-        Cost: that of building the ring.
+        This rebuilds the ring.
         """
         added = sorted_nodes(nodes)
         with self._changing:
@@ -316,7 +317,7 @@ class TokenRing(PointRing):
         Raises:
             NodeNotFound: the ring has no node of this name.
 
-        Cost: that of building the ring.
+        This rebuilds the ring.
         """
         with self._changing:
             nodes = self.nodes
@@ -326,13 +327,13 @@ class TokenRing(PointRing):
             self._settle([*nodes[:position], *nodes[position + 1 :]], given)
 
     def remove_nodes(self, names: Iterable[str]) -> None:
-        """Remove nodes: all of them in one step, or none.
+        """Remove several nodes. If an error is raised, none is removed.
 
         Raises:
             NodeNotFound: there is no node of one of these names.
             NodeTypeError: `names` is not a list of names.
 
-        Cost: that of building the ring.
+        This rebuilds the ring.
         """
         names = checked_names(names)
         with self._changing:
@@ -342,13 +343,13 @@ class TokenRing(PointRing):
             self._settle([node for node in nodes if node.name not in going], given)
 
     def set_weight(self, name: str, weight: float) -> None:
-        """Change a node's weight: the number of its tokens, unless they are its own; 0 drains it.
+        """Change a node's weight, and so its number of generated tokens. 0 drains the node.
 
         Raises:
             NodeNotFound: the ring has no node of this name.
             WeightError, NodeTypeError, LimitError: as `Node`.
 
-        Cost: that of building the ring.
+        This rebuilds the ring.
         """
         with self._changing:
             nodes = self.nodes
@@ -359,7 +360,7 @@ class TokenRing(PointRing):
     # --- copies and bytes -----------------------------------------------------------------------
 
     def copy(self: Self) -> Self:
-        """A ring that is equal now and changes on its own.  Shares the table: O(1)."""
+        """Make a copy. Later changes of one do not affect the other. O(1)."""
         twin = type(self).__new__(type(self))
         twin._changing = threading.Lock()
         with self._changing:
@@ -368,7 +369,7 @@ class TokenRing(PointRing):
         return twin
 
     def to_bytes(self) -> bytes:
-        """The ring, saved (docs/formats/saved.md): nodes and the tokens given, checksummed."""
+        """Save the nodes and the given tokens, with a checksum (docs/formats/saved.md)."""
         nodes, given = self._state()
         body = saved.Writer()
         body.put("HI", VERSION, self._vnodes)
@@ -392,10 +393,10 @@ class TokenRing(PointRing):
         """The ring that `to_bytes` saved; see `HashRing.from_bytes`.
 
         Raises:
-            FormatError: the bytes are cut short, altered, or no saved token ring.
+            FormatError: the bytes are truncated, altered, or not a saved token ring.
             VersionError: they were written by a newer version.
             LimitError: the ring has more than `points_max` tokens.
-            FormatTypeError, SettingTypeError: `data` is no bytes, `points_max` no int.
+            FormatTypeError, SettingTypeError: `data` is not bytes, or `points_max` is not an int.
         """
         points_max = checked_int("points_max", points_max)
 
@@ -403,7 +404,7 @@ class TokenRing(PointRing):
             reader.version(VERSION)
             (vnodes,) = reader.take("I")
             if not 1 <= vnodes <= limits.VNODES_MAX:
-                raise FormatError(f"the saved token ring has {vnodes} virtual nodes a node")
+                raise FormatError(f"the saved token ring has {vnodes} virtual nodes per node")
             nodes = reader.nodes()
             given, total = {}, 0
             for node in nodes:
