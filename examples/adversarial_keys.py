@@ -1,7 +1,7 @@
 """Keys that an adversary chooses: a secret seed keeps them from piling onto one node.
 
-Whoever knows the hash and the ring can pick keys that all live on one node.  With siphash13 and a
-secret, the same keys are spread like any others, and nobody can find better ones by computing.
+An attacker who knows the hash and the ring can pick keys that all go to one node. With siphash13
+and a secret, these keys spread evenly, and the attacker cannot compute new ones.
 """
 
 import secrets
@@ -16,7 +16,7 @@ public = HashRing(nodes)
 attack = [key for key in (f"key:{number}" for number in range(80_000)) if public[key] == "node-3"]
 print(f"{len(attack):,} chosen keys, all on {set(map(public.get_node, attack))}")
 
-secret = secrets.randbits(128)  # keep it where passwords are kept; every reader needs the same
+secret = secrets.randbits(128)  # store it like a password; all readers need the same secret
 keyed = HashRing(nodes, hash="siphash13", seed=secret)
 counts = Counter(map(keyed.get_node, attack))
 for name in nodes:

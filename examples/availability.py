@@ -8,11 +8,11 @@ model = availability.Model("eu=2,us=2,ap=1", **FLEET)
 for quorum in ("majority", "one", "all", "local_quorum:eu", "each_quorum", "majorities:2"):
     print(f"{quorum:15}  {model.availability(quorum)}")
 
-# Some quorum is live far more often than one that was picked without looking.
+# A quorum picked at random is live far less often than some quorum is.
 print(f"\na majority picked blindly: {model.blind(3)}")
 print(f"with one node of five down it is all live in {availability.avoids(5, 3, failed=1):.0%}")
 
-# The exact answer beside states drawn at random.
+# Check the exact result by sampling.
 estimate = model.estimate("each_quorum", 200_000, seed=1)
 assert estimate.agrees_with(model.availability("each_quorum"))
 

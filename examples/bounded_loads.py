@@ -15,7 +15,7 @@ for name, places in (("plain", owners), ("bounded", bounded)):
     print(f"{name:8} fullest worker {counts.max() / counts.mean():.3f} times the average")
 print(f"{(owners != bounded).mean():.2%} of the keys are not with their owner")
 
-# Requests in flight: take a place, give it back.
+# Requests in flight: acquire a worker, then release it.
 loads = BoundedLoads(ring, c=1.1)
 in_flight = [loads.acquire("/the/hot/page") for _ in range(50)]
 print(f"one hot page on {len(set(in_flight))} workers, at most {max(loads.loads().values())} each")
@@ -26,7 +26,7 @@ for name in in_flight:
 tasks = BoundedKeys(ring, c=1.1)
 for number in range(1_000):
     tasks.acquire(f"task:{number}")
-tasks.moves()  # those of the growth so far
+tasks.moves()  # discard the moves so far
 ring.add_node("worker-10")
 moves = tasks.rebalance()
 joined = sum(move.target == "worker-10" for move in moves)

@@ -18,7 +18,7 @@ names = pl.Series(ring.names)
 frame = frame.with_columns(shard=names[ring.lookup(frame["user"], threads=2)])
 print(frame.group_by("shard").len().sort("shard"))
 
-# A Parquet file, batch by batch; each batch is read where Arrow has it.
+# A Parquet file, batch by batch, without copies.
 sink = pa.BufferOutputStream()
 pq.write_table(pa.table({"id": np.arange(500_000)}), sink)
 counts = np.zeros(len(ring), np.int64)
@@ -27,5 +27,5 @@ for batch in pq.ParquetFile(pa.BufferReader(sink.getvalue())).iter_batches(colum
 for name, count in zip(ring.names, counts, strict=True):
     print(f"{name} {count:,}")
 
-# An integer is one key whatever holds it.
+# Equal integers are the same key, regardless of their type.
 assert ring[7] == ring.names[ring.lookup(np.array([7], np.uint8))[0]]

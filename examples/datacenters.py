@@ -1,4 +1,4 @@
-"""Replicas across datacenters: so many in each, no two in one zone; who stands in; who is near."""
+"""Replicas across datacenters and zones, their stand-ins, and the nearest replica."""
 
 from collections import Counter
 
@@ -33,7 +33,7 @@ print(f"a reader in us, zone a, finds {zones['a'] / len(keys):.0%} of the keys i
 place = np.array([f"{node.dc}{node.zone}" for node in ring.nodes])
 assert all(len(set(row)) == policy.total for row in place[rows[:1000]].tolist())
 
-# What the nodes cannot give is refused, and says why.
+# If the nodes cannot satisfy a policy, the error says why.
 try:
     ring.get_nodes("order:1001", Replicas({"eu": 7, "sa": 1}))
 except PolicyError as error:

@@ -1,4 +1,4 @@
-"""Five processes choose who of them leads; one is killed in the middle of it."""
+"""Five processes choose a leader, while one of them is killed."""
 
 import multiprocessing
 import os
@@ -23,7 +23,7 @@ def node(me, inbox, addresses, folder):
 
     inbox.settimeout(0.01)
     do(roles[1].propose(b"node %d leads" % me))
-    do(roles[2].ask())  # what happened before this process began
+    do(roles[2].ask())  # a value may have been chosen before this process started
     while True:
         try:
             message = pickle.loads(inbox.recv(4096))

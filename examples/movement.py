@@ -15,7 +15,7 @@ print(f"{movement.share:.1%} of the key space is copied; {movement.needed_share:
 for (source, target), length in movement.datacenters.items():
     print(f"from {source} to {target}: {length / 2**64:.1%}")
 
-# Which of these keys are concerned?
+# Which of these keys move?
 keys = [f"user:{number}" for number in range(100_000)]
 of = movement.of(keys)
 print(f"{of.count:,} of {len(of):,} keys get another replica")

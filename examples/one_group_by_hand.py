@@ -12,7 +12,7 @@ def work(node: Raft) -> None:
     while node.has_ready:
         ready = node.ready()
         disks[node.id] += [part for part in (ready.hard_state, ready.block) if part is not None]
-        under_way.extend(ready.messages)  # only now: they speak of what was just persisted
+        under_way.extend(ready.messages)  # send only after persisting
         for index, command in ready.committed or ():
             print(f"node {node.id} applies entry {index}: {command.decode()}")
         node.advance(ready)
@@ -32,7 +32,7 @@ def run(ticks: int) -> None:
 run(ticks=30)
 leader = next(node for node in nodes.values() if node.role == "leader")
 print(f"node {leader.id} leads term {leader.term}")
-first = leader.propose([b"set x 1", b"set y 2"])  # one block, whatever their number
+first = leader.propose([b"set x 1", b"set y 2"])  # all commands form one block
 run(ticks=1)
 assert all(node.last_applied >= first + 1 for node in nodes.values())
 print(f"node 1 persisted {disks[1]}")

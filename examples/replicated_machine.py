@@ -1,6 +1,6 @@
 """Your own state machine on three nodes: a bank, whose accounts survive the loss of a node.
 
-All three live in this process: a list of messages stands for the network, memory for the disks.
+All three run in this process. A list replaces the network, and memory the disks.
 """
 
 import json
@@ -12,7 +12,7 @@ from ringleader.storage.memory import MemoryStorage
 
 
 class Bank:
-    """Accounts, and the transfers that were made: one that is repeated moves no money."""
+    """Accounts and completed transfers. A repeated transfer moves no money."""
 
     def __init__(self) -> None:
         self.accounts = {"ann": 100, "bob": 100, "eve": 100}
@@ -43,7 +43,7 @@ class Network(dict[int, Driver]):
     def __init__(self) -> None:
         self.under_way: list[Message] = []
 
-    def send(self, messages: list[Message]) -> None:  # all that a driver asks of a transport
+    def send(self, messages: list[Message]) -> None:  # a transport needs only this method
         self.under_way += messages
 
     def run(self, ticks: int) -> None:

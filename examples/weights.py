@@ -10,11 +10,11 @@ ring = HashRing(
         Node("large", weight=4, dc="eu"),
         Node("old", weight=2, dc="us"),
     ],
-    vnodes=400,  # more points, evener shares
+    vnodes=400,  # more points give more even shares
 )
 stats = ring.stats()  # exact, not sampled
 for name, share, ideal in zip(stats.names, stats.share, stats.ideal, strict=True):
-    print(f"{name:6} has {share:.2%} of the key space, is due {ideal:.2%}")
+    print(f"{name:6} has {share:.2%} of the key space, ideally {ideal:.2%}")
 
 # Drain "old" in steps: each moves only keys that leave it.
 keys = np.arange(1_000_000)

@@ -94,7 +94,7 @@ def test_a_file_that_is_no_authority_is_named(bench: Callable[..., Result]) -> N
     for name, why in (("none.pem", "No such file"), ("password", "")):
         result = bench("--tls-ca", name)
         assert result.exit_code == 2
-        assert f"Error: {name}: no authority can be read: {why}" in result.stderr
+        assert f"Error: {name}: cannot read the authority: {why}" in result.stderr
 
 
 @pytest.mark.parametrize("way", ["option", "file", "insecure"])

@@ -618,7 +618,7 @@ def test_who_owns_what_is_asked_of_who_answers(
     nodes = [("127.0.0.1", base_port + 50), (node.host, node.port)]
     owners = asyncio.run(owners_of(Plan(nodes=nodes)))
     assert owners == [[(node.host, node.port)]] * 16384
-    with pytest.raises(OSError, match="no node tells"):
+    with pytest.raises(OSError, match="no node returned the slot map"):
         asyncio.run(owners_of(Plan(nodes=nodes[:1])))
 
 

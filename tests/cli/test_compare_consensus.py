@@ -135,8 +135,8 @@ def test_the_tables_are_rectangular_and_say_what_was_measured(found: Comparison)
 def test_the_answers_follow_from_the_figures(found: Comparison) -> None:
     answers = {verdict.question: verdict.answer for verdict in verdicts(found)}
     assert "6 and 6 messages" in answers["What does a commit cost?"]
-    assert "Refused to Raft" in answers["What may only Paxos do?"]
-    text = answers["What is the loss of a leader?"]
+    assert "Raft cannot use these" in answers["What may only Paxos do?"]
+    text = answers["How long does a failover take?"]
     assert "With Raft rivals split" in text
     assert "With Multi-Paxos the higher ballot" in text
     slower = [replace(row, ratio=1.5) for row in found.throughputs]
@@ -165,13 +165,13 @@ def test_figures_are_shown_again_and_drawn(run: Run, figures: Path, tmp_path: Pa
 def test_what_exists_is_not_replaced(refused: Refused, figures: Path, tmp_path: Path) -> None:
     (tmp_path / "old.json").write_text("old")
     words = refused("compare", "consensus", "--quick", "--json", "old.json")
-    assert "old.json exists already; --force replaces it" in words
+    assert "old.json exists; use --force to replace it" in words
     (tmp_path / "pictures").mkdir()
     (tmp_path / "pictures" / next(iter(PICTURES))).write_text("old")
     words = refused("compare", "consensus", "--quick", "--plot", "pictures")
-    assert "exists already" in words
+    assert "exists; use --force" in words
     words = refused("compare", "consensus", "--quick", "--plot", "old.json")
-    assert "a directory is wanted" in words
+    assert "not a directory" in words
 
 
 @pytest.mark.parametrize(
@@ -180,7 +180,7 @@ def test_what_exists_is_not_replaced(refused: Refused, figures: Path, tmp_path: 
         (["--quik"], "--quick"),
         (["--seed", "-1"], "--seed"),
         (["--from", "missing.json"], "missing.json: No such file"),
-        (["--from", "missing.json", "--quick"], "measures nothing"),
+        (["--from", "missing.json", "--quick"], "only one of --from and --quick"),
         (["--json", "nowhere/figures.json"], "there is no directory nowhere"),
     ],
 )
@@ -193,7 +193,7 @@ def test_figures_of_something_else_are_refused(
     run: Run, refused: Refused, tmp_path: Path, text: str
 ) -> None:
     (tmp_path / "bad.json").write_text(text)
-    assert "no " in refused("compare", "consensus", "--from", "bad.json")
+    assert "not " in refused("compare", "consensus", "--from", "bad.json")
 
 
 def test_options_of_the_group_do_not_get_lost(refused: Refused) -> None:

@@ -300,9 +300,9 @@ def test_a_comparison_survives_json() -> None:
 
 @pytest.mark.parametrize("data", [{}, {"quick": True}, {"costs": 3}])
 def test_what_is_no_comparison_is_refused(data: dict[str, Any]) -> None:
-    with pytest.raises(FormatError, match="no comparison"):
+    with pytest.raises(FormatError, match="not a comparison"):
         Comparison.from_dict(data)
     whole = asdict(Comparison(quick=True, seed=1, compiled=True))
     whole["gaps"] = [{"wait_ms": [1], "latency_ms": [1, 2]}]
-    with pytest.raises(FormatError, match="no comparison"):
+    with pytest.raises(FormatError, match="not a comparison"):
         Comparison.from_dict(whole)

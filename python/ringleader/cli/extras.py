@@ -10,7 +10,7 @@ from ringleader.errors import MissingExtra
 
 @contextmanager
 def needed(extra: str, purpose: str) -> Iterator[None]:
-    """Around imports: a package that is not there becomes a `MissingExtra` naming the extra."""
+    """Turn a failed import into a `MissingExtra` that names the extra."""
     try:
         yield
     except ModuleNotFoundError as error:

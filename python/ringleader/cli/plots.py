@@ -1,9 +1,8 @@
-"""A ring as a picture: whose arcs lie where, and each node's load against its due.
+"""Draws a ring: the owner of each arc, and each node's load.
 
-Left, the circle: the outer band is every arc in its owner's colour (a hue for each datacenter, a
-shade for each node), the inner band only the fullest node's, and the facts stand in the middle.
-Right, a bar for each node, with a line at 1, its due; with more nodes than fit, how many nodes
-have which load, and the extremes by name.
+On the left is the circle. Its outer band shows each arc in its owner's colour: a hue per
+datacenter, a shade per node. Its inner band shows the fullest node's arcs. On the right is a bar
+per node, with a line at the fair share. Many nodes get a histogram, with the extremes named.
 
 matplotlib's object interface is used throughout: no window system, no global state.
 """
@@ -30,21 +29,21 @@ if TYPE_CHECKING:
 
 SUFFIXES = (".png", ".svg")
 
-#: Up to this many nodes each have a bar, so many in a column.
+#: Most bars in all, and per column.
 BARS_MAX = 100
 COLUMN_BARS_MAX = 50
-#: Fewer bars are drawn no thicker than as if there were as many.
+#: Columns have room for at least this many bars, so that a few bars do not get thick.
 COLUMN_BARS_MIN = 8
-#: Extremes named where the bars would be too many.
+#: Fullest and emptiest nodes named beside a histogram.
 EXTREMES = 5
-#: The circle is an image of this many pixels a side, in an SVG as well: a ring has thousands of
-#: arcs thinner than a pixel, and each pixel is to show the exact mix of what lies in it.
+#: Pixels per side of the circle. It is a bitmap even in an SVG: thousands of arcs are thinner than
+#: a pixel, and each pixel shows their exact mix.
 CIRCLE_PIXELS = 1100
 #: Inner and outer radius of the bands.
 _ARCS_BAND, _FULLEST_BAND = (0.78, 1.0), (0.67, 0.74)
 
 _INK, _FAINT, _PALE, _ALERT = "#222831", "#9aa3ad", "#eceef1", "#c0392b"
-#: Hues that stay apart for colour-blind eyes too (Okabe and Ito, 2008).
+#: A colour-blind safe palette (Okabe and Ito, 2008).
 _HUES = ("#0072B2", "#E69F00", "#009E73", "#CC79A7", "#56B4E9", "#D55E00", "#8C6BB1", "#B5A400")
 
 Colour = tuple[float, float, float]
@@ -72,12 +71,12 @@ def save_ring(ring: HashRing, path: str, *, force: bool) -> None:
 
 
 def check_output(path: str, force: bool) -> None:
-    """What `save_ring` refuses because of the path alone, or for want of matplotlib."""
+    """Check the path, and that matplotlib is installed."""
     suffix = Path(path).suffix.lower()
     if suffix not in SUFFIXES:
         raise FormatError(f"{path}: {suffix!r} is not one of {', '.join(SUFFIXES)}")
     if Path(path).exists() and not force:
-        raise OutputExists(f"{path} exists already; --force replaces it")
+        raise OutputExists(f"{path} exists; use --force to replace it")
     with needed("plot", "drawing a ring"):
         import matplotlib  # noqa: F401
 
@@ -111,7 +110,7 @@ def ring_figure(ring: HashRing) -> Figure:
     figure.text(
         0.5,
         0.955,
-        "Who owns the ring, and how far each node is from its due",
+        "Owners of the ring, and the load of each node",
         ha="center",
         va="center",
         fontsize=13,
@@ -166,7 +165,7 @@ def _draw_circle(
     axes.set_aspect("equal")
     axes.set_axis_off()
     fullest = _fullest(loads)
-    # The arc that wraps past 0 stands at both ends: its part past the last token is the first's.
+    # The arc that wraps past 0 appears at both ends, with the first token's owner.
     turns = np.concatenate([[0.0], ring.tokens.astype(np.float64) / 2.0**64, [1.0]])
     owners = np.append(ring.token_owners, ring.token_owners[0])
     marks = _visible(turns[:-1][owners == fullest], turns[1:][owners == fullest])
@@ -195,8 +194,8 @@ def _draw_circle(
 
 
 def _visible(begins: Any, ends: Any) -> Any:
-    """Arcs, each widened to what the eye can see and joined where they meet, as bounds between
-    which nothing and an arc take turns: 0, begin, end, begin, end, ..., 1."""
+    """Widen arcs until they are visible, and merge those that touch. Return their bounds: 0, begin,
+    end, begin, end, ..., 1."""
     least = 1.6 / (math.pi * CIRCLE_PIXELS * _FULLEST_BAND[0])
     wider = np.maximum(0.0, least - (ends - begins)) / 2
     begins = np.clip(begins - wider, 0.0, 1.0)
@@ -210,10 +209,10 @@ def _paint(image: Any, band: tuple[float, float], turns: Any, colours: Any) -> N
     """Paint arcs into a band of a square RGBA image, clockwise from the top.
 
     Args:
-        image: reaches from -1.01 to 1.01 both ways.
+        image: spans -1.01 to 1.01 on both axes.
         band: inner and outer radius.
         turns: the arcs' bounds, ascending from 0 to 1.
-        colours: of each arc, shape (len(turns) - 1, 3).
+        colours: the arcs' colours, shape (len(turns) - 1, 3).
     """
     inner, outer = band
     pixel = 2.02 / len(image)
@@ -238,7 +237,7 @@ def _paint(image: Any, band: tuple[float, float], turns: Any, colours: Any) -> N
 
 
 def _draw_key(axes: Axes, sums: Sequence[Load]) -> None:
-    """Which hue is which datacenter, in a row under the circle."""
+    """Draw the legend of datacenters under the circle."""
     from matplotlib.patches import Patch
 
     handles = [
@@ -285,13 +284,13 @@ def _draw_bars(
     axes.set_yticks(places, [_short(load.name, 18) for load in loads], fontsize=size)
     axes.axvline(1.0, color=_INK, linewidth=1, linestyle=(0, (4, 3)))
     axes.set_xlim(0, limit)
-    margin = max(0.0, COLUMN_BARS_MIN - at) / 2  # a few bars stand in the middle
+    margin = max(0.0, COLUMN_BARS_MIN - at) / 2  # centre a few bars
     axes.set_ylim(max(at, rows) - 0.4 + margin, -0.6 - margin)
-    axes.set_xlabel("load  (1 = exactly its due)", fontsize=9, color=_INK)
+    axes.set_xlabel("load  (1 = fair share)", fontsize=9, color=_INK)
 
 
 def _draw_many(axes: Axes, loads: Sequence[Load], colours: Sequence[Colour]) -> None:
-    """How many nodes have which load, by datacenter, and the extremes by name."""
+    """Draw a histogram of loads by datacenter, and name the extremes."""
     from matplotlib.colors import to_rgb
 
     live = [load for load in loads if not math.isnan(load.load)]
@@ -301,7 +300,7 @@ def _draw_many(axes: Axes, loads: Sequence[Load], colours: Sequence[Colour]) -> 
     hues = [to_rgb(_HUES[number % len(_HUES)]) for number in range(len(dcs))]
     axes.hist(values, bins=list(bins), stacked=True, color=hues, rwidth=0.92)
     axes.axvline(1.0, color=_INK, linewidth=1, linestyle=(0, (4, 3)))
-    axes.set_xlabel("load  (1 = exactly its due)", fontsize=9, color=_INK)
+    axes.set_xlabel("load  (1 = fair share)", fontsize=9, color=_INK)
     axes.set_ylabel("nodes", fontsize=9, color=_INK)
     box = axes.get_position()
     axes.set_position((box.x0 - 0.12 * box.width, box.y0, 1.12 * box.width, 0.62 * box.height))

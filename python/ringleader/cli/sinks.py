@@ -47,7 +47,7 @@ class Sink(ABC):
         """Write what is left, and the end of the file."""
 
     def abandon(self) -> None:  # noqa: B027  most have nothing to let go of
-        """Let go of the file, whose content no longer matters."""
+        """Release the file without completing it."""
 
 
 class Nowhere(Sink):
@@ -144,7 +144,7 @@ def replacing(path: str) -> Iterator[BinaryIO]:
         with os.fdopen(descriptor, "wb") as file:
             yield file
             file.flush()
-            os.fsync(file.fileno())  # the name must not outlive a crash that the bytes did not
+            os.fsync(file.fileno())  # make the content durable before the rename
         os.replace(partial, target)
     except BaseException as error:
         partial.unlink(missing_ok=True)
@@ -216,7 +216,7 @@ class _CsvSink(Sink):
 
 
 def _csv_cells(keys: Any) -> Any:
-    """The keys as they stand in a CSV file, as a large_binary array."""
+    """The keys as CSV cells, in a large_binary array."""
     import pyarrow as pa
     import pyarrow.compute as pc
 
@@ -236,7 +236,7 @@ def _csv_cells(keys: Any) -> Any:
 
 
 class _TypedSink(Sink):
-    """Gathers rows into groups of a decent size."""
+    """Collects rows into row groups."""
 
     def __init__(self, source: Source, node_columns: Sequence[str], names: Sequence[str]) -> None:
         import pyarrow as pa
@@ -282,7 +282,7 @@ class _ParquetSink(_TypedSink):
         import pyarrow.parquet as pq
 
         super().__init__(source, node_columns, names)
-        # A dictionary of the keys, which hardly ever repeat, would be built for nothing.
+        # Keys rarely repeat, so they get no dictionary.
         self._writer = pq.ParquetWriter(file, self._schema, use_dictionary=list(node_columns))
 
     def _write_group(self, table: Any) -> None:

@@ -57,7 +57,7 @@ class Source(ABC):
     """A column of keys in a file, open for reading once.
 
     Attributes:
-        name: the column's.
+        name: the column's name.
         type: the `pyarrow.DataType` of its arrays; None where pyarrow is not installed.
     """
 
@@ -93,13 +93,13 @@ def open_source(
     Raises:
         OSError: the file cannot be read.
         FormatError: it is damaged, or not what its suffix says.
-        ColumnNotFound: there is no such column, or it cannot be told which one is meant.
-        SettingError: an option that this kind of file has no use for.
+        ColumnNotFound: the column is missing or ambiguous.
+        SettingError: an option does not apply to this kind of file.
         KeyTypeError: the column is of a type that has no defined key bytes.
     """
     suffix = ".txt" if path == "-" else Path(path).suffix.lower()
     if path != "-":
-        os.stat(path)  # that it is not there matters more than its suffix
+        os.stat(path)  # report a missing file before a wrong suffix
     if suffix not in SUFFIXES:
         raise FormatError(
             f"{path}: unknown file type {suffix!r}: use {', '.join(SUFFIXES)}, or '-' for lines on "
@@ -145,7 +145,7 @@ class _Lines:
             if rest_bytes > LINE_BYTES_MAX:
                 raise FormatError(
                     f"{self._where}: a line is longer than {LINE_BYTES_MAX} bytes; "
-                    "is this a text file with one key a line?"
+                    "is this a text file with one key per line?"
                 )
         if rest_bytes > 0:
             yield b"".join(rest) + b"\n"
@@ -220,7 +220,7 @@ def _list_splitter(key_type: str, where: str) -> Callable[[bytes, int], Keys]:
 
 
 def _converter(key_type: str, where: str, strict: bool) -> tuple[Any, Callable[[Any, int], Any]]:
-    """The Arrow type for cells of this key type, and what makes it of large_binary arrays."""
+    """The Arrow type of this key type, and a converter from large_binary arrays."""
     import pyarrow as pa
 
     if key_type == "bytes" or (key_type == "text" and not strict):
@@ -308,7 +308,7 @@ class _CsvSource(Source):
             for batch in self._reader:
                 yield self._convert(batch.column(0).cast(pa.large_binary()), first)
                 first += len(batch)
-                # pyarrow reads ahead, so that the position in the file would say too much.
+                # pyarrow reads ahead, so the file position would overstate the progress.
                 self._bytes_read += BLOCK_BYTES
 
     def fraction(self) -> float | None:
@@ -461,13 +461,13 @@ def _open_arrow(path: str, column: str | None) -> Source:
 
 
 def _rows_of(batch: Any) -> int:
-    """How many rows like those of `batch` make a piece."""
+    """Rows per piece, if they are as large as those of `batch`."""
     row_bytes = batch.nbytes / max(1, len(batch))
     return int(min(BATCH_KEYS, max(1, BATCH_BYTES // max(1, row_bytes))))
 
 
 def _chosen(names: list[str], column: str | None, path: str) -> str:
-    """The column meant, checked."""
+    """Choose and check the key column."""
     listed = ", ".join(repr(name) for name in names[:20]) + (", ..." if len(names) > 20 else "")
     if column is None:
         if len(names) != 1:
@@ -484,7 +484,7 @@ def _chosen(names: list[str], column: str | None, path: str) -> str:
 
 @contextmanager
 def _damage(path: str) -> Iterator[None]:
-    """What pyarrow says of a damaged file, as a `FormatError` that names it."""
+    """Turn pyarrow's errors into a `FormatError` that names the file."""
     import pyarrow as pa
 
     try:

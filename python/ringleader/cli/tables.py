@@ -1,4 +1,4 @@
-"""Loads as tables in a terminal, or as plain text where there is none."""
+"""Prints tables of loads, to a terminal or as plain text."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from rich.text import Text
 from ringleader.placement import HashRing, Node
 from ringleader.placement.stats import ideal_shares
 
-#: Columns of output that goes to a file or a pipe, where nothing needs to be cut to a window.
+#: Width of output to a file or pipe.
 PLAIN_WIDTH = 160
 BAR_WIDTH = 18
 TABLE_STYLE: dict[str, Any] = {
@@ -31,11 +31,11 @@ TABLE_STYLE: dict[str, Any] = {
 
 class _Console(Console):
     def on_broken_pipe(self) -> None:
-        raise BrokenPipeError  # the command group knows what to do
+        raise BrokenPipeError  # handled by the command group
 
 
 def console(*, stderr: bool = False, width: int = PLAIN_WIDTH) -> Console:
-    """A console as wide as the terminal, or `width` where there is none."""
+    """A console as wide as the terminal, or `width` without a terminal."""
     made = _Console(stderr=stderr, highlight=False, emoji=False, markup=False)
     if not made.is_terminal and "COLUMNS" not in os.environ:
         made.width = width
@@ -44,21 +44,21 @@ def console(*, stderr: bool = False, width: int = PLAIN_WIDTH) -> Console:
 
 @dataclass(frozen=True)
 class Load:
-    """What a node, or several together, should have and do have."""
+    """The ideal and actual share of a node, or of a group of nodes."""
 
     name: str
     dc: str
     weight: float
-    ideal: float  #: share due to its weight, 0 ... 1
-    share: float  #: share it has; NaN where there is nothing to share
+    ideal: float  #: share by weight, 0 ... 1
+    share: float  #: actual share; NaN if there are no keys
     zone: str = ""
     points: int = 0
     keys: int = 0
-    copies: int = 0  #: keys of which it is any replica
+    copies: int = 0  #: keys that it holds as any replica
 
     @property
     def load(self) -> float:
-        """share / ideal: 1 is exactly its due; NaN for a node that is due nothing."""
+        """share / ideal: 1 is the fair share. NaN if the ideal share is 0."""
         return self.share / self.ideal if self.ideal > 0 else math.nan
 
 
@@ -80,7 +80,7 @@ def loads_of(ring: HashRing) -> list[Load]:
 
 
 def dues_of(nodes: Sequence[Node]) -> list[Load]:
-    """What is due to each node by its weight, whatever it has."""
+    """Each node's ideal share. Actual shares are NaN."""
     ideal = ideal_shares(np.array([node.weight for node in nodes], dtype=np.float64))
     return [
         Load(node.name, node.dc, node.weight, float(due), math.nan, node.zone)
@@ -112,7 +112,7 @@ def by_datacenter(loads: Iterable[Load]) -> list[Load]:
     return sums if len(sums) > 1 else []
 
 
-#: Column -> its header and how a cell reads.
+#: The header and cell formatter of each column.
 _COLUMNS: dict[str, tuple[str, Callable[[Load], str]]] = {
     "zone": ("zone", lambda load: load.zone),
     "weight": ("weight", lambda load: f"{load.weight:g}"),
@@ -139,7 +139,7 @@ def load_table(
     """A row for each node with a bar of its load, the datacenters' sums, and the total.
 
     Args:
-        columns: of `_COLUMNS`; name, datacenter (where there is one) and the bar are always there.
+        columns: keys of `_COLUMNS`. Name, datacenter (if any) and bar are always shown.
         ascii_only: draw the bars with ASCII.
         rows_max: with more nodes than that, show the fullest and the emptiest.
     """
@@ -184,7 +184,7 @@ def load_table(
 
 
 def _bar(load: float, scale: float, ascii_only: bool) -> Text:
-    """A bar that shows what is missing up to 1, or stands above it, without any colour, too."""
+    """A bar that marks the shortfall or excess relative to 1, even without colour."""
     full, above, missing = ("#", "+", ".") if ascii_only else ("█", "▓", "·")
     if math.isnan(load):
         return Text("")

@@ -51,7 +51,7 @@ def demo_ring() -> HashRing:
 def file_paths() -> list[bytes]:
     """Every file path under the Python installation: its library and what is installed in it.
 
-    As bytes, which are the text's UTF-8: a name that is no text is a key like any other.
+    Paths are bytes, so names that are not valid UTF-8 also work as keys.
     """
     roots = {
         os.path.realpath(sysconfig.get_path(name))
@@ -70,7 +70,7 @@ def file_paths() -> list[bytes]:
 
 
 class PythonRing:
-    """A ring as it is mostly written in Python: md5 and bisect."""
+    """A typical Python ring: md5 and bisect."""
 
     def __init__(self, names: Sequence[str], vnodes: int) -> None:
         points = sorted(
@@ -102,7 +102,7 @@ def splitmix64(keys: NDArray[np.uint64]) -> NDArray[np.uint64]:
 
 
 class NumpyRing:
-    """The best one gets out of NumPy: a vector hash and `np.searchsorted`."""
+    """A fast NumPy ring: a vector hash and `np.searchsorted`."""
 
     def __init__(self, ring: HashRing) -> None:
         self._tokens = ring.tokens
@@ -121,7 +121,7 @@ class NumpyRing:
 
 @dataclass(frozen=True)
 class Contender:
-    """Something that finds the node of every key in a run."""
+    """An implementation to time."""
 
     name: str
     key_count: int
@@ -129,7 +129,7 @@ class Contender:
 
 
 def median_ns(contenders: Sequence[Contender], rounds: int) -> list[float]:
-    """Nanoseconds a key of each, the median of so many rounds in which all take turns."""
+    """Each contender's nanoseconds per key: the median of alternating rounds."""
     seconds: list[list[float]] = [[] for _ in contenders]
     for _ in range(rounds):
         for number, contender in enumerate(contenders):
@@ -144,7 +144,7 @@ def median_ns(contenders: Sequence[Contender], rounds: int) -> list[float]:
 
 @dataclass(frozen=True)
 class Moved:
-    """What one change of a ring did to a column of keys."""
+    """The keys that one change of a ring moved."""
 
     moved: int
     between_old: int  #: moved, but not to the node that joined

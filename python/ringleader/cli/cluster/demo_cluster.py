@@ -1,7 +1,7 @@
 """The second half of `ringleader demo`: a replicated store in three datacenters, one of which dies.
 
-Real processes on this machine, with the delays of a wide area between datacenters; redis-py is the
-client.  Every write that was acknowledged is looked for after the loss, and again after the return.
+The nodes are real processes on this machine, with simulated wide-area delays. The client is
+redis-py. All acknowledged writes are checked after the failure, and again after the restart.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ if TYPE_CHECKING:
     from ringleader.node.cluster.local import LocalCluster
 
 DCS = ("eu", "us", "ap")
-HOME = "eu"  #: where leaders should stand, and what dies
+HOME = "eu"  #: the leaders' datacenter, which is killed
 SHARDS = 6
-#: Real keys that are loaded, at most; the value of a path is its size.
+#: Most file paths to load as keys. Each value is the file's size.
 LOADED_KEYS = 5_000
 BATCH = 500
 ROUNDS = 12
@@ -56,7 +56,7 @@ class Write:
 
     Attributes:
         begun, ended: seconds since the load began.
-        failure: "" if it was acknowledged, else how it was not.
+        failure: the error, or "" if the write was acknowledged.
     """
 
     dc: str
@@ -72,7 +72,7 @@ class Write:
 
 @dataclass
 class Story:
-    """What happened when, in seconds since the load began."""
+    """The timeline, in seconds since the load began."""
 
     writes: list[Write] = field(default_factory=list)
     killed: float = 0.0
@@ -83,8 +83,7 @@ class Story:
         return [write for write in self.writes if not write.failure]
 
     def pauses(self, shard_of_slot: Sequence[int]) -> dict[int, float]:
-        """For each shard, how long after the loss it first took a write from elsewhere that was
-        begun after it; in seconds."""
+        """Seconds from the kill until each shard acknowledged a new write from elsewhere."""
         found: dict[int, float] = {}
         for write in self.acknowledged():
             if write.dc != HOME and self.killed < write.begun < self.healed:
@@ -94,7 +93,7 @@ class Story:
 
 
 class Writers:
-    """Clients in each datacenter that write one key after the other, and note what came of it."""
+    """Clients in each datacenter that write one key at a time, and record the outcomes."""
 
     def __init__(self, connect: Callable[[str], Any]) -> None:
         self._connect = connect
@@ -145,7 +144,7 @@ class Writers:
 
 
 def run(out: Console, paths: Sequence[bytes], picture: str | None, nodes_per_dc: int) -> None:
-    """The whole of it, printed to `out`.
+    """Run the cluster demo, and print to `out`.
 
     Args:
         paths: the keys to load.
@@ -196,7 +195,7 @@ def _heading(out: Console, text: str) -> None:
 
 
 def _free_base_port(nodes: int) -> int:
-    """Of ports that are free now, outside of what the system gives to clients."""
+    """A base port whose ports are free, below the ephemeral range."""
     for base in range(21_000 + os.getpid() % 30 * 300, 32_000, 300):
         ports = [base + offset + at for offset in (0, 100, 200) for at in range(nodes)]
         try:
@@ -210,7 +209,7 @@ def _free_base_port(nodes: int) -> int:
 
 
 def _client(cluster: LocalCluster, dc: str, *, readonly: bool = False) -> Any:
-    """redis-py, at a node of this datacenter; a command is sent once, and never again."""
+    """A redis-py client without retries, for a node of this datacenter."""
     import redis
     from redis.backoff import NoBackoff
     from redis.retry import Retry
@@ -231,10 +230,10 @@ def _client(cluster: LocalCluster, dc: str, *, readonly: bool = False) -> Any:
 
 
 def _retried(call: Callable[[], Any]) -> Any:
-    """What may be done twice, done until it works: leaders may change at any time.
+    """Retry an idempotent call until it works, since leaders may change at any time.
 
     Raises:
-        LocalClusterError: it does not work for too long.
+        LocalClusterError: it still fails after `RETRY_SECONDS`.
     """
     import redis
 
@@ -274,7 +273,7 @@ def _clients(cluster: LocalCluster) -> Iterator[dict[str, Any]]:
 
 
 def _wait_until(cluster: LocalCluster, is_so: Callable[[dict[str, Any]], bool]) -> float:
-    """Wait; the seconds that it took.
+    """Wait until `is_so(status)`, and return the seconds waited.
 
     Raises:
         LocalClusterError: it took too long, or a node ended.
@@ -287,7 +286,7 @@ def _wait_until(cluster: LocalCluster, is_so: Callable[[dict[str, Any]], bool]) 
         if ended := cluster.ended():
             last = "\n".join(cluster.tail(next(iter(ended))))
             raise LocalClusterError(
-                f"{', '.join(ended)} ended; the last words of the first:\n{last}"
+                f"{', '.join(ended)} ended; the log of the first ends with:\n{last}"
             )
         seen = asyncio.run(watch(cluster.config))
         if is_so(seen):
@@ -317,7 +316,7 @@ def _start(out: Console, cluster: LocalCluster) -> None:
 
 
 def _load(out: Console, cluster: LocalCluster, paths: Sequence[bytes]) -> dict[str, str]:
-    """File paths and their sizes, through redis-py."""
+    """Store file paths and their sizes through redis-py."""
     step = max(1, len(paths) // LOADED_KEYS)
     sizes: dict[str, str] = {}
     for path in paths[::step][:LOADED_KEYS]:
@@ -340,7 +339,7 @@ def _load(out: Console, cluster: LocalCluster, paths: Sequence[bytes]) -> dict[s
 
 
 def _show_latencies(out: Console, cluster: LocalCluster) -> None:
-    """What a client in each datacenter sees, one command at a time."""
+    """Show the latency of single commands from each datacenter."""
     from rich.box import SIMPLE_HEAD
     from rich.table import Table
 
@@ -356,7 +355,7 @@ def _show_latencies(out: Console, cluster: LocalCluster) -> None:
             for key in _keys_held(cluster, dc):
                 times.append(_retried(lambda: _timed(call, key)))  # noqa: B023  used at once
             medians.append(median(times) * 1e3)
-        del medians[2]  # the first stale read asks the leader how old what is here may be
+        del medians[2]  # warm-up: the first stale read asks the leader for the replica's lag
         found[dc] = medians
         client.close()
         stale.close()
@@ -384,8 +383,8 @@ def _timed(call: Callable[[str], object], key: str) -> float:
 
 
 def _keys_held(cluster: LocalCluster, dc: str) -> list[str]:
-    """Keys of shards that the node has which clients of this datacenter talk to here; a cluster
-    client would look for such a node."""
+    """Keys held by this datacenter's first node, so that reads are local, as with a cluster
+    client."""
     layout = cluster.config.layout
     node = next(node for node in cluster.config.nodes if node.dc == dc)
     held = {shard.number for shard in layout.of(node.name)}
@@ -408,7 +407,7 @@ def _outage(out: Console, cluster: LocalCluster) -> Writers:
     for name in doomed:
         cluster.signal(name, signal.SIGKILL)
     time.sleep(AFTER_SECONDS)
-    story.healed = writers.now()  # until then nobody came back
+    story.healed = writers.now()  # provisional: `_heal` sets the real time
     before = [w for w in story.acknowledged() if w.ended <= story.killed]
     after = [w for w in story.acknowledged() if w.begun > story.killed]
     pauses = story.pauses(cluster.config.layout.shard_of_slot)
@@ -424,7 +423,7 @@ def _outage(out: Console, cluster: LocalCluster) -> Writers:
             style="bold",
         )
     else:
-        out.print("No write went through in the time after it.", style="bold red")
+        out.print("No write succeeded after the kill.", style="bold red")
     return writers
 
 
@@ -458,7 +457,7 @@ def _heal(out: Console, cluster: LocalCluster, writers: Writers, sizes: dict[str
 def _verify(
     out: Console, cluster: LocalCluster, dc: str, story: Story, sizes: dict[str, str], when: str
 ) -> None:
-    """Every acknowledged write has to be there."""
+    """Check that every acknowledged write can be read."""
     wanted = {w.key: f"written in {w.dc}" for w in story.acknowledged()} | sizes
     missing = 0
     items = list(wanted.items())
@@ -503,7 +502,7 @@ def draw(story: Story, path: str) -> None:
             color=_COLOURS[dc],
             label=f"a client in {dc}",
         )
-    # Of clients that find nobody there is nothing to show.
+    # Failed connections have no latency to show.
     lost = [write for write in story.writes if write.failure not in {"", NO_CONNECTION}]
     axes.plot(
         [write.ended for write in lost],

@@ -1,7 +1,7 @@
 """Latencies in logarithmic buckets: bounded memory, a bounded relative error, mergeable.
 
-The idea of HdrHistogram (Tene): each power of two of microseconds is cut into 64 equal buckets, so
-that a value is known to 1/64 of itself, from a microsecond to hours.
+As in HdrHistogram (Tene), each power of two of microseconds has 64 equal buckets. So the relative
+error is at most 1/64, from a microsecond to hours.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ QUANTILES = (0.5, 0.9, 0.99, 0.999)
 
 
 class Histogram:
-    """How many took how long.
+    """A distribution of latencies.
 
     Attributes:
-        counts: by bucket.
-        count: of all.
-        total_us, max_us: of all, in microseconds.
+        counts: samples in each bucket.
+        count: number of samples.
+        total_us, max_us: their sum and maximum, in microseconds.
     """
 
     __slots__ = ("count", "counts", "max_us", "total_us")
@@ -37,7 +37,7 @@ class Histogram:
         self.max_us = 0
 
     def add(self, us: int, count: int = 1) -> None:
-        """`count` that took so many microseconds each."""
+        """Add `count` samples of `us` microseconds."""
         shift = us.bit_length() - _BITS - 1
         at = us if shift <= 0 else shift * _PARTS + (us >> shift)
         self.counts[at if at < BUCKETS else BUCKETS - 1] += count
@@ -47,7 +47,7 @@ class Histogram:
             self.max_us = us
 
     def merge(self, other: Histogram) -> None:
-        """Add what another one has."""
+        """Add the samples of `other`."""
         self.counts = [one + two for one, two in zip(self.counts, other.counts, strict=True)]
         self.count += other.count
         self.total_us += other.total_us
@@ -55,12 +55,11 @@ class Histogram:
 
     @property
     def mean_us(self) -> float:
-        """NaN of nothing."""
+        """The mean, or NaN if empty."""
         return self.total_us / self.count if self.count else math.nan
 
     def quantile_us(self, share: float) -> float:
-        """The least time that at least this share of all kept within, rounded up to a bucket's
-        end; NaN of nothing."""
+        """The quantile, rounded up to the end of its bucket, or NaN if empty."""
         if not self.count:
             return math.nan
         wanted = max(1, math.ceil(share * self.count - 1e-9))
@@ -72,7 +71,7 @@ class Histogram:
         return float(self.max_us)
 
     def quantiles_us(self, shares: Iterable[float] = QUANTILES) -> list[float]:
-        """Several at once."""
+        """Several quantiles."""
         return [self.quantile_us(share) for share in shares]
 
     def to_list(self) -> list[list[int]]:
@@ -82,7 +81,7 @@ class Histogram:
 
     @classmethod
     def from_list(cls, saved: Sequence[Sequence[int]]) -> Histogram:
-        """What `to_list` gave."""
+        """Load the result of `to_list`."""
         made = cls()
         made.total_us, made.max_us = saved[0]
         for at, count in saved[1:]:

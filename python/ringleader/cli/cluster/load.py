@@ -2,12 +2,11 @@
 
     python -m ringleader.cli.cluster.load
 
-It reads a plan (JSON), then "go"; it writes lines of JSON, at last the result.
+It reads a plan (JSON), then "go". It writes JSON lines; the last one is the result.
 
-A client sends a pipeline of commands of one kind, waits for all replies, and sends the next.  With
-a rate, a pipeline has an intended start: what could not be sent in time, because the one before was
-not answered yet, is timed from when it should have been sent, so that a server that stalls does not
-hide how many it kept waiting ("coordinated omission").
+A client sends a pipeline of commands of one kind, waits for all replies, and sends the next. With a
+rate, each pipeline has a scheduled start. If slow replies delay it, its latency counts from that
+start. So a server that stalls cannot hide the delay ("coordinated omission").
 """
 
 from __future__ import annotations
@@ -34,13 +33,13 @@ from ringleader.node.cluster.slots import SLOTS
 
 #: What a client can do: a write, a linearizable read, a read that may be stale.
 KINDS = ("set", "get", "readonly")
-#: Pipelines that are made beforehand, of each kind and for each node.
+#: Number of pipelines that are prepared in advance.
 PREPARED = 512
 REPORT_SECONDS = 0.25
-#: After a connection was lost, and between two looks at who leads.
+#: Pause before reconnecting, and between two queries for leaders.
 RETRY_SECONDS = 0.05
 CONNECT_SECONDS = 5.0
-#: How long answers are waited for after the end.
+#: Time to wait for outstanding replies at the end.
 LAST_SECONDS = 5.0
 
 Address = tuple[str, int]
@@ -48,17 +47,17 @@ Address = tuple[str, int]
 
 @dataclass
 class Plan:
-    """What one process has to do.
+    """The load of one process.
 
     Attributes:
-        nodes: addresses to begin with; clients take turns.
+        nodes: initial addresses, assigned to clients round robin.
         cluster: go to the node that has the key, by CLUSTER SLOTS.
         mix: weights of `KINDS`.
-        keys: how many different ones; `first_key` and `fill_keys` say which this process fills.
-        seconds, requests: when to end, whichever comes first; 0: not by this.
-        rate: commands a second of this process; 0: as fast as answers come.
+        keys: number of keys. This process fills `fill_keys` of them, from `first_key`.
+        seconds, requests: stop at the first of these limits; 0: no limit.
+        rate: commands per second of this process; 0: as fast as replies arrive.
         warmup: seconds that are not counted.
-        ca, insecure: as of `resp.tls`.
+        ca, insecure: as in `resp.tls`.
     """
 
     nodes: list[Address]
@@ -82,27 +81,27 @@ class Plan:
 
     @classmethod
     def from_json(cls, text: str) -> Plan:
-        """What `json.dumps(asdict(plan))` gave."""
+        """Load the result of `json.dumps(asdict(plan))`."""
         given = json.loads(text)
         given["nodes"] = [(host, port) for host, port in given["nodes"]]
         return cls(**given)
 
     def tls(self) -> ssl.SSLContext | None:
-        """What connections speak."""
+        """The TLS context, or None without TLS."""
         return tls(self.ca, insecure=self.insecure)
 
 
 @dataclass
 class Result:
-    """What came of it.
+    """The measurements of a run.
 
     Attributes:
-        seconds: that were counted.
-        histograms: by kind; in a pipeline, each command is as late as the last one.
-        errors: how many, by the error's first word or what happened to the connection.
+        seconds: measured time, without the warm-up.
+        histograms: latencies by kind. Each command counts with its whole pipeline's latency.
+        errors: counts by the error's first word, or by the kind of connection failure.
         examples: the first text of each.
-        late_us: with a rate, how late the worst pipeline was sent for want of time here, not
-            because of the server: if it is large, this process is what limits.
+        late_us: with a rate, the longest delay that this process itself caused. If it is large, the
+            client is the bottleneck.
     """
 
     seconds: float = 0.0
@@ -121,7 +120,7 @@ class Result:
         }
 
     def merge(self, saved: dict[str, Any]) -> None:
-        """Add what `to_json` of another process gave."""
+        """Add the `to_json` result of another process."""
         self.seconds = max(self.seconds, saved["seconds"])
         self.late_us = max(self.late_us, saved["late_us"])
         self.errors.update(saved["errors"])
@@ -131,7 +130,7 @@ class Result:
 
 
 def key_of(number: int) -> bytes:
-    """Keys of a bench, all of one length."""
+    """The key of this number. All keys have the same length."""
     return b"bench:%012d" % number
 
 
@@ -140,7 +139,7 @@ Pipeline = tuple[str, Address | None, bytes]
 
 
 def prepared(plan: Plan, owners: Sequence[Sequence[Address]] | None) -> list[Pipeline]:
-    """Pipelines made beforehand, so that the load costs little while it is timed.
+    """Prepare pipelines in advance, to save CPU time during the measurement.
 
     Args:
         owners: for each slot, the addresses of its leader and its replicas; None: any node has any
@@ -181,7 +180,7 @@ class Link(asyncio.Protocol):
         self.reader = hiredis.Reader()
         self.transport: Any = None
         self.expected = 0
-        #: Of the replies to the pipeline under way, those that were errors.
+        #: Error replies to the current pipeline.
         self.failed = 0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -225,7 +224,7 @@ class Client:
         """A connection to this node, open already or new.
 
         Raises:
-            OSError: nobody answers there.
+            OSError: the node cannot be reached.
             RespError: it refuses the password, or asks for one.
         """
         found = self.links.get((address, readonly))
@@ -248,7 +247,7 @@ class Client:
         return made
 
     def begin(self, due: float) -> None:
-        """Send the first pipeline, at its time."""
+        """Send the first pipeline at time `due`."""
         self.due = due
         self._next()
 
@@ -270,7 +269,7 @@ class Client:
         self._send()
 
     def _on_time(self) -> None:
-        """The pipeline's time has come; how late the timer is, is not the server's fault."""
+        """Send a scheduled pipeline. The timer's delay does not count as latency."""
         self.started = time.perf_counter()
         late = int((self.started - self.due) * 1e6)
         if late > self.load.result.late_us:
@@ -310,14 +309,14 @@ class Client:
         link.transport.write(data)
 
     def answered(self, failed: int) -> None:
-        """All replies of the pipeline are there; so many of them are errors."""
+        """Record a completed pipeline with `failed` error replies."""
         self.busy = None
         now = time.perf_counter()
         self.load.count(self.kind, int((now - self.started) * 1e6), self.started, failed)
         self._next()
 
     def lost(self, link: Link) -> None:
-        """A connection is gone, and what waited for it is not known."""
+        """Handle a lost connection. Its pending commands count as errors."""
         for where in [where for where, each in self.links.items() if each is link]:
             del self.links[where]
         if self.busy is link:
@@ -337,10 +336,10 @@ class Client:
 
 
 async def _skip(link: Link, count: int) -> None:
-    """Wait for so many replies that are not counted.
+    """Wait for `count` replies without measuring them.
 
     Raises:
-        OSError: they do not come.
+        OSError: the connection was lost or timed out.
         RespError: one of them is an error.
     """
     done = asyncio.get_running_loop().create_future()
@@ -404,7 +403,7 @@ class Load:
         return self._homes[number % len(self._homes)]
 
     def count(self, kind: str, us: int, started: float, failed: int) -> None:
-        """A pipeline was answered, so many of its commands by errors: these were not done."""
+        """Record a pipeline's latency, except for its `failed` commands."""
         self.done += self.plan.pipeline
         if started >= self.counts_from and failed < self.plan.pipeline:
             histogram = self.result.histograms.get(kind)
@@ -413,7 +412,7 @@ class Load:
             histogram.add(us, self.plan.pipeline - failed)
 
     def error(self, text: str, count: int = 1) -> None:
-        """Something was no answer; `MOVED` makes us look again who leads."""
+        """Count an error. `MOVED` refreshes the slot map."""
         first = text.partition(" ")[0]
         kind = first[:40] if first.isupper() else text[:40]
         if not self.ended:
@@ -423,13 +422,13 @@ class Load:
             self.look_again(0)
 
     def spawn(self, work: Any) -> None:
-        """Run a coroutine beside the rest."""
+        """Run a coroutine in the background."""
         task = self.loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
     def look_again(self, number: int) -> None:
-        """A node does not do: take others, or in a cluster ask who has which slots now."""
+        """After a node failed, rotate the addresses, or refresh a cluster's slot map."""
         if not self.plan.cluster:
             if len(self._homes) > 1 and number < len(self._homes):
                 self._homes = self._homes[1:] + self._homes[:1]
@@ -469,7 +468,7 @@ class Load:
             await fill(self.plan)
 
     async def run(self, report: Any) -> Result:
-        """Load until the end; `report` is called from time to time with what is done."""
+        """Run the load, and call `report` regularly with the progress."""
         begun = time.perf_counter()
         self.counts_from = begun + self.plan.warmup
         for client in self.clients:
@@ -498,7 +497,7 @@ async def owners_of(plan: Plan) -> list[list[Address]]:
     """For each slot, the addresses of its leader and its replicas, by the first node that answers.
 
     Raises:
-        OSError: none does, or what it says leaves slots out.
+        OSError: no node returned a complete slot map.
     """
     from ringleader.cli.cluster.resp import Connection, RespError
 
@@ -523,14 +522,14 @@ async def owners_of(plan: Plan) -> list[list[Address]]:
         if all(owners):
             return owners
         reason = OSError("some slots have no leader now")
-    raise OSError(f"no node tells who has which slots: {reason}") from reason
+    raise OSError(f"no node returned the slot map: {reason}") from reason
 
 
 async def fill(plan: Plan) -> None:
     """Write this process' part of the keys once.
 
     Raises:
-        OSError: a write was refused again and again.
+        OSError: writes still fail after all retries.
         RespError: the password is refused.
     """
     from ringleader.cli.cluster.resp import Connection
@@ -560,7 +559,7 @@ async def fill(plan: Plan) -> None:
 
 
 def main() -> None:
-    """See the module's text."""
+    """Run the plan from standard input."""
     try:
         import uvloop
 
@@ -594,7 +593,7 @@ def main() -> None:
 
 
 def _end_with_parent() -> None:
-    """Whoever started us is gone when standard input ends."""
+    """Exit when standard input ends, because the parent is gone."""
     while sys.stdin.readline():
         pass
     os._exit(1)

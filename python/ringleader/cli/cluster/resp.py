@@ -1,4 +1,4 @@
-"""A small Redis client on asyncio: what `bench` loads a server with, and `up` looks at one with."""
+"""A small Redis client on asyncio, for `bench` and `up`."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ packed: Callable[[Command], bytes] = hiredis.pack_command  # type: ignore[assign
 
 
 def tls(ca: str | None, *, insecure: bool = False) -> ssl.SSLContext | None:
-    """TLS with servers that can be trusted with a password; None: no TLS.
+    """The client's TLS context, or None without TLS.
 
     Args:
-        ca: a PEM file: a certificate has to be of this authority, whatever host it names.  "": of
-            one that the system trusts, and of the host that is asked for.  None: no TLS.
-        insecure: speak TLS with anybody.
+        ca: a PEM file: trust this authority's certificates, for any host name. "": trust the
+            system's authorities, and check the host name. None: no TLS.
+        insecure: use TLS without checking certificates.
 
     Raises:
         SettingError: the file cannot be read, or holds no certificate.
@@ -40,17 +40,17 @@ def tls(ca: str | None, *, insecure: bool = False) -> ssl.SSLContext | None:
         try:
             context.load_verify_locations(ca)
         except OSError as error:
-            raise SettingError(f"{ca}: no authority can be read: {error.strerror}") from error
+            raise SettingError(f"{ca}: cannot read the authority: {error.strerror}") from error
     return context
 
 
 def in_words(error: Exception) -> str:
-    """Why there is no connection."""
+    """The message for a connection error."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return (
             f"the server's certificate is not trusted: {error.verify_message}: name its authority "
             "as tls.ca in the cluster file; `bench` takes --tls-ca as well, and --insecure to "
-            "trust anybody"
+            "trust any server"
         )
     return str(error) or type(error).__name__
 
@@ -72,10 +72,10 @@ class Connection(asyncio.Protocol):
     async def open(
         cls, host: str, port: int, *, password: str = "", tls: ssl.SSLContext | None = None
     ) -> Connection:
-        """A connection on which commands can be sent.
+        """Connect and authenticate.
 
         Raises:
-            OSError: nobody answers there, or somebody who is not trusted.
+            OSError: the server cannot be reached, or is not trusted.
             RespError: the password is refused.
         """
         loop = asyncio.get_running_loop()
@@ -95,8 +95,8 @@ class Connection(asyncio.Protocol):
         """The reply to one command.
 
         Raises:
-            RespError: it is an error.
-            ConnectionError: the connection was lost before there was one.
+            RespError: the reply is an error.
+            ConnectionError: the connection was lost before the reply.
         """
         reply = await self.send([command])[0]
         if isinstance(reply, hiredis.ReplyError):
@@ -104,7 +104,7 @@ class Connection(asyncio.Protocol):
         return reply
 
     def send(self, commands: list[Command]) -> list[asyncio.Future[Any]]:
-        """Write commands at once; futures of their replies, errors among them as values.
+        """Send commands, and return futures of their replies. Error replies are values.
 
         Raises:
             ConnectionError: the connection is lost.
@@ -118,7 +118,7 @@ class Connection(asyncio.Protocol):
         return futures
 
     def close(self) -> None:
-        """Close it; what waits is told so."""
+        """Close the connection. Pending futures fail."""
         if self._transport is not None:
             self._transport.abort()
 
@@ -132,7 +132,7 @@ class Connection(asyncio.Protocol):
                 future = self._waiting.popleft()
                 if not future.done():
                     future.set_result(reply)
-        except (hiredis.ProtocolError, IndexError):  # no RESP, or more than was asked for
+        except (hiredis.ProtocolError, IndexError):  # invalid RESP, or an unexpected reply
             self.close()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -140,5 +140,5 @@ class Connection(asyncio.Protocol):
         for future in self._waiting:
             if not future.done():
                 future.set_exception(ConnectionResetError("the connection was lost"))
-                future.exception()  # nobody has to ask for it
+                future.exception()  # mark it as retrieved
         self._waiting.clear()

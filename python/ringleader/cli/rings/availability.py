@@ -292,7 +292,7 @@ def describe(
 # --- for people ---------------------------------------------------------------------------------
 
 
-#: Below so many columns of a terminal, tables have fewer of their own.
+#: In narrower terminals, tables have fewer columns.
 NARROW = 110
 
 
@@ -370,7 +370,7 @@ def _show(
         ("", True), ("placement", False), ("write needs", False), ("write", True), ("nines", True),
         ("down a year", True), ("read", True), ("nines", True), ("survives any", False),
     ]  # fmt: skip
-    # What else the first table says, and what follows from other columns, gives way to the rest.
+    # In a narrow terminal, drop the redundant columns.
     kept = [
         at
         for at, (name, _) in enumerate(columns)

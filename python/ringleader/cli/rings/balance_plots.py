@@ -1,4 +1,4 @@
-"""The loads of nodes as a picture: how many have which load, and all of them in order."""
+"""Draws the loads of nodes, as a histogram and in sorted order."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 #: Nodes named at either end of the order.
 EXTREMES = 4
-#: So few nodes are all named under their points.
+#: Up to this number, all nodes are labelled.
 NAMED_MAX = 20
 #: Datacenters with a hue of their own.
 DCS_MAX = len(_HUES)
@@ -41,7 +41,7 @@ def save_balance(loads: Sequence[Load], path: str) -> None:
 
 
 def balance_figure(loads: Sequence[Load]) -> Figure:
-    """The picture of loads of which at least one is finite."""
+    """Draw the loads. At least one must be finite."""
     from matplotlib.figure import Figure
 
     live = [load for load in loads if not math.isnan(load.load)]
@@ -81,7 +81,7 @@ def _draw_histogram(axes: Axes, live: Sequence[Load], hues: dict[str, str]) -> N
         rwidth=0.9,
     )
     axes.axvline(1.0, color=_INK, linewidth=1, linestyle=(0, (4, 3)))
-    axes.set_xlabel("load  (1 = exactly its due)", fontsize=9.5, color=_INK)
+    axes.set_xlabel("load  (1 = fair share)", fontsize=9.5, color=_INK)
     axes.set_ylabel("nodes", fontsize=9.5, color=_INK)
     top = float(np.max(counts))
     axes.set_ylim(0, top * 1.08 + 0.2)
@@ -128,7 +128,7 @@ def _draw_order(axes: Axes, live: Sequence[Load], hues: dict[str, str]) -> None:
         return
     axes.set_xticks([])
     axes.set_xlabel("nodes, from the emptiest to the fullest", fontsize=9.5, color=_INK)
-    # The names stand in columns inside the picture, where the curve leaves room.
+    # Put the names in the corners that the curve leaves free.
     above = 0.06 * (EXTREMES + 1)
     columns = (
         ("fullest", ranked[::-1], 0.04, 1.02, "left", _ALERT),

@@ -56,14 +56,13 @@ def consensus(
     plot_path: str | None,
     force: bool,
 ) -> None:
-    """Compare Raft and Multi-Paxos: what a commit costs, how long it takes, what a lost leader is.
+    """Compare Raft and Multi-Paxos: cost and latency of a commit, and failover time.
 
-    Both run under the same driver, in the simulator's virtual time: in one datacenter, and in
-    several with the round trips of the wide-area profiles, with majorities and with flexible
-    quorums.  What a core costs by itself is measured in real time, in one process.
+    Both use the same driver in the simulator's virtual time, in one datacenter and in several, with
+    majorities and with flexible quorums. The cores' CPU time is measured in real time.
     """
     if from_path is not None and quick:
-        raise click.UsageError("--from measures nothing: --quick has no meaning with it.")
+        raise click.UsageError("Give only one of --from and --quick.")
     if plot_path is not None:
         _check_plots(plot_path, force)
     if json_path is not None and json_path != "-":
@@ -87,9 +86,9 @@ def consensus(
 
 
 def _check_json(path: Path, force: bool) -> None:
-    """Now, and not after two minutes."""
+    """Check the path before the long measurement."""
     if not force and path.exists():
-        raise OutputExists(f"{path} exists already; --force replaces it")
+        raise OutputExists(f"{path} exists; use --force to replace it")
     if not path.parent.is_dir():
         raise FormatError(f"--json {path}: there is no directory {path.parent}")
 
@@ -99,24 +98,24 @@ def _check_plots(directory: str, force: bool) -> None:
     from ringleader.cli.rings.compare_consensus_plots import PICTURES
 
     if Path(directory).exists() and not Path(directory).is_dir():
-        raise FormatError(f"--plot {directory}: it is a file, and a directory is wanted")
+        raise FormatError(f"--plot {directory}: this is a file, not a directory")
     for name in PICTURES:
         check_output(str(Path(directory) / name), force)
 
 
 def load(path: str) -> Comparison:
-    """What `--json` wrote.
+    """Load a file that `--json` wrote.
 
     Raises:
-        FormatError: it is something else.
+        FormatError: the file has another format.
         OSError: it cannot be read.
     """
     try:
         data = json.loads(Path(path).read_text(encoding="utf-8"))
     except ValueError as error:
-        raise FormatError(f"{path}: no JSON: {error}") from error
+        raise FormatError(f"{path}: not JSON: {error}") from error
     if not isinstance(data, dict):
-        raise FormatError(f"{path}: no comparison of consensus algorithms")
+        raise FormatError(f"{path}: not a comparison of consensus algorithms")
     return Comparison.from_dict(data)
 
 
@@ -148,7 +147,7 @@ def _measured(quick: bool, seed: int) -> Comparison:
 class Shown:
     """A table: the first `words` columns are words, the others numbers.
 
-    A row that begins with an empty cell goes on with the subject of the one above it.
+    A row with an empty first cell continues the row above.
     """
 
     name: str
@@ -203,9 +202,9 @@ def cost_table(found: Comparison) -> Shown:
             *("bytes: Raft", "Multi-Paxos", "syncs: Raft", "Multi-Paxos"),
         ],
         rows,
-        "For each command of 64 bytes; bytes are those of the messages as they are encoded. "
-        "Syncs may be fewer than nodes: a disk that is late takes several entries at once. "
-        f"Heartbeats come on top, messages a second: {beats} (Raft and Multi-Paxos).",
+        "Per command of 64 bytes. bytes: size of the encoded messages. Syncs can be fewer than "
+        "nodes, because a busy disk syncs several entries at once. Additional heartbeat messages "
+        f"per second: {beats} (Raft and Multi-Paxos).",
     )
 
 
@@ -238,13 +237,12 @@ def latency_table(found: Comparison) -> Shown:
             *("faster", "followers", "nodes", "datacenters"),
         ],
         rows,
-        "From the proposal until it is applied at the leader, whose datacenter the client is in. "
-        "least: the round trips alone, without jitter and disks. "
-        "faster: Multi-Paxos against majority Raft, p50. "
-        "followers, nodes, datacenters: how many, whichever they are, may be lost so that "
-        "the leader still commits; so that the group comes back by itself; the same of "
-        "datacenters (of Multi-Paxos; to elect by a node of each datacenter, Raft needs a whole "
-        "datacenter besides).",
+        "From the proposal until the leader applies it; the client is in the leader's "
+        "datacenter. least: the round trips alone, without jitter and disks. faster: Multi-Paxos "
+        "against majority Raft, p50. followers: losses with which the leader always commits. "
+        "nodes, datacenters: losses from which the group always recovers. These three are for "
+        "Multi-Paxos: to elect with one node of each datacenter, Raft also needs a whole "
+        "datacenter.",
     )
 
 
@@ -272,9 +270,9 @@ def recovery_table(found: Comparison) -> Shown:
         2,
         ["geometry", "quorums", *head],
         rows,
-        "missed, elected, committed: medians of the parts: until somebody stands for election; "
-        "until there is a leader; until its first command is committed and applied. rivals: how "
-        "often there was more than one candidacy.",
+        "missed, elected, committed: median time until a node campaigns, then until there is a "
+        "leader, then until its first command is applied. rivals: how often there was more than "
+        "one campaign.",
     )
 
 
@@ -312,9 +310,9 @@ def gap_table(found: Comparison) -> Shown:
             ]
             for row in found.gaps
         ],
-        "early: entries that reach a follower before one that they follow. kept: of these, "
-        "those that it accepts all the same. sent: how often an entry is sent to each follower. "
-        "wait: how long an early entry has a gap before it.",
+        "early: entries that reach a follower out of order. kept: early entries that it accepts. "
+        "sent: how often an entry is sent to each follower. wait: time until the gap before an "
+        "early entry closes.",
     )
 
 
@@ -338,8 +336,8 @@ def throughput_table(found: Comparison) -> Shown:
             for (nodes, batch), each in by_case.items()
         ],
         ("Compiled cores" if found.compiled else "Uncompiled cores")
-        + " in a loop in one thread, no disk, no network: medians of rounds taken in turns; the "
-        "ratio is that of a round.",
+        + " in one thread, without disk or network. Times and ratios are medians of alternating "
+        "rounds.",
     )
 
 
@@ -389,4 +387,4 @@ def _print(found: Comparison) -> None:
         out.print(Text(verdict.question, style="bold"))
         out.print(Text(verdict.answer))
     if found.quick:
-        out.print(Text("A quick run: too little to rely on.", style="yellow"))
+        out.print(Text("A quick run: the figures are not reliable.", style="yellow"))

@@ -1,6 +1,6 @@
 """Raft and Multi-Paxos as pictures: costs, latencies, recoveries and throughput.
 
-Colours stand for algorithms; in the distributions for quorums, and dashes for Multi-Paxos.
+Colours mark algorithms. In the distributions, colours mark quorums and dashes Multi-Paxos.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 _INK, _FAINT, _GRID = "#222831", "#9aa3ad", "#e4e7eb"
-#: Hues that stay apart for colour-blind eyes too (Okabe and Ito, 2008).
+#: A colour-blind safe palette (Okabe and Ito, 2008).
 _COLOURS = {"raft": "#0072B2", "paxos": "#E69F00"}
 _HUES = ("#0072B2", "#D55E00", "#009E73", "#CC79A7")
-#: An axis whose ends are no farther apart, as a ratio, is linear.
+#: An axis is linear if the ratio of its ends is below this.
 LINEAR_UP_TO = 5
 
 
 def save_all(found: Comparison, directory: str) -> list[str]:
-    """Every picture, as SVG files in `directory`, which is made if it is not there."""
+    """Save all pictures as SVG files in `directory`, and create it if needed."""
     import matplotlib as mpl
 
     Path(directory).mkdir(parents=True, exist_ok=True)
@@ -64,7 +64,7 @@ def _tidy(axes: Axes, title: str = "") -> None:
 
 
 def _times_axis(axes: Axes, label: str) -> None:
-    """An axis of milliseconds with numbers that people read: logarithmic, where it reaches far."""
+    """An axis of milliseconds with round ticks, logarithmic if its range is wide."""
     low, high = axes.get_xlim()
     axes.grid(True, axis="x", color=_GRID, linewidth=0.8)
     axes.set_xlabel(label, fontsize=9, color=_INK)
@@ -94,7 +94,7 @@ def _key(figure: Figure, height: float) -> None:
 
 
 def _places() -> list[tuple[float, str, str]]:
-    """Where on the vertical axis each geometry's quorums stand, downwards, with a gap between."""
+    """The vertical position of each geometry's quorums, with gaps between geometries."""
     found, at = [], 0.0
     for place in GEOMETRIES:
         for arrangement in place.arrangements:
@@ -154,7 +154,7 @@ def latency_figure(found: Comparison) -> Figure:
 def cdf_figure(found: Comparison) -> Figure:
     """The distribution of latencies in each geometry."""
     height = 7.2
-    figure = _figure(11, height, "Commits that took no longer")
+    figure = _figure(11, height, "Distribution of commit latencies")
     grid = figure.add_gridspec(
         2, 3, left=0.06, right=0.98, top=0.87, bottom=0.16, hspace=0.6, wspace=0.18
     )
@@ -194,7 +194,7 @@ def cdf_figure(found: Comparison) -> Figure:
 
 
 def _reach(found: Comparison, where: str) -> tuple[float, float]:
-    """From the shortest to beyond all but a hundredth of the longest, in milliseconds."""
+    """The range of the axis in ms: from the minimum to the highest p99, with margins."""
     rows = [row for row in found.latencies if row.geometry == where and not row.refused]
     low = min(row.percentiles_us[0] for row in rows)
     high = max(row.p99_us for row in rows)
@@ -247,7 +247,7 @@ def recovery_figure(found: Comparison) -> Figure:
 
 
 def throughput_figure(found: Comparison) -> Figure:
-    """Nanoseconds a proposal by the size of the batch."""
+    """Nanoseconds per proposal, by batch size."""
     height = 4.2
     figure = _figure(9, height, "In process: a proposal until every node has applied it")
     for at, nodes in enumerate(sorted({row.nodes for row in found.throughputs})):
@@ -272,7 +272,7 @@ def throughput_figure(found: Comparison) -> Figure:
         axes.grid(True, color=_GRID, linewidth=0.8)
         axes.set_xlabel("commands in a batch", fontsize=9, color=_INK)
         if at == 0:
-            axes.set_ylabel("ns a command", fontsize=9, color=_INK)
+            axes.set_ylabel("ns per command", fontsize=9, color=_INK)
     _key(figure, height)
     return figure
 
@@ -303,7 +303,7 @@ def cost_figure(found: Comparison) -> Figure:
     figure.text(
         0.27,
         0.015,
-        "of each pair of bars the upper one: 3 nodes, the lower: 5; their lengths are logarithmic",
+        "upper pair of bars: 3 nodes; lower pair: 5 nodes; logarithmic scale",
         fontsize=8,
         color=_INK,
     )

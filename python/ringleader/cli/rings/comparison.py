@@ -1,8 +1,7 @@
-"""Every placement algorithm through the same questions: what `ringleader compare` measures.
+"""The measurements of `ringleader compare`, the same for every placement algorithm.
 
-Each algorithm places the same random 64-bit keys on the same nodes, then on one node more and on
-one node less.  What moved is counted key by key, so that the same measure holds for algorithms
-with ranges and without.
+Each algorithm places the same random 64-bit keys on the same nodes, then with one node more and one
+less. Movement is counted key by key, so it is comparable with and without ranges.
 """
 
 from __future__ import annotations
@@ -22,15 +21,15 @@ from ringleader.errors import SettingError
 
 #: Keys that are placed to count what moves, and to time lookups.
 KEYS = 1_000_000
-#: Keys that are placed where an algorithm cannot tell its shares exactly.
+#: Keys to sample if an algorithm has no exact shares.
 SAMPLE_KEYS = 10_000_000
 SCALAR_KEYS = 2_000
-#: Nodes that come, and that go, each by itself.
+#: Number of single additions, and of single removals.
 CHANGES = 3
-#: A timing is the median of laps, as many as fit, but at least three.
+#: Time for the laps of one timing. The result is their median.
 LAP_SECONDS = 0.25
 KEY_SEED = 20
-#: 2**16 partitions, as in the goal of `Partitions`.
+#: `Partitions` gets 2**16 partitions.
 PARTITION_POWER = 16
 
 
@@ -39,10 +38,10 @@ class Algorithm:
     """How to make a locator, and how to change it.
 
     Attributes:
-        name: what the user types and reads.
-        summary: a line on what it is.
-        make: a locator of these names.
-        add, remove: change a locator by one name.
+        name: its name on the command line.
+        summary: a one-line description.
+        make: builds a locator from node names.
+        add, remove: add or remove one node.
         removes_last_only: whether only the last node can go.
     """
 
@@ -56,21 +55,21 @@ class Algorithm:
 
 @dataclass(frozen=True)
 class Measured:
-    """What one algorithm does with one number of nodes.
+    """The results of one algorithm with one number of nodes.
 
     Attributes:
         algorithm: its name.
-        nodes: how many.
+        nodes: number of nodes.
         peak_to_mean: the fullest node's share against the mean.
         is_exact: whether that is exact; otherwise it is counted over `SAMPLE_KEYS` keys, and
             chance makes it look larger.
-        added, removed: the share of the keys that move when one node comes, or goes: the mean of
+        added, removed: share of the keys that move when a node is added or removed, averaged over
             `CHANGES` nodes.
-        added_ideal, removed_ideal: what has to move.
+        added_ideal, removed_ideal: the minimum of these shares.
         strays: the largest share of keys that moved between two nodes that stayed.
-        bulk_ns, scalar_ns: for each key, of a column of uint64 and one str at a time.
+        bulk_ns, scalar_ns: time per key, for a column of uint64 and for single str keys.
         build_seconds: from names to the first lookup.
-        nbytes: of the tables.
+        nbytes: size of the tables.
     """
 
     algorithm: str
@@ -97,7 +96,7 @@ def _remove(locator: Any, name: str) -> None:
 
 
 def node_names(count: int) -> list[str]:
-    """So many names, in their order."""
+    """The first `count` node names."""
     return [f"10.{at // 65536}.{at // 256 % 256}.{at % 256}:11211" for at in range(count)]
 
 
@@ -106,7 +105,7 @@ def _plain(name: str, summary: str, make: Callable[[Sequence[str]], Any]) -> Alg
 
 
 def _of(kind: str, **settings: Any) -> Callable[[Sequence[str]], Any]:
-    """Makes a locator of this class, which is imported only then."""
+    """A factory for this class of locator, which imports it on first use."""
     return lambda names: getattr(placement, kind)(names, **settings)
 
 
@@ -138,7 +137,7 @@ ALGORITHMS: dict[str, Algorithm] = {
         _plain("ring", "HashRing, 160 virtual nodes", _of("HashRing")),
         _plain(
             "balanced",
-            "HashRing, 160 virtual nodes placed to be even",
+            "HashRing, balanced, 160 points",
             _of("HashRing", placement="balanced"),
         ),
         _plain(
@@ -185,10 +184,10 @@ ALGORITHMS: dict[str, Algorithm] = {
 def measure(
     algorithm: Algorithm, node_count: int, *, tick: Callable[[str], None] = lambda what: None
 ) -> Measured:
-    """Ask one algorithm everything.
+    """Measure one algorithm.
 
     Args:
-        tick: told what is done next.
+        tick: called with the name of each step.
 
     Raises:
         SettingError: fewer than two nodes: none could be removed.

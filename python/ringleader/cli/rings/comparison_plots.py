@@ -1,4 +1,4 @@
-"""The comparison as a picture: six questions, a line for each algorithm, log-log."""
+"""Draws the comparison: six log-log panels, with a line per algorithm."""
 
 from __future__ import annotations
 
@@ -15,25 +15,25 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 _INK, _FAINT = "#222831", "#9aa3ad"
-#: Hues that stay apart for colour-blind eyes too (Okabe and Ito, 2008), then the same with dashes.
+#: A colour-blind safe palette (Okabe and Ito, 2008). It repeats with dashes.
 _HUES = ("#0072B2", "#E69F00", "#009E73", "#CC79A7", "#56B4E9", "#D55E00", "#8C6BB1", "#B5A400")
 _STYLES: tuple[Any, ...] = ("-", (0, (5, 2)), (0, (1.5, 1.5)))
 _MARKS = ("o", "s", "^")
 
 #: Title, the figure on the vertical axis, its unit.
 PANELS: tuple[tuple[str, Callable[[Measured], float], str], ...] = (
-    ("How uneven", lambda row: max(row.peak_to_mean - 1, 1e-4), "peak / mean, less 1"),
+    ("Imbalance", lambda row: max(row.peak_to_mean - 1, 1e-4), "peak / mean - 1"),
     (
-        "What moves when a node comes",
+        "Movement when a node is added",
         lambda row: row.added / row.added_ideal,
-        "times what has to",
+        "multiple of the minimum",
     ),
     (
-        "What moves when one goes",
+        "Movement when a node is removed",
         lambda row: row.removed / row.removed_ideal,
-        "times what has to",
+        "multiple of the minimum",
     ),
-    ("A column of keys", lambda row: row.bulk_ns, "ns a key"),
+    ("A column of keys", lambda row: row.bulk_ns, "ns per key"),
     ("One key", lambda row: row.scalar_ns, "ns"),
     ("Memory", lambda row: max(row.nbytes, 1), "bytes"),
 )
@@ -49,7 +49,7 @@ def save_comparison(rows: Sequence[Measured], path: str) -> None:
 
 
 def comparison_figure(rows: Sequence[Measured]) -> Figure:
-    """Six panels and one key for all."""
+    """Six panels with one legend."""
     from matplotlib.figure import Figure
 
     names = list(dict.fromkeys(row.algorithm for row in rows))
@@ -69,9 +69,7 @@ def comparison_figure(rows: Sequence[Measured]) -> Figure:
     figure.legend(
         handles, labels, loc="center left", bbox_to_anchor=(0.845, 0.5), frameon=False, fontsize=9.5
     )
-    figure.text(
-        0.06, 0.955, "Placement algorithms, asked the same questions", fontsize=14, color=_INK
-    )
+    figure.text(0.06, 0.955, "Placement algorithms compared", fontsize=14, color=_INK)
     return figure
 
 

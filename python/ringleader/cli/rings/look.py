@@ -165,7 +165,7 @@ def _print(loads: Sequence[Load]) -> None:
         f"least-to-mean {told['least_to_mean']:.3f}, deviation {told['deviation']:.1%}"
     )
     if len(live) < len(loads):
-        out.print(f"{len(loads) - len(live):,} nodes of weight 0 are not counted")
+        out.print(f"not counted: {len(loads) - len(live):,} of weight 0")
     ranked = sorted(live, key=lambda load: load.load)
     if len(ranked) > 1:
         for what, named in (("fullest", ranked[::-1]), ("emptiest", ranked)):

@@ -1,11 +1,10 @@
-"""A movement as a picture: where on the circle, between whom, and who bears how much.
+"""Draws a movement in three panels.
 
-Left, the circle: the inner band is the old ring, the outer the new one, each arc in its owner's
-colour; the band between them shows what moves, in the colour of the node that gets it.  In the
-middle, the flows: nodes that give at the left, nodes that get at the right, and between them
-ribbons as wide as what is copied, in the colour of the giver.  Right, a bar for each node: what it
-gives to the left, what it gets to the right.  Beyond a few dozen nodes, the flows are those of the
-datacenters, or of the largest nodes and "others".
+On the left is the circle. The inner band is the old ring and the outer the new one, coloured by
+owner. The band between them shows moved ranges, coloured by target. In the middle, ribbons lead
+from sources to targets, as wide as the copied data and coloured by source. With many nodes, they
+connect datacenters, or the largest nodes and "others". On the right, each node has a bar: outgoing
+data to the left, incoming to the right.
 """
 
 from __future__ import annotations
@@ -38,9 +37,9 @@ if TYPE_CHECKING:
     from matplotlib.axes import Axes
     from matplotlib.figure import Figure
 
-#: Nodes on a side of the flows; beyond, datacenters, or the largest and "others".
+#: Most nodes on each side of the flows. More are grouped.
 FLOWS_MAX = 16
-#: Bars of nodes; of more, the largest.
+#: Most bars. If there are more nodes, the largest are shown.
 BARS_MAX = 36
 #: Inner and outer radii: old ring, what moves, new ring.
 _OLD_BAND, _MOVED_BAND, _NEW_BAND = (0.60, 0.72), (0.745, 0.855), (0.88, 1.0)
@@ -61,7 +60,7 @@ def save_movement(movement: Movement, path: str) -> None:
 
 
 def movement_figure(movement: Movement) -> Figure:
-    """The picture of a movement, of one in which nothing moves as well."""
+    """Draw a movement, which may be empty."""
     from matplotlib.figure import Figure
 
     loads = [
@@ -131,7 +130,7 @@ def _draw_circles(axes: Axes, movement: Movement, colours: Sequence[Colour]) -> 
 
 
 def _paint_moved(image: Any, movement: Movement, palette: Any) -> None:
-    """The pieces that move, each in the colour of whoever gets it, on a pale ground."""
+    """Paint the moved pieces in their targets' colours, on a pale background."""
     starts = movement.piece_starts.astype(np.float64) / 2.0**64
     ends = movement.piece_ends.astype(np.float64) / 2.0**64
     takers = np.full(len(starts), -1, dtype=np.int64)
@@ -148,7 +147,7 @@ def _paint_moved(image: Any, movement: Movement, palette: Any) -> None:
     ground[1::2] = np.where(whose[:, np.newaxis] >= 0, palette[whose], _OTHERS)
     _paint(image, _MOVED_BAND, bounds, ground)
     if 0 < len(begins) < 400 and (finishes - begins).sum() < 0.2:
-        # Few thin arcs would be pale: each is made as wide as the eye can see.
+        # Widen a few thin arcs, so that they are visible.
         wide = _visible(begins, finishes)
         middles = (wide[1:-1:2] + wide[2:-1:2]) / 2
         at = np.clip(np.searchsorted(begins, middles, side="right") - 1, 0, len(begins) - 1)
@@ -163,7 +162,7 @@ def _paint_moved(image: Any, movement: Movement, palette: Any) -> None:
 def _flow_groups(
     movement: Movement, colours: Sequence[Colour]
 ) -> tuple[dict[tuple[str, str], int], dict[str, Colour], str]:
-    """What flows between groups, each group's colour, and what a group is."""
+    """The flows between groups, each group's colour, and the kind of the groups."""
     givers = [name for name, out in zip(movement.names, movement.outgoing, strict=True) if out]
     takers = [
         name for name, coming in zip(movement.names, movement.incoming, strict=True) if coming

@@ -1,12 +1,12 @@
-"""Raft and Multi-Paxos, asked the same questions: what `ringleader compare consensus` measures.
+"""The measurements of `ringleader compare consensus`, the same for Raft and Multi-Paxos.
 
-    algorithms      the contestants; the geometries and the quorums that they are asked about
+    algorithms      the algorithms, geometries and quorums to compare
     group           a group in virtual time: the simulator's clock, network and disks, counted
     loop            a group in one process and in real time, with nothing around the cores
     lines           lines of code, counted in the sources that are installed
-    measures        the questions, and what an answer is made of
-    verdicts        which, when: sentences that follow from the answers
+    measures        the measurements and their results
+    verdicts        conclusions from the results
 
-Both cores run under the same driver, on the same disks and links, from the same seeds; whatever
-differs in the results is theirs.  Nothing here checks them: that is for `ringleader.sim.cluster`.
+Both cores use the same driver, disks, links and seeds, so all differences come from the cores.
+Correctness is checked elsewhere, by `ringleader.sim.cluster`.
 """

@@ -1,4 +1,4 @@
-"""The contestants, where their nodes may stand, and which quorums they may use there."""
+"""The algorithms, geometries and quorums to compare."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def paxos() -> Algorithm:
 
 
 def algorithms() -> tuple[Algorithm, ...]:
-    """Those that are compared, in the order of the tables."""
+    """The compared algorithms, in the order of the tables."""
     return raft(), paxos()
 
 
@@ -75,8 +75,8 @@ MakeSystem = Callable[[Mapping[NodeId, str], bool], QuorumSystem]
 
 @dataclass(frozen=True)
 class Arrangement:
-    """Which quorums commit and which elect.  `make` raises `QuorumError` where the algorithm may
-    not use it."""
+    """Replication and election quorums. `make` raises `QuorumError` if the algorithm cannot use
+    them."""
 
     name: str
     make: MakeSystem
@@ -111,7 +111,7 @@ def _grid(dcs: Mapping[NodeId, str], owned: bool) -> QuorumSystem:
     return Flexible.by_grid(rows, owned_ballots=owned)
 
 
-#: Raft elects by a row and a column, for rows do not meet.
+#: Raft elects with a row and a column, because rows do not intersect.
 GRID = Arrangement("a datacenter commits, one node of each elects", _grid)
 
 
@@ -126,8 +126,8 @@ def nodes_of(dcs: Mapping[NodeId, str]) -> dict[str, list[NodeId]]:
 def losses_survived(
     groups: Sequence[Sequence[NodeId]], still_works: Callable[[frozenset[NodeId]], bool]
 ) -> int:
-    """The largest n so that it `still_works` with the nodes that are left, whichever n of the
-    groups are lost; -1 when it does not even with all of them."""
+    """The largest n such that `still_works` holds after the loss of any n groups, or -1 if it never
+    holds."""
     every = frozenset(node for group in groups for node in group)
     for count in range(len(groups) + 1):
         for lost in combinations(groups, count):
@@ -137,12 +137,12 @@ def losses_survived(
 
 
 def floor_us(system: QuorumSystem, leader: NodeId, rtt_us: Mapping[NodeId, int]) -> int:
-    """No commit can be faster: the round trip from `leader` to the farthest member of the quorum
-    that is nearest, with no jitter, no disk, and no time to think."""
+    """The lowest possible commit latency: the round trip from `leader` to the farthest member of
+    the nearest quorum, without jitter, disk or CPU time."""
     for reach_us in sorted({0, *rtt_us.values()}):
         if system.has_quorum([leader, *(node for node in rtt_us if rtt_us[node] <= reach_us)]):
             return reach_us
-    raise SettingError(f"all voters together are no quorum of {system!r}")
+    raise SettingError(f"all voters together are not a quorum of {system!r}")
 
 
 # --- geometries ---------------------------------------------------------------------------------
@@ -150,8 +150,8 @@ def floor_us(system: QuorumSystem, leader: NodeId, rtt_us: Mapping[NodeId, int])
 
 @dataclass(frozen=True)
 class Geometry:
-    """Nodes in datacenters, one of which leads (the client is in its datacenter), and the quorums
-    that are tried there."""
+    """Nodes in datacenters, their leader, and the quorums to try. The client is in the leader's
+    datacenter."""
 
     name: str
     words: str
@@ -166,7 +166,7 @@ class Geometry:
 
     @property
     def rtt_us(self) -> dict[NodeId, int]:
-        """From the leader to each other node, without jitter."""
+        """Round trips from the leader to each other node, without jitter."""
         profile = self.profile
         home = self.dcs[self.leader]
         found: dict[NodeId, int] = {}
@@ -225,7 +225,7 @@ GEOMETRIES: tuple[Geometry, ...] = (
 def geometry(name: str) -> Geometry:
     """
     Raises:
-        SettingError: there is none of this name.
+        SettingError: no geometry has this name.
     """
     for found in GEOMETRIES:
         if found.name == name:

@@ -1,7 +1,7 @@
-"""A group in virtual time, counted: drivers over the simulator's clock, network and disks.
+"""A group on the simulator's clock, network and disks, with counters.
 
-Unlike `ringleader.sim.cluster` it draws no settings, checks nothing, and restarts nobody: what is
-measured here is the same from run to run but for the seed.
+Unlike `ringleader.sim.cluster`, it draws no settings, checks no invariants and restarts no nodes.
+Runs differ only by their seed.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from ringleader.storage.record import LogIdentity
 from ringleader.storage.wal import GroupStorage
 
 COMMAND_BYTES = 64
-#: What should happen is waited for so long.
+#: Default timeout of `run_until`.
 PATIENCE_US = 60 * SECOND
 
 
@@ -35,7 +35,7 @@ def command(number: int) -> bytes:
 
 
 class _Machine:
-    """Applies nothing: what state machines cost is not asked."""
+    """Applies nothing, since state machines are not measured."""
 
     def apply(self, entries: Entries) -> Sequence[Any]:
         return range(len(entries))
@@ -48,9 +48,9 @@ class _Machine:
 
 
 class Tally:
-    """What was sent, and made durable, by all nodes together.
+    """Messages and syncs of all nodes together.
 
-    entries     those in messages, counted once for each message that has them.
+    entries     entries sent, counted once for each message that has them.
     """
 
     __slots__ = ("entries", "kinds", "syncs", "wire_bytes")
@@ -89,7 +89,7 @@ class _Transport:
 
 
 class Node:
-    """One node, in its only life."""
+    """A node that never restarts."""
 
     __slots__ = ("core", "dc", "disk", "driver", "group", "id", "ticker", "up")
 
@@ -129,7 +129,7 @@ class Node:
             watch(self, message)
 
     def crash(self) -> None:
-        """For good."""
+        """Stop the node permanently."""
         self.up = False
         self.group.network.detach(self.id)
         if self.ticker is not None:
@@ -142,19 +142,19 @@ class Group:
 
     Args:
         algorithm, arrangement, profile: see `ringleader.sim.comparison.algorithms`.
-        leader: who leads.
-        seed: everything that is random comes from it.
-        ticking: time passes for the cores; else there are no heartbeats and no timeouts.
-        weighs: messages are encoded, to count their bytes.
-        faults: what happens to messages, once there is a leader.
-        settings: of the cores, besides those of the profile.
+        leader: the node to elect.
+        seed: the source of all randomness.
+        ticking: tick the cores. Otherwise there are no heartbeats or timeouts.
+        weighs: encode messages, to count their bytes.
+        faults: network faults, which begin after the election.
+        settings: settings of the cores, in addition to the profile's.
 
     Attributes:
         watch: called instead of `driver.receive` for each message, which it has to call.
 
     Raises:
         QuorumError: the algorithm may not use this arrangement.
-        SettingError: nobody could be made to lead.
+        SettingError: the election failed.
     """
 
     def __init__(
@@ -195,7 +195,7 @@ class Group:
             self.network.set_faults(faults)
 
     def _elect(self) -> None:
-        """The leader that is wanted leads, and has committed."""
+        """Elect the chosen leader, and commit one command."""
         leader = self.leader
         leader.core.campaign()
         leader.driver.pump()
@@ -204,27 +204,27 @@ class Group:
 
     @property
     def syncs(self) -> int:
-        """Of all disks."""
+        """Syncs of all disks."""
         return sum(node.disk.syncs for node in self.nodes.values())
 
     def run_until(
         self, is_done: Callable[[], bool], what: str, patience_us: int = PATIENCE_US
     ) -> None:
-        """Let time pass until `what` holds.
+        """Run until `is_done()`. `what` describes the condition in errors.
 
         Raises:
-            SettingError: it does not happen.
+            SettingError: it timed out.
         """
         clock = self.clock
         end_us = clock.now_us + patience_us
         while not is_done():
             if not clock.step() or clock.now_us > end_us:
                 raise SettingError(
-                    f"{self.algorithm.title} on {self.profile.name}: it never happens that {what}"
+                    f"{self.algorithm.title} on {self.profile.name}: timed out waiting until {what}"
                 )
 
     def commit_one(self, node: Node) -> None:
-        """A command is committed, and applied at `node`, which leads."""
+        """Commit a command, and wait until the leader `node` has applied it."""
         outcomes: list[Outcome] = []
         node.driver.propose([command(0)], outcomes.append)
         self.run_until(lambda: bool(outcomes), "a command is committed")
@@ -232,15 +232,15 @@ class Group:
             raise SettingError(f"{node.core!r} does not commit: {outcomes[0]!r}")
 
     def settle(self, us: int) -> None:
-        """Let so much time pass."""
+        """Run for `us` microseconds."""
         self.clock.run(self.clock.now_us + us)
 
 
 class Clients:
-    """`clients` in the leader's datacenter, each with a batch of commands under way at a time,
-    until `count` commands are committed.
+    """Clients in the leader's datacenter. Each keeps one batch in flight, until `count` commands
+    are committed.
 
-    latencies_us    of each batch, from its proposal to its being applied at the leader.
+    latencies_us    time of each batch, from its proposal until the leader applies it.
     """
 
     def __init__(self, group: Group, *, clients: int, batch: int, count: int) -> None:
@@ -270,7 +270,7 @@ class Clients:
 
         def done(outcome: Outcome) -> None:
             if outcome.kind != "applied":
-                raise SettingError(f"a command of a client in no trouble is {outcome.kind}")
+                raise SettingError(f"a command ended as {outcome.kind} in a run without faults")
             self.latencies_us.append(clock.now_us - asked_us)
             self._ask()
 

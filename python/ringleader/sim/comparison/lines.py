@@ -1,4 +1,4 @@
-"""Lines of code, as they are installed: what is neither blank, nor comment, nor docstring."""
+"""Counts installed lines of code, without blank lines, comments and docstrings."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _NO_CODE = frozenset(
     }
 )
 
-#: What it is for -> the modules that do it, in Raft and in Multi-Paxos.
+#: Each part, with its modules in Raft and in Multi-Paxos.
 PARTS: tuple[tuple[str, tuple[str, ...], tuple[str, ...]], ...] = (
     ("the algorithm", ("core",), ("core", "ballot")),
     ("what a leader knows of a peer", ("progress",), ("progress",)),
@@ -28,7 +28,7 @@ PARTS: tuple[tuple[str, tuple[str, ...], tuple[str, ...]], ...] = (
     ("messages as bytes", ("wire",), ("wire",)),
     ("settings, status", ("config", "status"), ("config", "status")),
 )
-#: What both are made of.
+#: Modules that both use.
 SHARED = ("core", "progress", "message", "wire", "config", "status", "constants")
 
 
@@ -52,7 +52,7 @@ def code_lines(source: str) -> int:
 
 
 def module_lines(package: str, module: str) -> int:
-    """Of `package.module`, as it is installed: its source lies beside what is compiled of it."""
+    """Count the lines of `package.module`. Its source is installed beside the compiled form."""
     spec = find_spec(package)
     assert spec is not None
     assert spec.submodule_search_locations

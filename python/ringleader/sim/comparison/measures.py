@@ -1,7 +1,7 @@
-"""The questions, and what an answer is made of.
+"""The measurements and their results.
 
-Everything but `throughput` happens in virtual time and is a function of the seed: the same on every
-machine.  Times are in the unit that their names end with.
+All but `throughput` run in virtual time and depend only on the seed, not on the machine. Names of
+times end with their unit.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ PERCENTILES = (*range(101),)
 
 
 def percentile(ordered: Sequence[float], percent: float) -> float:
-    """Of ascending values; between two of them, linear."""
+    """A percentile of ascending values, with linear interpolation."""
     at = (len(ordered) - 1) * percent / 100
     low = int(at)
     high = min(low + 1, len(ordered) - 1)
@@ -72,11 +72,10 @@ WORKLOADS = (
 
 @dataclass(frozen=True)
 class Cost:
-    """Of one committed command, in a group without faults; all nodes together.
+    """The cost of one committed command, summed over all nodes, without faults.
 
-    Heartbeats are left out: they cost the same whatever is committed, `heartbeats_per_s`.
-    `kinds`: of the messages, how many are of which kind.  `wire_bytes` are those of the messages
-    as they are encoded, of a command of `group.COMMAND_BYTES`.
+    Heartbeats do not depend on commits, and count separately in `heartbeats_per_s`. `kinds` counts
+    messages by kind. `wire_bytes` is their encoded size for a command of `group.COMMAND_BYTES`.
     """
 
     algorithm: str
@@ -126,14 +125,14 @@ def cost(algorithm: Algorithm, nodes: int, workload: Workload, commits: int) -> 
 
 @dataclass(frozen=True)
 class Quorums:
-    """What an arrangement means in a geometry.
+    """The latency floor and fault tolerance of an arrangement in a geometry.
 
     floor_us                see `algorithms.floor_us`.
-    followers_spared        so many nodes, whichever they are, may be lost while the leader lives,
-                            and writes go on.
-    nodes_spared            so many, the leader among them, and the group comes back with all that
-                            was committed.
-    dcs_spared              so many whole datacenters.
+    followers_spared        number of lost followers that writes always survive, as long as
+                            the leader is up.
+    nodes_spared            number of lost nodes, the leader included, from which the group
+                            always recovers with all commits.
+    dcs_spared              the same for whole datacenters.
     """
 
     floor_us: int
@@ -161,9 +160,9 @@ def quorums(geometry: Geometry, system: QuorumSystem) -> Quorums:
 
 @dataclass(frozen=True)
 class Latency:
-    """From a proposal to its being applied at the leader, one client.
+    """Time from a proposal until the leader applies it, with one client.
 
-    `refused`: why the algorithm may not use these quorums; then the rest says nothing.
+    If the algorithm cannot use these quorums, `refused` has the reason, and there are no figures.
     """
 
     algorithm: str
@@ -203,17 +202,17 @@ def latency(
     )
 
 
-# --- how long a lost leader is missed -----------------------------------------------------------
+# --- recovery from a lost leader ----------------------------------------------------------------
 
 
 @dataclass(frozen=True)
 class Recovery:
-    """From the crash of the leader to the next commit, seed by seed, and where the time goes.
+    """Time from the leader's crash to the next commit, for each seed, and its parts.
 
-    noticed_us      until somebody stands for election.
+    noticed_us      until a node campaigns.
     elected_us      from there to a leader, whose first command is the next commit.
     committed_us    from there until that is applied.
-    candidacies     how many stood for election on the way, each in a term or ballot.
+    candidacies     number of campaigns, by node and term or ballot.
     """
 
     algorithm: str
@@ -249,7 +248,7 @@ def _recover(
     group = Group(algorithm, arrangement, geometry.profile, leader=geometry.leader, seed=seed)
     profile, clock = geometry.profile, group.clock
     heartbeat_us = profile.heartbeat_ticks * profile.tick_us
-    # At any time between two heartbeats, with commands under way.
+    # Crash at a random time between heartbeats, with a command in flight.
     group.settle(SECOND + Random(f"{seed}:crash").randrange(4 * heartbeat_us))
     group.leader.driver.propose([command(1)], lambda outcome: None)
     group.settle(Random(f"{seed}:under way").randrange(profile.rtt_max_us))
@@ -315,13 +314,13 @@ GAP_CASES = (
 
 @dataclass(frozen=True)
 class Gaps:
-    """What comes to a follower before what it follows.
+    """Entries that reach a follower out of order.
 
-    early           entries that came before one that they follow, per thousand commands.
-    kept            of these, how many the follower accepted all the same.
-    sent            entries sent to each follower for each command: 1 is what has to be.
-    wait_ms         of an entry that came early: until all before it was there (p50, p99).
-    latency_ms      of a command, from its proposal to its being applied at the leader (p50, p99).
+    early           entries that arrived before an earlier entry, per thousand commands.
+    kept            the fraction of these that the follower accepted.
+    sent            entries sent to each follower for each command: 1 is the minimum.
+    wait_ms         time until the gap before an early entry was closed (p50, p99).
+    latency_ms      time from a proposal until the leader applies it (p50, p99).
     """
 
     algorithm: str
@@ -335,7 +334,7 @@ class Gaps:
 
 
 class _GapWatch:
-    """Looks at what comes in at each follower."""
+    """Watches the messages that each follower receives."""
 
     def __init__(self, group: Group) -> None:
         self.group = group
@@ -365,7 +364,7 @@ class _GapWatch:
 
 
 def _held(core: Any, first: int, last: int) -> int:
-    """How many of these entries `core` holds, behind its log or aside."""
+    """How many of these entries `core` holds, in its log or aside."""
     held = set(range(first, min(last, core.log.last) + 1))
     for block in getattr(core, "aside", ()):
         held |= set(range(max(first, block.first), min(last, block.last) + 1))
@@ -434,8 +433,8 @@ def _two(values_us: Sequence[int]) -> tuple[float, float]:
 
 @dataclass(frozen=True)
 class Throughput:
-    """Cores alone in one process and in real time: nanoseconds a proposal takes until every node
-    has applied it.  `ratio`: to Raft, the median over the rounds; 1 for Raft itself."""
+    """Real nanoseconds until every node has applied a proposal, for bare cores in one process.
+    `ratio` is relative to Raft: the median over the rounds."""
 
     algorithm: str
     nodes: int
@@ -452,7 +451,7 @@ BATCHES = (1, 10, 100, 1000)
 def throughput(
     contestants: Sequence[Algorithm], nodes: int, batch: int, rounds: int, turn_ns: int
 ) -> list[Throughput]:
-    """The first contestant is what the others are divided by."""
+    """Ratios are relative to the first contestant."""
     times = race(contestants, nodes, batch, rounds=rounds, turn_ns=turn_ns)
     rows = []
     for algorithm, own in zip(contestants, times, strict=True):
@@ -490,7 +489,7 @@ def _own_lines() -> list[Lines]:
     ]
 
 
-# --- all of it ----------------------------------------------------------------------------------
+# --- the whole comparison -----------------------------------------------------------------------
 
 
 @dataclass(frozen=True)
@@ -512,7 +511,7 @@ QUICK = Effort(
 
 @dataclass
 class Comparison:
-    """All answers.  `compiled`: the cores were; else `throughput` is that of plain Python."""
+    """All results. Unless `compiled`, the throughput is that of plain Python."""
 
     quick: bool
     seed: int
@@ -526,10 +525,10 @@ class Comparison:
 
     @classmethod
     def from_dict(cls, data: Mapping[str, Any]) -> Comparison:
-        """What `dataclasses.asdict` made, and JSON has carried.
+        """Load the result of `dataclasses.asdict`, also from JSON.
 
         Raises:
-            FormatError: it is not that.
+            FormatError: `data` has another form.
         """
         kinds: dict[str, Callable[..., Any]] = {
             "costs": Cost,
@@ -544,7 +543,7 @@ class Comparison:
             for name, kind in kinds.items():
                 values[name] = [kind(**row) for row in data[name]]
         except (KeyError, TypeError, ValueError) as error:
-            raise FormatError(f"no comparison of consensus algorithms: {error!r}") from error
+            raise FormatError(f"not a comparison of consensus algorithms: {error!r}") from error
         return cls(**values)
 
 
@@ -557,7 +556,7 @@ def _gaps_from(wait_ms: Sequence[float], latency_ms: Sequence[float], **rest: An
     return Gaps(wait_ms=(wait_50, wait_99), latency_ms=(latency_50, latency_99), **rest)
 
 
-#: What is about to be measured, for whoever waits: done so far, of how many, words.
+#: Progress callback: steps done, total steps, and the name of the next step.
 Tell = Callable[[int, int, str], object]
 
 
@@ -569,7 +568,7 @@ def compare(
     contestants: Sequence[Algorithm] | None = None,
     tell: Tell = lambda done, total, words: None,
 ) -> Comparison:
-    """Ask everything."""
+    """Run all measurements."""
     chosen = tuple(contestants) if contestants is not None else algorithms()
     result = Comparison(quick=quick, seed=seed, compiled=not kernels.PURE)
     steps = list(_steps(result, effort, chosen))

@@ -1,7 +1,6 @@
-"""Which, when: sentences that follow from what was measured.
+"""Conclusions from the measurements, as sentences.
 
-Every sentence is chosen by the figures that it names, so that a run on another machine, or of
-another version, may come to another one.
+The figures select each sentence, so another machine or version may give other conclusions.
 """
 
 from __future__ import annotations
@@ -21,11 +20,11 @@ from ringleader.sim.comparison.measures import (
 
 #: Display name of each algorithm.
 TITLES = {"raft": "Raft", "paxos": "Multi-Paxos"}
-#: What differs by less is called the same.
+#: Smaller relative differences count as equal.
 SAME = 0.1
-#: Quorums that make a commit so much faster are said to help.
+#: Quorums help if they speed up a commit by this factor.
 HELPS = 1.5
-#: How much slower than Raft's Multi-Paxos may be in process.
+#: Acceptable ratio of Multi-Paxos's time in process to Raft's.
 THROUGHPUT_MAX = 1.2
 
 
@@ -42,10 +41,10 @@ def verdicts(found: Comparison) -> list[Verdict]:
         Verdict("How long does it take?", _latency(found)),
         Verdict("Where do flexible quorums help?", _flexible(found)),
         Verdict("What may only Paxos do?", _owned(found)),
-        Verdict("What is the loss of a leader?", _recovery(found)),
-        Verdict("What do gaps in the log matter?", _gaps(found)),
+        Verdict("How long does a failover take?", _recovery(found)),
+        Verdict("How do gaps in the log matter?", _gaps(found)),
         Verdict("What does the core cost?", _throughput(found)),
-        Verdict("How much is there to read?", _lines(found)),
+        Verdict("How much code is there?", _lines(found)),
     ]
 
 
@@ -63,7 +62,7 @@ def find_latency(
 
 
 def find_recovery(found: Comparison, like: Latency) -> Recovery:
-    """Of the same algorithm with the same quorums in the same place."""
+    """The recovery with the same algorithm, geometry and quorums."""
     for row in found.recoveries:
         if (row.algorithm, row.geometry, row.quorums) == (
             like.algorithm,
@@ -80,17 +79,17 @@ def gain(found: Comparison, row: Latency) -> float:
 
 
 def ms(us: float) -> str:
-    """Microseconds, as people read them: with three digits."""
+    """Format microseconds as ms or s, with three digits."""
     return f"{us / 1000:.3g} ms" if us < 1e6 else f"{us / 1e6:.2f} s"
 
 
 def number(value: float) -> str:
-    """With three digits that matter."""
+    """Format a number with three significant digits."""
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
 def times_as(value: float) -> str:
-    """A factor, as people read them."""
+    """Format a factor: `1.25x`."""
     return f"{value:.2f}x" if value < 10 else f"{value:.0f}x"
 
 
@@ -110,7 +109,7 @@ def _cost(found: Comparison) -> str:
     else:
         worst = max(pairs, key=lambda pair: abs(pair[1].messages / pair[0].messages - 1))
         first = (
-            f"Not quite the same: most apart with {worst[0].nodes} nodes, "
+            f"Not quite the same: they differ most with {worst[0].nodes} nodes, "
             f"{worst[0].workload}: {worst[0].messages:.3g} messages in Raft, "
             f"{worst[1].messages:.3g} in Multi-Paxos."
         )
@@ -118,7 +117,7 @@ def _cost(found: Comparison) -> str:
         f"{first} With 3 nodes and one client {raft.messages:.3g} and {paxos.messages:.3g} "
         f"messages, {raft.wire_bytes:.0f} and {paxos.wire_bytes:.0f} bytes, {raft.syncs:.2g} and "
         f"{paxos.syncs:.2g} syncs; {lean.messages:.3g} messages when followers hear of a commit "
-        "with the next entries. What saves messages and syncs is batching, not the algorithm."
+        "with the next entries. Batching saves messages and syncs, not the algorithm."
     )
 
 
@@ -167,12 +166,12 @@ def _flexible(found: Comparison) -> str:
             f"(p50 against majority Raft): {told(helped)}."
         )
     if idle:
-        parts.append(f"They do not help, or little, where it does not: {told(idle)}.")
+        parts.append(f"Elsewhere they help little or not at all: {told(idle)}.")
     fragile = [row for _, row in helped if row.system is not None and row.system.dcs_spared == 0]
     if fragile:
         parts.append(
             f"The price: in {len(fragile)} of the {len(helped)} that help, the loss of one "
-            "datacenter stops the group, and may take what was committed with it."
+            "datacenter stops the group, and may lose committed entries."
         )
     return " ".join(parts)
 
@@ -180,7 +179,7 @@ def _flexible(found: Comparison) -> str:
 def _owned(found: Comparison) -> str:
     refused = [row for row in found.latencies if row.refused]
     if not refused:
-        return "Nothing that was asked here: Raft may use every quorum system that was tried."
+        return "Nothing here: Raft can use every quorum system that was tried."
     told = []
     for row in refused:
         other = find_latency(found, "paxos", row.geometry, row.quorums)
@@ -192,18 +191,18 @@ def _owned(found: Comparison) -> str:
             f"({ms(median(find_recovery(found, usual).total_us))})"
         )
     return (
-        "Its ballots belong to one proposer each, so that two election quorums need not meet. "
-        f"Refused to Raft for that: {'; '.join(told)}."
+        "Each ballot has one proposer, so election quorums need not intersect. Raft cannot use "
+        f"these: {'; '.join(told)}."
     )
 
 
 def tail_us(row: Recovery) -> float:
-    """What one recovery in twenty takes longer than."""
+    """The p95 of the recovery time."""
     return percentile(sorted(row.total_us), 95)
 
 
 def recovery_pairs(found: Comparison) -> list[tuple[Recovery, Recovery]]:
-    """Raft's and that of Multi-Paxos, wherever both may use the quorums."""
+    """The recoveries of Raft and Multi-Paxos, for all quorums that both can use."""
     pairs = []
     for row in found.latencies:
         if row.algorithm == "raft" and not row.refused:
@@ -213,7 +212,7 @@ def recovery_pairs(found: Comparison) -> list[tuple[Recovery, Recovery]]:
 
 
 def sooner(found: Comparison) -> int:
-    """In how many places Multi-Paxos is the sooner one time in twenty."""
+    """The number of cases in which Multi-Paxos recovers faster at p95."""
     return sum(tail_us(paxos) < (1 - SAME) * tail_us(raft) for raft, paxos in recovery_pairs(found))
 
 
@@ -221,17 +220,17 @@ def _recovery(found: Comparison) -> str:
     pairs = recovery_pairs(found)
     raft, paxos = pairs[0]
     text = (
-        f"Half of the time, {ms(median(raft.total_us))} without commits in {raft.geometry} with "
-        f"Raft and {ms(median(paxos.total_us))} with Multi-Paxos; nearly all of it is the timeout "
-        "after which a leader is missed, which is a setting."
+        f"At p50 in {raft.geometry}, {ms(median(raft.total_us))} with Raft and "
+        f"{ms(median(paxos.total_us))} with Multi-Paxos. Nearly all of it is the election timeout, "
+        "which is a setting."
     )
     raft, paxos = max(pairs, key=lambda pair: abs(tail_us(pair[1]) / tail_us(pair[0]) - 1))
     text += (
-        f" One time in twenty, most apart in {raft.geometry}, {raft.quorums}: "
-        f"{ms(tail_us(raft))} and more with Raft, {ms(tail_us(paxos))} with Multi-Paxos, which is "
-        f"the sooner in {sooner(found)} of {len(pairs)} places. "
+        f" At p95 they differ most in {raft.geometry}, {raft.quorums}: "
+        f"{ms(tail_us(raft))} with Raft, {ms(tail_us(paxos))} with Multi-Paxos, which is "
+        f"faster in {sooner(found)} of {len(pairs)} cases. "
         f"{_rivals(raft, 'Raft', 'rivals split the votes of a term, and wait for another timeout')}"
-        f" {_rivals(paxos, 'Multi-Paxos', 'the higher ballot goes on')}"
+        f" {_rivals(paxos, 'Multi-Paxos', 'the higher ballot wins')}"
     )
     paid = []
     for row in found.latencies:
@@ -249,7 +248,7 @@ def _recovery(found: Comparison) -> str:
 
 
 def _rivals(row: Recovery, title: str, rule: str) -> str:
-    """What several candidates do to a recovery."""
+    """Describe how competing candidates affect a recovery."""
     alone: list[int] = []
     rivalled: list[int] = []
     for total_us, candidacies in zip(row.total_us, row.candidacies, strict=True):
@@ -273,10 +272,9 @@ def _gaps(found: Comparison) -> str:
             f"{paxos.latency_ms[1]:.3g} ms"
         )
     return (
-        "Raft's log has none: what comes too early is refused, at once, and sent again with all "
-        "that follows. Multi-Paxos accepts it, and its leader sends again what a later round shows "
-        f"to be missing. {'; '.join(parts)}. Both apply in order, so that what stands behind a gap "
-        "waits for it in either."
+        "Raft's log has none: an early entry is rejected at once, and resent with all later ones. "
+        "Multi-Paxos accepts it, and resends only entries that a later round shows to be missing. "
+        f"{'; '.join(parts)}. Both apply in order, so entries after a gap wait."
     )
 
 
@@ -317,7 +315,7 @@ def _which(found: Comparison) -> str:
     if equal:
         parts.append(
             "With majorities take either: the network decides, not the algorithm. "
-            f"{shorter} has {1 - few / many:.0%} less to read."
+            f"{shorter} has {1 - few / many:.0%} less code."
         )
     else:
         parts.append("With majorities take the one that is faster where you are.")
@@ -334,8 +332,8 @@ def _which(found: Comparison) -> str:
     pairs = recovery_pairs(found)
     if 2 * sooner(found) > len(pairs):
         parts.append(
-            "Where a lost leader must be replaced soon even when several nodes stand up at once, "
-            f"Multi-Paxos: sooner one time in twenty in {sooner(found)} of {len(pairs)} places."
+            "For fast failover despite competing candidates, take Multi-Paxos: it is faster at "
+            f"p95 in {sooner(found)} of {len(pairs)} cases."
         )
     shared = [
         row
@@ -347,12 +345,9 @@ def _which(found: Comparison) -> str:
     ]
     if shared:
         parts.append(
-            "For fast writes across datacenters choose the quorums first: Raft may use those of "
-            f"{len(shared)} of the cases here that help, too."
+            "For fast writes across datacenters, choose the quorums first: Raft can also use "
+            f"{len(shared)} of those that help here."
         )
     if any(row.refused for row in found.latencies):
-        parts.append(
-            "Only where elections shall need fewer nodes than a majority does it have to be "
-            "Multi-Paxos."
-        )
+        parts.append("Only election quorums smaller than a majority require Multi-Paxos.")
     return " ".join(parts)
