@@ -292,7 +292,7 @@ def test_a_byte_order_mark_is_no_part_of_the_first_key(run: Run, key_type: str) 
 def test_bytes_that_are_no_text(run: Run, refused: Refused) -> None:
     Path("k.txt").write_bytes(b"ok\n\xff\n")
     args = ["assign", "k.txt", "--nodes", NODES, "-o", "o.parquet"]
-    assert "k.txt: line 2 is not UTF-8" in refused(*args)
+    assert "k.txt: line 2 is not valid UTF-8" in refused(*args)
     assert run(*args, "--key-type", "bytes").exit_code == 0
     assert table_of("o.parquet").column("key").to_pylist() == [b"ok", b"\xff"]
 
@@ -412,7 +412,7 @@ def test_a_node_without_a_name(text: str) -> None:
         (["-", "--ring", "none.toml"], "none.toml: No such file"),
         (["-", "--nodes", "a,a"], "'a' is given twice"),
         (["-", "--nodes", "a=-1"], "weight of node 'a' is -1"),
-        (["-", "--nodes", "a=zwei"], "'zwei', which is not a number"),
+        (["-", "--nodes", "a=zwei"], "'zwei' is not a number"),
         (["-", "--nodes", "a=0"], "positive weight"),
         (["-", "--nodes", "a,b", "--replicas", "3"], "3"),
         (["-", "--nodes", "a,b", "--replicas", "0"], "0 is not in the range"),
@@ -422,8 +422,8 @@ def test_a_node_without_a_name(text: str) -> None:
         (["-", "--nodes", "a", "--hash", "md4"], "md4"),
         (["-", "--nodes", "a", "--threads", "0"], "0 is not in the range"),
         (["-", "--nodes", "a", "--column", "id"], "text files have no columns"),
-        (["-", "--nodes", "a", "-o", "o.xml"], "'.xml' is not one of .csv, .parquet, .arrow"),
-        (["-", "--nodes", "a", "-o", "there.csv"], "there.csv exists already; --force"),
+        (["-", "--nodes", "a", "-o", "o.xml"], "'.xml': use .csv, .parquet, .arrow"),
+        (["-", "--nodes", "a", "-o", "there.csv"], "there.csv exists; use --force"),
         (["-", "--nodes", "a", "-o", "folder.csv", "--force"], "folder.csv: is a directory"),
         (["-", "--nodes", "a", "-o", "no/such/o.csv"], "no/such/o.csv: No such file"),
         (["there.csv", "--nodes", "a", "-o", "there.csv", "--force"], "is also the input file"),
@@ -433,14 +433,14 @@ def test_a_node_without_a_name(text: str) -> None:
         (["none.parquet", "--nodes", "a", "-o", "o.csv"], "none.parquet: "),
         (["none.arrow", "--nodes", "a", "-o", "o.csv"], "none.arrow: No such file"),
         (["none.xlsx", "--nodes", "a"], "none.xlsx: No such file"),
-        (["odd.xlsx", "--nodes", "a"], "'.xlsx' is not one of .txt, .csv, .parquet, .arrow"),
+        (["odd.xlsx", "--nodes", "a"], "'.xlsx': use .txt, .csv, .parquet, .arrow"),
         (["folder.csv", "--nodes", "a", "-o", "o.csv"], "folder.csv: Is a directory"),
-        (["there.csv", "--nodes", "a", "--column", "x"], "no column 'x'; there are 'p', 'q'"),
-        (["there.csv", "--nodes", "a"], "which of its 2 columns"),
+        (["there.csv", "--nodes", "a", "--column", "x"], "no column 'x'; the columns are 'p', 'q'"),
+        (["there.csv", "--nodes", "a"], "one of the 2 columns"),
         (["there.csv", "--nodes", "a", "--column", "q", "--node-column", "q"], None),
-        (["t.parquet", "--nodes", "a"], "which of its 2 columns holds the keys? Choose"),
-        (["t.parquet", "--nodes", "a", "--column", "x"], "there are 'other', 'id'"),
-        (["t.arrow", "--nodes", "a", "--column", "x"], "there are 'other', 'id'"),
+        (["t.parquet", "--nodes", "a"], "choose one of the 2 columns with --column"),
+        (["t.parquet", "--nodes", "a", "--column", "x"], "the columns are 'other', 'id'"),
+        (["t.arrow", "--nodes", "a", "--column", "x"], "the columns are 'other', 'id'"),
         (
             ["t.parquet", "--nodes", "a", "--column", "id", "--key-type", "int"],
             "leave out --key-type",
@@ -513,18 +513,18 @@ def test_a_null_in_a_dictionary_names_its_row(refused: Refused) -> None:
 @pytest.mark.parametrize(
     ("key_type", "cell", "words"),
     [
-        ("int", "12x", "line 4 is '12x', is not an integer"),
-        ("int", "0x1F", "line 4 is '0x1F', is not an integer"),
+        ("int", "12x", "line 4: '12x' is not an integer"),
+        ("int", "0x1F", "line 4: '0x1F' is not an integer"),
         ("int", " 5", "is not an integer"),
         ("int", "+5", "is not an integer"),
         ("int", "1_0", "is not an integer"),
         ("int", "٣", "is not an integer"),
         ("int", "\udcff", "is not an integer"),
-        ("int", "", "line 4 is '', is not an integer"),
-        ("int", str(2**63), "line 4 is outside"),
-        ("int", "9" * 5000, "line 4 is outside"),
-        ("uint", "-1", "line 4 is outside 0 ..."),
-        ("uint", str(2**64), "line 4 is outside"),
+        ("int", "", "line 4: '' is not an integer"),
+        ("int", str(2**63), "line 4 is not between"),
+        ("int", "9" * 5000, "line 4 is not between"),
+        ("uint", "-1", "line 4 is not between 0 and"),
+        ("uint", str(2**64), "line 4 is not between"),
     ],
 )
 def test_what_is_no_integer_names_its_line(
@@ -549,7 +549,7 @@ def test_what_is_no_integer_names_its_line(
 def test_what_is_no_integer_in_csv_names_its_row(refused: Refused) -> None:
     write_column("k.csv", ["1", "2", "three"])
     args = ["assign", "k.csv", "--column", "id", "--key-type", "int", "--nodes", NODES]
-    assert "k.csv: column 'id', row 3 is 'three'" in refused(*args, "-o", "o.csv")
+    assert "k.csv: column 'id', row 3: 'three'" in refused(*args, "-o", "o.csv")
 
 
 @pytest.mark.parametrize(
@@ -564,7 +564,7 @@ def test_what_is_no_integer_in_csv_names_its_row(refused: Refused) -> None:
         ("k.csv", b"\n\n", "k.csv: the file is empty"),
         ("k.csv", b"id,x\na,1\nb\n", "k.csv: CSV parse error"),
         ("k.csv", b"id,\xff\na,1\n", "k.csv: the header cannot be read"),
-        ("k.csv", b"id,id\na,1\n", "2 columns are called 'id'"),
+        ("k.csv", b"id,id\na,1\n", "2 columns are named 'id'"),
     ],
 )
 def test_damaged_files(refused: Refused, name: str, data: bytes, words: str) -> None:
