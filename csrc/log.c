@@ -12,10 +12,10 @@
 
 /* --- columns ------------------------------------------------------------------------------ */
 
-/* Each returns bits that must be 0.  Written without comparisons, so that every instruction set
- * takes several words at a time. */
+/* Each check returns bits that must be 0. They avoid comparisons so that they vectorize on every
+ * instruction set. */
 
-/* Bit 63: a term goes back.  Bit 62: one is over RL_LOG_TERM_MAX.  *words: all words or-ed. */
+/* Bit 63: a term decreases.  Bit 62: one is over RL_LOG_TERM_MAX.  *words: all words or-ed. */
 RL_INLINE uint64_t terms_wrong(const uint8_t *terms, size_t count, uint64_t *words) {
     uint64_t back = 0, all = rl_load64(terms);
     for (size_t i = 1; i < count; i++) {
@@ -28,7 +28,7 @@ RL_INLINE uint64_t terms_wrong(const uint8_t *terms, size_t count, uint64_t *wor
     return (back & RL_LOG_CONTROL_BIT) | (all & ~RL_LOG_CONTROL_BIT & ~RL_LOG_TERM_MAX);
 }
 
-/* Bit 63: a payload is longer than it may be, or has less than no bytes. */
+/* Bit 63: a payload's length is too large or negative. */
 RL_INLINE uint64_t ends_wrong(const uint8_t *ends, size_t count) {
     const uint64_t above = ((uint64_t)1 << 63) - 1 - RL_LOG_PAYLOAD_BYTES_MAX;
     uint64_t size = rl_load64(ends);
@@ -106,7 +106,7 @@ RL_TARGET_AVX512 static size_t conflict_avx512(const uint64_t *mine, const uint8
 }
 #endif
 
-/* Fewer than so many words are done before a dispatch has paid. */
+/* Below this many words, SIMD dispatch costs more than it saves. */
 enum { DISPATCH_WORDS = 8 };
 
 static columns look(const uint8_t *terms, size_t count) {
@@ -162,7 +162,7 @@ int rl_block_read(const uint8_t *data, size_t size, rl_block *block) {
     if (block->first == 0 || block->first > RL_LOG_INDEX_MAX ||
         block->first + block->count - 1 > RL_LOG_INDEX_MAX)
         return RL_BLOCK_INDEX;
-    /* No sum below leaves 64 bits: count is at most 2**20, payload_bytes at most 2**30. */
+    /* No sum below overflows 64 bits: count is at most 2**20, payload_bytes at most 2**30. */
     if (block->payload_bytes > RL_BLOCK_BYTES_MAX) return RL_BLOCK_SIZE;
     uint64_t wanted =
         RL_BLOCK_HEADER_BYTES + RL_BLOCK_ENTRY_BYTES * block->count + block->payload_bytes;
@@ -211,13 +211,13 @@ static size_t room_bytes(const rl_arena *a) {
     return a->terms.bytes + a->ends.bytes + a->payload.bytes;
 }
 
-/* The log's addresses, after its arena has moved or its head has. */
+/* Refresh the column pointers after the arena or the head has moved. */
 static void point(rl_log *log) {
     log->terms = rl_arena_terms(log->arena) + log->head;
     log->ends = rl_arena_ends(log->arena) + log->head;
 }
 
-/* Bytes of the entries, and of what was dropped in front of them. */
+/* Size of the live entries, and of the compacted ones before them. */
 static size_t live_bytes(const rl_log *log) {
     return 2 * WORD_BYTES * log->count + (size_t)(log->end - log->start);
 }
@@ -225,7 +225,7 @@ static size_t dead_bytes(const rl_log *log) {
     return 2 * WORD_BYTES * log->head + (size_t)(log->start - log->arena->origin);
 }
 
-/* Move the entries to the arena's beginning; nobody holds it. */
+/* Move the entries to the start of the arena, which must not be held. */
 static void slide(rl_log *log) {
     rl_arena *a = log->arena;
     if (log->count) {
@@ -238,7 +238,7 @@ static void slide(rl_log *log) {
     point(log);
 }
 
-/* Whether so much more is no size at all (0); if not, what the regions then need (1). */
+/* Compute the region sizes needed after an append. Returns 0 on overflow, else 1. */
 static int sizes(size_t slots_used, uint64_t bytes_used, size_t slots, size_t bytes,
                  size_t *column_bytes, size_t *payload_bytes) {
     const size_t most = SIZE_MAX / 4;
@@ -256,7 +256,7 @@ int rl_log_reserve(rl_log *log, size_t slots, size_t bytes) {
     if (rl_log_has_room(log, slots, bytes)) return RL_RESERVE_OK;
     if (rl_arena_holds(a) != 0) return RL_RESERVE_NEEDS_FRESH;
     if (log->head && dead_bytes(log) >= live_bytes(log)) {
-        slide(log); /* it was held when they were dropped */
+        slide(log); /* the arena was held during compaction */
         if (rl_log_has_room(log, slots, bytes)) return RL_RESERVE_OK;
     }
     used = log->head + log->count;
@@ -272,7 +272,7 @@ int rl_log_reserve(rl_log *log, size_t slots, size_t bytes) {
 int rl_log_move(rl_log *log, rl_arena *fresh, size_t slots, size_t bytes) {
     uint64_t live = log->end - log->start;
     size_t columns_needed, payload_needed;
-    if (log->arena != NULL) { /* it will go on growing: as much again as a half */
+    if (log->arena != NULL) { /* grow by half, to amortize the copy */
         slots += (log->count + slots) / 2;
         bytes += ((size_t)live + bytes) / 2;
     }
@@ -295,7 +295,7 @@ int rl_log_move(rl_log *log, rl_arena *fresh, size_t slots, size_t bytes) {
 
 /* --- appending ---------------------------------------------------------------------------- */
 
-/* Longer copies are memcpy()'s business. */
+/* Longer copies go to memcpy(). */
 enum { INLINE_COPY_BYTES = 2048 };
 
 RL_INLINE void copy_short(uint8_t *out, const uint8_t *data, size_t size) {
@@ -330,8 +330,7 @@ static void put_scalar(uint8_t *out, uint64_t position, const rl_span *spans, si
 }
 
 #if RL_X86_64
-/* Whole vectors are written as long as that stays within the output: what is too much is written
- * over by the next span. */
+/* Store whole vectors while they fit the output. The next span overwrites the excess. */
 RL_TARGET_AVX512 static void put_avx512(uint8_t *out, size_t bytes, uint64_t position,
                                         const rl_span *spans, size_t count, uint64_t *ends) {
     const uint8_t *stop = out + bytes;
@@ -448,7 +447,7 @@ size_t rl_log_fit(const rl_log *log, size_t at, size_t count, uint64_t bytes_max
         return count;
     }
     if (block_bytes(log, at, count) > bytes_max) {
-        size_t low = 1, high = count; /* low fits, or is due anyway; high does not fit */
+        size_t low = 1, high = count; /* low fits, or is the minimum; high does not fit */
         while (high - low > 1) {
             size_t middle = low + (high - low) / 2;
             if (block_bytes(log, at, middle) <= bytes_max) {
@@ -521,7 +520,7 @@ void rl_log_compact(rl_log *log, size_t count) {
     if (log->peak < used) log->peak = used;
     if (rl_arena_holds(a) != 0 || dead_bytes(log) < live_bytes(log)) return;
     slide(log);
-    /* Room for a few times of what the log held lately is kept: it will be needed again. */
+    /* Keep up to four times the recent peak: the log will grow again. */
     if (room_bytes(a) / 4 > log->peak) {
         size_t columns_used = WORD_BYTES * log->count;
         size_t payload_used = (size_t)(log->end - log->start);

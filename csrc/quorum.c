@@ -9,8 +9,8 @@
 #define JOINT_BLOCK_GROUPS 256
 
 /* --- networks -------------------------------------------------------------------------------
- * ORDER(i, j) puts the smaller of c[i], c[j] first.  The median networks order no more than the
- * middle one; whatever of an exchange nobody reads, the compiler drops. */
+ * ORDER(i, j) is a compare-exchange: it puts the smaller of c[i], c[j] first. The median networks
+ * place only the middle element. The compiler drops unused results. */
 
 #define MEDIAN3(ORDER) ORDER(0, 1) ORDER(1, 2) ORDER(0, 1)
 
@@ -40,7 +40,7 @@
     ORDER(2, 5) ORDER(3, 4) ORDER(1, 2) ORDER(4, 6) ORDER(2, 3) ORDER(4, 5) ORDER(1, 2)         \
     ORDER(3, 4) ORDER(5, 6)
 
-/* Afterwards c[rank] is in its place.  `voters` is a constant, and so is a rank in the middle. */
+/* Put c[rank] in its sorted place. `voters` must be a constant; a median rank is one too. */
 #define SELECT(ORDER, voters, rank)                                                             \
     if ((voters) % 2 == 1 && (rank) == (voters) / 2) {                                          \
         if ((voters) == 3) { MEDIAN3(ORDER) }                                                   \
@@ -55,7 +55,7 @@
         if ((voters) == 7) { SORT7(ORDER) }                                                     \
     }
 
-/* One call for each constant that SELECT wants. */
+/* One case for each constant that SELECT needs. */
 #define ODD_CASE(network, count)                                                                \
     case count:                                                                                 \
         if (rank == (count) / 2) {                                                              \
@@ -86,7 +86,7 @@ RL_INLINE void network_words(const uint64_t *match, size_t groups, size_t voters
 
 /* The rank-th smallest (from 0) of c, which is rearranged. */
 static uint64_t select_word(uint64_t *c, size_t count, size_t rank) {
-    /* Hoare's FIND; what is left when the part is short is sorted. */
+    /* Quickselect (Hoare's FIND), then a sort of the short remainder. */
     size_t lo = 0, hi = count - 1;
     while (hi - lo >= 12) {
         size_t middle = lo + (hi - lo) / 2;
@@ -147,13 +147,12 @@ static void committed_words(const uint64_t *match, size_t groups, size_t voters,
 
 /* --- eight or four groups at a time ---------------------------------------------------------
  *
- * So many rows of `voters` words fill `voters` registers of `lanes` words.  Lane j of register i
- * holds word lanes*i + j; since `voters` (3, 5, 7) and `lanes` have no common factor, the words of
- * one lane belong to voters that all differ.  So voter s's words can be gathered without crossing
- * lanes: lane j takes the register that lies turn(j) before the one of lane 0.  A turn by any
- * number is one by 1, by 2 and by 4, each a blend of two registers under a mask.  What is then in
- * one register is of one voter, in an order of groups that differs from voter to voter; a
- * permutation sorts that out.  (Which voter stands in which register does not matter.) */
+ * `lanes` rows of `voters` words fill `voters` registers. Lane j of register i holds word lanes*i +
+ * j. `voters` (3, 5, 7) and `lanes` are coprime, so the words in one lane all belong to different
+ * voters. A voter's words can thus be gathered without crossing lanes: lane j reads the register
+ * turn(j) before that of lane 0. This rotation is built from rotations by 1, 2 and 4, each a masked
+ * blend of two registers. Each register then holds one voter, and a permutation puts its groups in
+ * order. (It does not matter which voter is in which register.) */
 
 /* The turn of lane j: j times the inverse of `lanes` modulo `voters`. */
 RL_INLINE size_t turn(size_t lanes, size_t voters, size_t lane) {
@@ -370,8 +369,8 @@ void rl_quorum_votes(const int8_t *ballots, size_t groups, size_t voters, size_t
 
 /* --- timers --------------------------------------------------------------------------------- */
 
-/* Written for the compiler's own vectors: one byte a row is loaded, lowered and stored, and a block
- * in which none runs out costs nothing more.  (Vectors wider than AVX2's gain nothing.) */
+/* Written for auto-vectorization: load, decrement and store one byte per row. A block in which no
+ * timer expires costs nothing more. Vectors wider than AVX2 gain nothing. */
 RL_INLINE size_t tick_blocks(const rl_timers *timers, size_t room, uint32_t *fired) {
     size_t count = 0;
     for (size_t lo = 0; lo < room; lo += RL_TIMER_BLOCK_ROWS) {

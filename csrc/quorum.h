@@ -1,8 +1,7 @@
-/* What a quorum has: of many groups at a time, the index that so many voters have reached, the
- * result of an election, and the timers that run out.
+/* Commit indices, election results and timers, for many groups at once.
  *
- * Nothing here allocates; every buffer is the caller's.  No input overlaps an output unless a
- * comment says that it may. */
+ * Nothing here allocates: the caller owns every buffer. Inputs must not overlap outputs unless a
+ * comment allows it. */
 #ifndef RL_QUORUM_H
 #define RL_QUORUM_H
 
@@ -12,7 +11,7 @@
 #define RL_VOTERS_MAX 127
 /* Ticks of one timer (ringleader/limits.py: TIMER_TICKS_MAX). */
 #define RL_TIMER_TICKS_MAX 32767
-/* Timers are swept so many rows at a time: the columns of rl_timers are padded to a multiple. */
+/* Rows per step of a timer sweep. The columns of rl_timers are padded to a multiple. */
 #define RL_TIMER_BLOCK_ROWS 64
 
 /* --- committed indices ---------------------------------------------------------------------- */
@@ -22,7 +21,7 @@
 void rl_quorum_committed(const uint64_t *match, size_t groups, size_t voters, size_t quorum,
                          uint64_t *out);
 
-/* One group of any order, whose values are rearranged. */
+/* The same for one group. Reorders `values`. */
 uint64_t rl_quorum_committed_one(uint64_t *values, size_t voters, size_t quorum);
 
 /* The smaller of what both sets of voters have committed (a joint configuration). */
@@ -40,14 +39,14 @@ void rl_quorum_votes(const int8_t *ballots, size_t groups, size_t voters, size_t
 
 /* --- timers --------------------------------------------------------------------------------- */
 
-/* A timer for each row, swept by every tick: no lists to link, so setting one is two stores.
+/* One timer per row, swept on every tick. With no lists to link, setting one takes two stores.
  *
- *   soon[row]    ticks until the row is looked at; 0 when it does not run
+ *   soon[row]    ticks until the row is examined; 0 if stopped
  *   later[row]   ticks that remain after that
  *
- * A row fires when soon reaches 0 and later is 0; where later is not, soon is loaded from it.  So
- * a tick reads and writes one byte a row, whatever the ticks.  Both columns have room for
- * rl_timers_room(rows) rows; those of the pad do not run. */
+ * When soon reaches 0, the row fires if later is 0, and otherwise reloads soon from later. So a
+ * tick reads and writes one byte per row, however long the timer. Both columns have
+ * rl_timers_room(rows) rows. The padding rows are stopped. */
 typedef struct {
     uint8_t *soon;
     uint16_t *later;
@@ -68,8 +67,8 @@ RL_INLINE uint32_t rl_timers_remaining(const rl_timers *timers, size_t row) {
     return (uint32_t)timers->soon[row] + timers->later[row];
 }
 
-/* One tick of rows [0, rows).  Writes the rows that fire to `fired` (room: rows), ascending, and
- * returns how many they are; they stop. */
+/* Advance rows [0, rows) by one tick. Rows that fire are stopped and written, ascending, to
+ * `fired`, which needs room for `rows`. Returns their number. */
 size_t rl_timers_tick(const rl_timers *timers, size_t rows, uint32_t *fired);
 
 #endif

@@ -1,8 +1,8 @@
 # cython: binding=False, embedsignature=True, embedsignature.format=clinic
-# (Methods that are plain builtins are called 5 ns faster than Cython's own; these take 30.)
+# (binding=False saves 5 ns of a 30 ns method call.)
 """The replicated log and the blocks in which its entries travel.
 
-The theory of operation and the block's guarantees are in ringleader.consensus.log.
+ringleader.consensus.log explains the design and lists the guarantees.
 """
 
 cimport cython
@@ -85,9 +85,9 @@ cdef extern from "Python.h":
 assert RL_BLOCK_BYTES_MAX == 1073741824  # the default of max_bytes, which has to be a literal
 
 cdef enum:
-    # Work on more bytes than this takes longer than giving the GIL away and taking it back.
+    # Above this size, releasing the GIL pays off.
     NOGIL_BYTES = 65536
-    # Payloads looked at, then copied, at a time.
+    # Payloads checked and copied per pass.
     CHUNK = 256
 
 rl_simd()  # decided here, under the import lock, and then only read
@@ -113,15 +113,15 @@ def simd_force(int level):
 # --- numbers --------------------------------------------------------------------------------
 
 cdef int read_number(str name, object number, uint64_t *value) except -1:
-    """`number` as an integer; UINT64_MAX when it is negative, or that large or larger."""
+    """Convert `number` to uint64. A negative or too large one becomes UINT64_MAX."""
     if not PyLong_CheckExact(number):
         if isinstance(number, bool):
-            raise SettingTypeError(f"{name} is bool, but it is an int")
+            raise SettingTypeError(f"{name} is bool, but must be an int")
         try:
             number = PyNumber_Index(number)
         except TypeError:
             raise SettingTypeError(
-                f"{name} is {type(number).__name__}, but it is an int"
+                f"{name} is {type(number).__name__}, but must be an int"
             ) from None
     value[0] = PyLong_AsUnsignedLongLong(number)
     if value[0] == UINT64_MAX and PyErr_Occurred():
@@ -132,46 +132,46 @@ cdef int read_number(str name, object number, uint64_t *value) except -1:
 cdef inline int read_index(str name, object number, uint64_t *value) except -1:
     read_number(name, number, value)
     if value[0] > RL_LOG_INDEX_MAX:
-        raise LogIndexError(f"{name} is {number}, but an index is 0 ... 2**62-1")
+        raise LogIndexError(f"{name} is {number}, but an index must be 0 ... 2**62-1")
     return 0
 
 
 cdef inline int read_term(str name, object number, uint64_t *value) except -1:
     read_number(name, number, value)
     if value[0] > RL_LOG_TERM_MAX:
-        raise LogError(f"{name} is {number}, but a term is 0 ... 2**62-1")
+        raise LogError(f"{name} is {number}, but a term must be 0 ... 2**62-1")
     return 0
 
 
 cdef inline int read_bytes_max(object number, uint64_t *value) except -1:
     read_number("max_bytes", number, value)
     if value[0] == UINT64_MAX:
-        raise SettingError(f"max_bytes is {number}, but it is 0 ... 2**64-2")
+        raise SettingError(f"max_bytes is {number}, but must be 0 ... 2**64-2")
     return 0
 
 
 # --- payloads -------------------------------------------------------------------------------
 
 cdef object payload_list(object payloads):
-    """A list or tuple as it is, any other iterable as a list."""
+    """Return a list or tuple as it is, and any other iterable as a tuple."""
     if PyTuple_CheckExact(payloads) or (PyList_CheckExact(payloads) and not RL_FREE_THREADED):
         return payloads
     if isinstance(payloads, str) or PyObject_CheckBuffer(payloads):
         raise SettingTypeError(
-            f"payloads is {type(payloads).__name__}, but it is a list of payloads"
+            f"payloads is {type(payloads).__name__}, but must be a list of payloads"
         )
     try:
-        return tuple(payloads)  # that no other thread can change
+        return tuple(payloads)  # no other thread can change a tuple
     except TypeError:
         if hasattr(payloads, "__iter__"):
             raise
         raise SettingTypeError(
-            f"payloads is {type(payloads).__name__}, but it is a list of payloads"
+            f"payloads is {type(payloads).__name__}, but must be a list of payloads"
         ) from None
 
 
 cdef object exact_payloads(object payloads):
-    """Each of them as exactly bytes: what is no buffer is refused, other buffers are copied."""
+    """Convert each payload to exact `bytes`. Other buffers are copied; non-buffers raise."""
     cdef list exact = []
     cdef Py_ssize_t position = 0
     for payload in payloads:
@@ -179,7 +179,7 @@ cdef object exact_payloads(object payloads):
             if not PyObject_CheckBuffer(payload):
                 raise SettingTypeError(
                     f"payload at position {position} is {type(payload).__name__}, but a payload "
-                    "is bytes or another buffer"
+                    "must be bytes or another buffer"
                 )
             payload = bytes(memoryview(payload))
         exact.append(payload)
@@ -205,7 +205,7 @@ cdef int too_long(Py_ssize_t position) except -1:
 cdef inline Py_ssize_t gather(
     PyObject **items, Py_ssize_t at, Py_ssize_t stop, rl_span *spans, size_t *sum
 ) except -2:
-    """Spans of the items [at, stop), and their sum; -1, or the first that is not exactly bytes."""
+    """Fill `spans` and `sum` from items [at, stop). Return the first non-bytes position, or -1."""
     cdef Py_ssize_t i, size
     cdef size_t total = 0
     for i in range(at, stop):
@@ -226,7 +226,7 @@ cdef inline Py_ssize_t gather(
 @cython.final
 @cython.no_gc
 cdef class _Arena:
-    """The memory of a log's entries; it lives as long as anybody uses it."""
+    """The memory of a log's entries, kept alive by the log and its views."""
     cdef rl_arena c
 
     def __init__(self):
@@ -239,9 +239,9 @@ cdef class _Arena:
 @cython.final
 @cython.no_gc
 cdef class _Window:
-    """Bytes that belong to somebody else, who keeps them unchanged while this lives."""
+    """A read-only buffer over memory that `owner` keeps unchanged."""
     cdef object owner
-    cdef rl_arena *held  # owner's, or NULL when owner is no arena
+    cdef rl_arena *held  # the owner's, or NULL if the owner is not an arena
     cdef const void *data
     cdef Py_ssize_t size
 
@@ -260,7 +260,7 @@ cdef uint64_t nothing = 0
 
 
 cdef _Window window(object owner, rl_arena *held, const void *data, size_t size):
-    """`held` is held already, and released by the window."""
+    """The window takes over the caller's hold on `held`."""
     cdef _Window made
     try:
         made = _Window.__new__(_Window)
@@ -276,8 +276,7 @@ cdef _Window window(object owner, rl_arena *held, const void *data, size_t size)
 
 
 cdef object array(object owner, int type_number, const void *data, cnp.npy_intp count):
-    """A read-only array of what `owner` keeps unchanged.  (np.frombuffer takes five times as long.)
-    """
+    """A read-only array over `owner`'s memory. Five times as fast as np.frombuffer."""
     made = cnp.PyArray_SimpleNewFromData(1, &count, type_number, <void *>data)
     cnp.PyArray_CLEARFLAGS(made, cnp.NPY_ARRAY_WRITEABLE)
     cnp.set_array_base(made, owner)
@@ -315,18 +314,18 @@ cdef inline void replace_item(tuple pair, Py_ssize_t at, object item):
 @cython.final
 @cython.no_gc
 cdef class _Commands:
-    """Iterates over (index, payload) of the entries that are no control entries."""
+    """Iterates over (index, payload) of the non-control entries."""
     cdef object owner
     cdef const uint8_t *terms
     cdef const uint8_t *ends
     cdef const uint8_t *payload
-    cdef uint64_t position  # of the next payload, counted as ends are
-    cdef uint64_t origin    # of payload[0]
+    cdef uint64_t position  # offset of the next payload
+    cdef uint64_t origin    # offset of payload[0]
     cdef uint64_t index
     cdef size_t at
     cdef size_t count
     cdef bint is_block  # the columns are little-endian
-    cdef tuple pair     # what was given last
+    cdef tuple pair     # the tuple returned last
 
     def __init__(self):
         raise TypeError("made by iterating over entries")
@@ -354,7 +353,7 @@ cdef class _Commands:
             )
             if RL_FREE_THREADED or self.pair is None or rl_references(<PyObject *>self.pair) != 1:
                 self.pair = (number, command)
-            else:  # nobody has kept the last one
+            else:  # the caller dropped the last tuple: reuse it
                 replace_item(self.pair, 0, number)
                 replace_item(self.pair, 1, command)
             return self.pair
@@ -383,15 +382,15 @@ cdef int block_error(int code, bytes data) except -1:
     elif code == RL_BLOCK_INDEX:
         what = "its indices are not all in 1 ... 2**62-1"
     elif code == RL_BLOCK_SIZE:
-        what = f"its {len(data)} bytes are not what its header says, or too many"
+        what = f"its {len(data)} bytes do not match its header, or exceed the limit"
     elif code == RL_BLOCK_CRC:
-        what = "its checksum is another"
+        what = "its checksum is wrong"
     elif code == RL_BLOCK_TERM:
         what = "its terms are not all in 1 ... 2**62-1, or go back"
     elif code == RL_BLOCK_CONTROL:
-        what = "its flags and its terms differ about control entries"
+        what = "its flags and its terms disagree about control entries"
     elif code == RL_BLOCK_ENDS:
-        what = "its payloads' ends go back, or not up to the end"
+        what = "its payloads' ends go back, or do not match the payload size"
     else:
         what = f"a payload has more than {RL_LOG_PAYLOAD_BYTES_MAX} bytes"
     raise BlockError(f"not a block: {what}")
@@ -412,11 +411,11 @@ cdef int read_block(bytes data, rl_block *block) except -1:
 
 
 cdef bytes block_bytes(object data):
-    """The bytes themselves, or a copy of what can change."""
+    """Return `bytes` as they are, and a copy of any other buffer."""
     if PyBytes_CheckExact(data):
         return <bytes>data
     if not PyObject_CheckBuffer(data):
-        raise FormatTypeError(f"a block is bytes, not {type(data).__name__}")
+        raise FormatTypeError(f"a block must be bytes, not {type(data).__name__}")
     return bytes(memoryview(data))
 
 
@@ -429,15 +428,15 @@ cdef int no_entry(object index, object first, object last) except -1:
 @cython.final
 @cython.no_gc
 cdef class Block:
-    """Consecutive entries as one immutable run of bytes: the form in which they travel.
+    """Consecutive entries, encoded as one immutable buffer for the wire and the disk.
 
-    Block(data) checks every guarantee (ringleader.consensus.log numbers them) and copies nothing
-    when data is `bytes`; any other buffer is copied, for it could change.
+    Block(data) checks every guarantee listed in ringleader.consensus.log. `bytes` are not copied.
+    Any other buffer is, because it could change.
 
     Raises:
         BlockError: a guarantee is broken.
         VersionError: a newer ringleader wrote it.
-        FormatTypeError: data is no buffer.
+        FormatTypeError: data is not a buffer.
     """
     cdef bytes data
     cdef rl_block c
@@ -457,15 +456,15 @@ cdef class Block:
 
         Args:
             first: the index of the first entry.
-            terms: the term of all, or a word for each as in `Block.terms`.
+            terms: one term for all entries, or one word each as in `Block.terms`.
             payloads: bytes, or other buffers; at least one.
             control: mark all as control entries.
 
         Raises:
-            SettingTypeError: something is of another type.
-            SettingError: there are no payloads, or as many words as payloads.
+            SettingTypeError: an argument has the wrong type.
+            SettingError: there are no payloads, or the numbers of words and payloads differ.
             LogIndexError: an index outside 1 ... INDEX_MAX.
-            LogError: a term outside 1 ... TERM_MAX, or one that goes back.
+            LogError: a term is outside 1 ... TERM_MAX, or decreases.
             LimitError: a payload, their number or the block is too large.
         """
         cdef uint64_t at, word, words = 0, before = 1
@@ -480,7 +479,7 @@ cdef class Block:
         cdef bytes data
         read_index("first", first, &at)
         if at == 0:
-            raise LogIndexError("first is 0, but a first index is 1 ... 2**62-1")
+            raise LogIndexError("first is 0, but must be 1 ... 2**62-1")
         exact = exact_payloads(payload_list(payloads))
         items = items_of(exact, &count)
         if isinstance(terms, (int, np.integer)):
@@ -491,7 +490,7 @@ cdef class Block:
             if len(listed) != count:
                 raise SettingError(f"there are {len(listed)} terms for {count} payloads")
         if count == 0:
-            raise SettingError("a block holds at least one entry")
+            raise SettingError("a block needs at least one entry")
         if <uint64_t>count > RL_BLOCK_ENTRIES_MAX:
             raise LimitError(
                 f"{count} entries are more than a block holds (limits.BLOCK_ENTRIES_MAX)"
@@ -563,7 +562,7 @@ cdef class Block:
 
     @property
     def terms(self):
-        """The words of the entries: the term, and CONTROL_BIT where it is a control entry."""
+        """Each entry's term, with CONTROL_BIT set for a control entry."""
         return np.frombuffer(self.data, "<u8", self.c.count, RL_BLOCK_HEADER_BYTES)
 
     @property
@@ -575,12 +574,12 @@ cdef class Block:
 
     @property
     def ends_origin(self):
-        """Where payload[0] stands in the count of `ends`: 0."""
+        """The offset of payload[0] in terms of `ends`: always 0."""
         return 0
 
     @property
     def payload(self):
-        """All payloads, one behind the other."""
+        """All payloads, concatenated."""
         return np.frombuffer(self.data, np.uint8)[
             RL_BLOCK_HEADER_BYTES + RL_BLOCK_ENTRY_BYTES * self.c.count:
         ]
@@ -598,7 +597,7 @@ cdef class Block:
         return rl_block_word(&self.c, self.at(index)) & ~RL_LOG_CONTROL_BIT
 
     def is_control(self, object index):
-        """Whether an entry is the consensus core's own."""
+        """Whether an entry is a control entry."""
         return (rl_block_word(&self.c, self.at(index)) & RL_LOG_CONTROL_BIT) != 0
 
     def __len__(self):
@@ -612,7 +611,7 @@ cdef class Block:
         ))
 
     def __iter__(self):
-        """(index, payload) of each entry that is no control entry."""
+        """Yield (index, payload) of each non-control entry."""
         cdef _Commands made = _Commands.__new__(_Commands)
         made.owner = self
         made.count = <size_t>self.c.count
@@ -647,7 +646,7 @@ cdef class Block:
 cdef int read_word(object number, uint64_t *word) except -1:
     read_number("a term", number, word)
     if not 1 <= word[0] & ~RL_LOG_CONTROL_BIT <= RL_LOG_TERM_MAX or word[0] == UINT64_MAX:
-        raise LogError(f"a term is {number}, but it is 1 ... 2**62-1")
+        raise LogError(f"a term is {number}, but must be 1 ... 2**62-1")
     return 0
 
 
@@ -689,7 +688,7 @@ cdef class Entries:
     cdef size_t count
 
     def __init__(self):
-        raise TypeError("entries are seen through Log.entries()")
+        raise TypeError("use Log.entries() to get entries")
 
     def __dealloc__(self):
         if self.arena is not None:
@@ -707,22 +706,22 @@ cdef class Entries:
 
     @property
     def terms(self):
-        """The words of the entries: the term, and CONTROL_BIT where it is a control entry."""
+        """Each entry's term, with CONTROL_BIT set for a control entry."""
         return word_array(self, self.terms_at, 8 * self.count)
 
     @property
     def ends(self):
-        """Where each payload ends, in the count that begins `ends_origin` before payload[0]."""
+        """Each payload's end offset. Subtract `ends_origin` to index `payload`."""
         return word_array(self, self.ends_at, 8 * self.count)
 
     @property
     def ends_origin(self):
-        """Where payload[0] stands in the count of `ends`."""
+        """The offset of payload[0] in terms of `ends`."""
         return self.start
 
     @property
     def payload(self):
-        """All payloads, one behind the other."""
+        """All payloads, concatenated."""
         return byte_array(self, self.payload_at, <size_t>(self.end - self.start))
 
     @property
@@ -743,7 +742,7 @@ cdef class Entries:
         return self.terms_at[self.at(index)] & ~RL_LOG_CONTROL_BIT
 
     def is_control(self, object index):
-        """Whether an entry is the consensus core's own."""
+        """Whether an entry is a control entry."""
         return (self.terms_at[self.at(index)] & RL_LOG_CONTROL_BIT) != 0
 
     def __len__(self):
@@ -757,7 +756,7 @@ cdef class Entries:
         ))
 
     def __iter__(self):
-        """(index, payload) of each entry that is no control entry."""
+        """Yield (index, payload) of each non-control entry."""
         cdef _Commands made = _Commands.__new__(_Commands)
         made.owner = self
         made.count = self.count
@@ -770,13 +769,13 @@ cdef class Entries:
 
     @property
     def data(self):
-        """`payload` as a memoryview, which is made in a third of the time of an array."""
+        """`payload` as a memoryview, which is three times as fast to create as an array."""
         return memoryview(window(
             self, NULL, self.payload_at, <size_t>(self.end - self.start)
         ))
 
     def commands(self):
-        """The payloads that an iteration gives, in one list, and in half the time."""
+        """The payloads of all non-control entries, as a list. Twice as fast as iterating."""
         cdef Py_ssize_t found = 0
         cdef size_t i
         cdef uint64_t start = self.start
@@ -791,7 +790,7 @@ cdef class Entries:
                     <const char *>self.payload_at + (start - self.start),
                     <Py_ssize_t>(self.ends_at[i] - start),
                 )
-                Py_INCREF(command)  # which the list takes
+                Py_INCREF(command)  # the list steals this reference
                 PyList_SET_ITEM(made, found, command)
                 found += 1
             start = self.ends_at[i]
@@ -808,11 +807,11 @@ cdef class Entries:
 @cython.final
 @cython.no_gc
 cdef class Log:
-    """The entries of one replicated log, 1-based; it is used from one thread at a time.
+    """One replicated log, indexed from 1. Use it from one thread at a time.
 
     Args:
-        index: the log begins after a snapshot up to this index ...
-        term: ... whose last entry had this term.
+        index: the last index of the snapshot that the log follows, or 0.
+        term: the term of that entry, or 0.
 
     Raises:
         LogError: only one of the two is 0.
@@ -832,7 +831,7 @@ cdef class Log:
 
     @property
     def first(self):
-        """The index of the first entry held: base + 1, whether there is one or not."""
+        """The first index, base + 1, even if the log is empty."""
         return self.c.base + 1
 
     @property
@@ -859,7 +858,7 @@ cdef class Log:
     def written_from(self):
         """The first entry that the latest append, append_block or try_append wrote.
 
-        last + 1 when it wrote none: what is to be persisted is always [written_from, last].
+        It is last + 1 if nothing was written, so [written_from, last] is always what to persist.
         """
         return self.written
 
@@ -877,12 +876,12 @@ cdef class Log:
 
     @property
     def terms(self):
-        """The words of the entries: the term, and CONTROL_BIT where it is a control entry."""
+        """Each entry's term, with CONTROL_BIT set for a control entry."""
         return window_words(self.see(self.c.terms, 8 * self.c.count))
 
     @property
     def ends(self):
-        """Where each payload ends, in the count of all payload bytes since the log was made.
+        """Each payload's end offset, counting all payload bytes since the log was created.
 
         The payload of entry i of the columns is payload[ends[i-1] - ends_origin : ends[i] -
         ends_origin], from 0 for i == 0.
@@ -891,12 +890,12 @@ cdef class Log:
 
     @property
     def ends_origin(self):
-        """Where payload[0] stands in the count of `ends`."""
+        """The offset of payload[0] in terms of `ends`."""
         return self.c.start
 
     @property
     def payload(self):
-        """All payloads, one behind the other."""
+        """All payloads, concatenated."""
         cdef size_t size = <size_t>(self.c.end - self.c.start)
         return window_bytes(
             self.see(rl_log_payload(&self.c, self.c.start) if size else NULL, size)
@@ -942,7 +941,7 @@ cdef class Log:
     # --- writing ----------------------------------------------------------------------------
 
     cdef int make_room(self, size_t slots, size_t size) except -1:
-        """After this, so many entries can be written in place.  Runs no Python code."""
+        """Reserve room for `slots` entries with `size` payload bytes. Runs no Python code."""
         cdef _Arena fresh
         cdef int code
         if rl_log_has_room(&self.c, slots, size):
@@ -959,7 +958,7 @@ cdef class Log:
         return 0
 
     cdef void undo(self, const rl_log *before) noexcept:
-        """Forget what was written since; the memory may be another."""
+        """Roll back to `before`. The arena may have changed since."""
         self.c.count = before.count
         self.c.end = before.end
         self.c.last_term = before.last_term
@@ -967,7 +966,7 @@ cdef class Log:
     cdef Py_ssize_t append_items(
         self, PyObject **items, Py_ssize_t count, uint64_t word
     ) except -2:
-        """-1, or the first item that is not exactly bytes; then nothing is appended."""
+        """Append all items and return -1, or none and return the first non-bytes position."""
         cdef rl_span spans[CHUNK]
         cdef rl_log before = self.c
         cdef Py_ssize_t at = 0, stop, found = -1
@@ -989,17 +988,17 @@ cdef class Log:
         return found
 
     def append(self, object term, object payloads, bint control=False):
-        """Append entries of one term; returns the index of the first of them.
+        """Append entries of one term, and return the index of the first.
 
         Args:
-            term: not below the last entry's.
+            term: at least the last entry's term.
             payloads: a list or another iterable of bytes (other buffers are copied twice).
-            control: mark them as the consensus core's own.
+            control: mark them as control entries.
 
         Raises:
-            LogError: the term is 0, or goes back.
-            SettingTypeError: something is of another type; names the payload's position.
-            LimitError: a payload is too long, or an index would leave its bounds.
+            LogError: the term is 0, or below the last entry's.
+            SettingTypeError: an argument or a payload has the wrong type.
+            LimitError: a payload is too long, or an index would exceed INDEX_MAX.
         """
         cdef uint64_t number, first
         cdef Py_ssize_t count
@@ -1013,7 +1012,7 @@ cdef class Log:
             first = self.end_index() + 1
             items = items_of(payloads, &count)
             if <uint64_t>count > RL_LOG_INDEX_MAX - self.end_index():
-                raise LimitError("the log's indices would leave 1 ... 2**62-1 (limits.INDEX_MAX)")
+                raise LimitError("the log's indices would exceed 2**62-1 (limits.INDEX_MAX)")
             if self.append_items(
                 items, count, number | RL_LOG_CONTROL_BIT if control else number
             ) < 0:
@@ -1024,7 +1023,7 @@ cdef class Log:
 
     cdef int refuse_term(self, uint64_t term) except -1:
         if term == 0:
-            raise LogError("an entry's term is 1 ... 2**62-1, not 0")
+            raise LogError("an entry's term must be 1 ... 2**62-1, not 0")
         raise LogError(f"term {term} goes back: the last entry has {self.last_term}")
 
     cdef int open_block(self, object block, rl_block *opened) except -1:
@@ -1043,17 +1042,17 @@ cdef class Log:
         return 0
 
     def append_block(self, object block):
-        """Append a block, which begins where the log ends; returns the last index.
+        """Append a block that starts at last + 1, and return the new last index.
 
         Raises:
-            LogError: it begins elsewhere, or with a term that goes back.
-            BlockError, VersionError, FormatTypeError: it is no block.
+            LogError: the block starts elsewhere, or with a lower term.
+            BlockError, VersionError, FormatTypeError: the block is invalid.
         """
         cdef rl_block opened
         cdef uint64_t first = self.end_index() + 1
         cdef uint64_t term
         if type(block) is not Block:
-            block = block_bytes(block)  # may run code of others: the log is looked at afterwards
+            block = block_bytes(block)  # may run user code, so read the log afterwards
         self.open_block(block, &opened)
         first = self.end_index() + 1
         if opened.first != first:
@@ -1074,14 +1073,14 @@ cdef class Log:
             block: a Block, or the bytes of one, or None for no entries.
 
         Returns:
-            The index of the last entry now known to be the sender's: prev_index + len(block).
-            Or, when the log holds no entry of prev_term at prev_index, the hint (index, term): its
-            last entry up to there of a term not after prev_term.  Then nothing has changed.
+            On success, the last index known to match the sender's log: prev_index + len(block). If
+            the consistency check fails, nothing changes, and the result is a hint (index, term):
+            the last entry up to prev_index whose term is at most prev_term.
 
         Raises:
             LogError: the block does not follow (prev_index, prev_term), or contradicts `base`.
-            BlockError, VersionError, FormatTypeError: it is no block.
-            LogIndexError, SettingTypeError: prev_index is no index.
+            BlockError, VersionError, FormatTypeError: the block is invalid.
+            LogIndexError, SettingTypeError: prev_index is invalid.
         """
         cdef uint64_t index, term, last, block_at = 0
         cdef rl_block opened
@@ -1137,10 +1136,10 @@ cdef class Log:
         return index + opened.count
 
     def truncate(self, object index):
-        """Drop the entries from `index` on; none when it is past the end.
+        """Drop the entries from `index` on, if there are any.
 
         Raises:
-            LogError: it was compacted.
+            LogError: `index` was compacted.
         """
         cdef uint64_t number
         read_index("index", index, &number)
@@ -1150,12 +1149,12 @@ cdef class Log:
             rl_log_truncate(&self.c, <size_t>(number - self.c.base - 1))
 
     def compact(self, object index):
-        """Drop the entries up to `index`, which becomes `base`; none when they are gone already.
+        """Drop the entries up to `index`, which becomes `base`. Does nothing at or below `base`.
 
         O(1) for each entry dropped.
 
         Raises:
-            LogError: it is past the end.
+            LogError: `index` is past the end.
         """
         cdef uint64_t number
         read_index("index", index, &number)
@@ -1186,7 +1185,7 @@ cdef class Log:
     def match(self, object prev_index, object prev_term):
         """Whether the log holds an entry of this index and term, or begins after it.
 
-        False below `base`, where it is not known.
+        Below `base` the term is unknown, and the result is False.
         """
         cdef uint64_t index, term
         read_index("prev_index", prev_index, &index)
@@ -1214,7 +1213,7 @@ cdef class Log:
         return self.c.terms[number - 1] & ~RL_LOG_CONTROL_BIT
 
     def is_control(self, object index):
-        """Whether the entry at `index` is the consensus core's own."""
+        """Whether the entry at `index` is a control entry."""
         return (self.c.terms[self.at(index)] & RL_LOG_CONTROL_BIT) != 0
 
     def find_control(self, object lo):
@@ -1239,8 +1238,8 @@ cdef class Log:
     def last_not_after(self, object index, object term):
         """(index, term) of the last entry up to `index` whose term is at most `term`.
 
-        (base, base_term) when there is none.  Two logs find where they part by asking each other
-        so, in as many questions as there are terms between them.
+        Returns (base, base_term) if there is none. With this, two logs find where they diverge in
+        one round trip per conflicting term.
         """
         cdef uint64_t number, of_term
         read_index("index", index, &number)
@@ -1248,7 +1247,7 @@ cdef class Log:
         return self.not_after(number, of_term)
 
     def payload_size(self, object lo, object hi):
-        """Bytes of the payloads of those entries of [lo, hi) that are held."""
+        """Total payload size of the entries in [lo, hi) that the log still holds."""
         cdef uint64_t low, high, begin = self.c.base + 1, end = self.end_index() + 1
         read_index("lo", lo, &low)
         read_number("hi", hi, &high)
@@ -1274,12 +1273,12 @@ cdef class Log:
         return 0
 
     def block(self, object lo, object hi, object max_bytes=1073741824, bint bare=False):
-        """The entries [lo, hi) as a block, or as many of them as max_bytes hold: at least one.
+        """Encode the entries [lo, hi) as a block, cut to fit max_bytes, but at least one.
 
         Args:
             lo, hi: indices.
-            max_bytes: of the whole block, header included.
-            bare: leave out the payloads of all but control entries, as witnesses want it.
+            max_bytes: limit for the whole block, header included.
+            bare: omit the payloads of non-control entries, for witnesses.
 
         Raises:
             LogIndexError: the log does not hold all of them, or lo is not below hi.
@@ -1302,7 +1301,7 @@ cdef class Log:
             rl_log_write_block(&self.c, at, count, bare, out, <size_t>size, &made.c)
         else:
             kept = self.arena
-            seen = self.c  # whatever another thread might do: what is held stays
+            seen = self.c  # with the hold, safe from changes by other threads
             rl_arena_hold(&kept.c, seen.head + seen.count)
             with nogil:
                 rl_log_write_block(&seen, at, count, bare, out, <size_t>size, &made.c)
@@ -1311,7 +1310,7 @@ cdef class Log:
         return made
 
     def entries(self, object lo, object hi, object max_bytes=1073741824):
-        """A view of the entries [lo, hi), or as many of them as a block of max_bytes would hold.
+        """A view of the entries [lo, hi), cut to fit a block of max_bytes.
 
         Raises:
             LogIndexError: the log does not hold all of them, or lo is above hi.

@@ -1,4 +1,4 @@
-"""What a quorum has: committed indices, votes and timers, of one group or of many."""
+"""Commit indices, election results and timers, for one group or many."""
 
 cimport cython
 from cpython.long cimport PyLong_AsUnsignedLongLong
@@ -33,12 +33,12 @@ def simd_supported():
 
 
 def simd():
-    """The level in force in this module."""
+    """The SIMD level that this module uses."""
     return rl_simd()
 
 
 def simd_force(int level):
-    """Make `level` the one in force; the caller has checked that the CPU has it."""
+    """Use SIMD level `level`, which the CPU must support."""
     if rl_simd_force(level) != 0:
         raise ValueError(f"SIMD level {level} is not supported here")
 
@@ -76,7 +76,7 @@ def committed_joint(
     const uint64_t[:, ::1] outgoing not None, outgoing_quorum,
     uint64_t[::1] out not None,
 ):
-    """out[g] = the smaller of what either set of voters has committed."""
+    """out[g] = the smaller of the two configurations' committed indices."""
     cdef size_t groups = <size_t>incoming.shape[0]
     cdef size_t voters = <size_t>incoming.shape[1], others = <size_t>outgoing.shape[1]
     cdef size_t count = _quorum(incoming_quorum, incoming.shape[1])
@@ -105,7 +105,7 @@ def votes(const int8_t[:, ::1] ballots not None, int8_t[::1] out not None, quoru
 
 
 cdef inline uint64_t _word(object value) except? 0:
-    """An index as a word; refuses what is none."""
+    """Convert an index to uint64, or raise."""
     if type(value) is not int:
         if not hasattr(value, "__index__"):
             raise SettingTypeError(f"an index must be an int, not {type(value).__name__}")
@@ -113,7 +113,7 @@ cdef inline uint64_t _word(object value) except? 0:
     try:
         return PyLong_AsUnsignedLongLong(value)
     except OverflowError:
-        raise LimitError(f"index {value} lies outside 0 ... 2**64-1") from None
+        raise LimitError(f"index {value} is outside 0 ... 2**64-1") from None
 
 
 def committed_of(list values not None, quorum):
@@ -160,12 +160,12 @@ cdef bint _is_array(object o):
 cdef class Timers:
     """A timer for each row, in two flat columns (csrc/quorum.h says how a tick stays cheap).
 
-    The GIL is kept throughout each call (a tick of 10**5 rows takes 5 µs), so no thread sees a
-    column that another is replacing.  Ticks belong to one thread.
+    Every call holds the GIL (a tick of 10**5 rows takes 5 µs), so no thread sees a column while
+    another replaces it. Tick from one thread only.
     """
 
     cdef rl_timers _timers
-    # What _timers points to, with a pad of rows that never run; and where a tick puts what fires.
+    # The padded columns behind _timers, and the output buffer of a tick.
     cdef uint8_t[::1] _soon
     cdef uint16_t[::1] _later
     cdef uint32_t[::1] _fired
@@ -206,13 +206,13 @@ cdef class Timers:
 
     @cython.critical_section
     def set(self, row, ticks):
-        """Let the row fire after so many ticks, whatever it did before."""
+        """Set the row to fire after `ticks` ticks, replacing its previous timer."""
         cdef Py_ssize_t at = self._row(row)
         rl_timers_set(&self._timers, <size_t>at, _checked_ticks(ticks))
 
     @cython.critical_section
     def set_many(self, const uint32_t[::1] rows not None, ticks):
-        """Set several rows to one number of ticks, or each to its own: all of them, or none."""
+        """Set several rows. `ticks` is a number or an array. On error, no row changes."""
         cdef Py_ssize_t i
         cdef uint32_t same
         cdef const uint16_t[::1] each
@@ -235,17 +235,17 @@ cdef class Timers:
 
     @cython.critical_section
     def stop(self, row):
-        """The row does not fire until it is set again."""
+        """Stop the row's timer."""
         rl_timers_set(&self._timers, <size_t>self._row(row), 0)
 
     @cython.critical_section
     def remaining(self, row):
-        """Ticks until the row fires; 0 when it does not run."""
+        """Ticks until the row fires, or 0 if it is stopped."""
         return rl_timers_remaining(&self._timers, <size_t>self._row(row))
 
     @cython.critical_section
     def tick(self):
-        """Let one tick pass.  The rows that fire now, ascending; they stop."""
+        """Advance one tick. Stop and return the rows that fire, ascending."""
         cdef size_t count = rl_timers_tick(&self._timers, <size_t>self._rows, &self._fired[0])
         cdef uint32_t[::1] out
         self.now += 1
@@ -258,7 +258,7 @@ cdef class Timers:
 
     @cython.critical_section
     def grow(self, rows):
-        """Have `rows` rows from now on; the new ones do not run."""
+        """Grow to `rows` rows. The new ones are stopped."""
         cdef Py_ssize_t wanted = _checked_rows(rows, self._rows)
         if wanted > self._soon.shape[0]:
             self._make_room(max(wanted, min(2 * self._rows, _ROWS_MAX)))

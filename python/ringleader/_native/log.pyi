@@ -8,7 +8,7 @@ from typing_extensions import Buffer
 
 BLOCK_HEADER_BYTES: Final = 32
 BLOCK_VERSION: Final = 1
-#: Bit 63 of a word in a column of terms: the entry is the consensus core's own.
+#: Bit 63 of a term word marks a control entry, which belongs to the consensus core.
 CONTROL_BIT: Final = 1 << 63
 
 def simd_supported() -> int: ...
@@ -17,7 +17,7 @@ def simd_force(level: int) -> None: ...
 
 @final
 class Block:
-    """Consecutive entries as one immutable run of bytes: the form in which they travel."""
+    """Consecutive entries, encoded as one immutable buffer for the wire and the disk."""
     def __init__(self, data: Buffer) -> None: ...
     @staticmethod
     def pack(
@@ -57,7 +57,7 @@ class Block:
 @final
 class Entries:
     """A zero-copy view of consecutive entries of a log; it never changes while it is held."""
-    def __init__(self, *args: object, **kwargs: object) -> None: ...  # refuses
+    def __init__(self, *args: object, **kwargs: object) -> None: ...  # always raises
     @property
     def first(self) -> int: ...
     @property

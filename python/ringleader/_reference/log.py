@@ -1,6 +1,6 @@
 """The replicated log and its blocks in plain Python: a list of (word, payload), and struct.
 
-A word is an entry's term, with CONTROL_BIT when the entry is the consensus core's own.
+A word is an entry's term, with CONTROL_BIT set for a control entry.
 """
 
 from __future__ import annotations
@@ -62,36 +62,36 @@ def simd_force(level: int) -> None:
         raise ValueError(f"SIMD level {level} is not supported here")
 
 
-# --- what may be passed -----------------------------------------------------------------------
+# --- argument checks --------------------------------------------------------------------------
 
 
 def number_of(name: str, number: Any) -> int:
     if isinstance(number, bool):
-        raise SettingTypeError(f"{name} is bool, but it is an int")
+        raise SettingTypeError(f"{name} is bool, but must be an int")
     try:
         return operator.index(number)
     except TypeError:
-        raise SettingTypeError(f"{name} is {type(number).__name__}, but it is an int") from None
+        raise SettingTypeError(f"{name} is {type(number).__name__}, but must be an int") from None
 
 
 def index_of(name: str, number: Any) -> int:
     index = number_of(name, number)
     if not 0 <= index <= INDEX_MAX:
-        raise LogIndexError(f"{name} is {number}, but an index is 0 ... 2**62-1")
+        raise LogIndexError(f"{name} is {number}, but an index must be 0 ... 2**62-1")
     return index
 
 
 def term_of(name: str, number: Any) -> int:
     term = number_of(name, number)
     if not 0 <= term <= TERM_MAX:
-        raise LogError(f"{name} is {number}, but a term is 0 ... 2**62-1")
+        raise LogError(f"{name} is {number}, but a term must be 0 ... 2**62-1")
     return term
 
 
 def bytes_max_of(number: Any) -> int:
     bytes_max = number_of("max_bytes", number)
     if not 0 <= bytes_max < 2**64 - 1:
-        raise SettingError(f"max_bytes is {number}, but it is 0 ... 2**64-2")
+        raise SettingError(f"max_bytes is {number}, but must be 0 ... 2**64-2")
     return bytes_max
 
 
@@ -106,7 +106,7 @@ def is_buffer(value: Any) -> bool:
 def payload_list(payloads: Any) -> list[Any]:
     if isinstance(payloads, str) or is_buffer(payloads) or not hasattr(payloads, "__iter__"):
         raise SettingTypeError(
-            f"payloads is {type(payloads).__name__}, but it is a list of payloads"
+            f"payloads is {type(payloads).__name__}, but must be a list of payloads"
         )
     return list(payloads)
 
@@ -117,7 +117,7 @@ def exact_payloads(payloads: list[Any]) -> list[bytes]:
         if not is_buffer(payload):
             raise SettingTypeError(
                 f"payload at position {position} is {type(payload).__name__}, but a payload "
-                "is bytes or another buffer"
+                "must be bytes or another buffer"
             )
         exact.append(bytes(memoryview(payload)))
     for position, payload in enumerate(exact):
@@ -213,7 +213,7 @@ class Entries(Run):
         return memoryview(b"".join(payload for _, payload in self._entries))
 
     def commands(self) -> list[bytes]:
-        """The payloads that an iteration gives, in one list."""
+        """The payloads of all non-control entries."""
         return [command for _, command in self]
 
     def __repr__(self) -> str:
@@ -240,7 +240,7 @@ def refuse(what: str) -> NoReturn:
 
 
 def unpacked(data: bytes) -> tuple[int, list[Entry]]:
-    """First index and entries; every guarantee is checked, in the order of docs/formats/log.md."""
+    """Return the first index and the entries. Checks run in the order of docs/formats/log.md."""
     if len(data) < BLOCK_HEADER_BYTES:
         refuse(f"{len(data)} bytes are fewer than a block's header")
     magic, version, flags, first, count = FRONT.unpack_from(data)
@@ -263,24 +263,24 @@ def unpacked(data: bytes) -> tuple[int, list[Entry]]:
         refuse("its indices are not all in 1 ... 2**62-1")
     wanted = BLOCK_HEADER_BYTES + BLOCK_ENTRY_BYTES * count + payload_bytes
     if len(data) != wanted or wanted > BLOCK_BYTES_MAX:
-        refuse(f"its {len(data)} bytes are not what its header says, or too many")
+        refuse(f"its {len(data)} bytes do not match its header, or exceed the limit")
     if crc != crc32c(data[:20] + data[24:]):
-        refuse("its checksum is another")
+        refuse("its checksum is wrong")
     columns = struct.unpack_from(f"<{2 * count}Q", data, BLOCK_HEADER_BYTES)
     words, ends = columns[:count], columns[count:]
     terms = [word & ~CONTROL_BIT for word in words]
     if min(terms) < 1 or max(terms) > TERM_MAX or terms != sorted(terms):
         refuse("its terms are not all in 1 ... 2**62-1, or go back")
     if flags != (HAS_CONTROL if any(word & CONTROL_BIT for word in words) else 0):
-        refuse("its flags and its terms differ about control entries")
+        refuse("its flags and its terms disagree about control entries")
     starts = (0, *ends[:-1])
     sizes = [end - start for start, end in zip(starts, ends, strict=True)]
     if min(sizes) < 0:
-        refuse("its payloads' ends go back, or not up to the end")
+        refuse("its payloads' ends go back, or do not match the payload size")
     if max(sizes) > PAYLOAD_BYTES_MAX:
         refuse(f"a payload has more than {PAYLOAD_BYTES_MAX} bytes")
     if ends[-1] != payload_bytes:
-        refuse("its payloads' ends go back, or not up to the end")
+        refuse("its payloads' ends go back, or do not match the payload size")
     payload = data[BLOCK_HEADER_BYTES + BLOCK_ENTRY_BYTES * count :]
     payloads = [payload[start:end] for start, end in zip(starts, ends, strict=True)]
     return first, list(zip(words, payloads, strict=True))
@@ -288,11 +288,11 @@ def unpacked(data: bytes) -> tuple[int, list[Entry]]:
 
 @final
 class Block(Run):
-    """Consecutive entries as one immutable run of bytes: the form in which they travel."""
+    """Consecutive entries, encoded as one immutable buffer for the wire and the disk."""
 
     def __init__(self, data: Buffer) -> None:
         if not is_buffer(data):
-            raise FormatTypeError(f"a block is bytes, not {type(data).__name__}")
+            raise FormatTypeError(f"a block must be bytes, not {type(data).__name__}")
         if hasattr(self, "_data"):
             raise TypeError("a block never changes")
         self._data = bytes(memoryview(data))
@@ -307,13 +307,13 @@ class Block(Run):
     ) -> Block:
         at = index_of("first", first)
         if at == 0:
-            raise LogIndexError("first is 0, but a first index is 1 ... 2**62-1")
+            raise LogIndexError("first is 0, but must be 1 ... 2**62-1")
         exact = exact_payloads(payload_list(payloads))
         words = [terms] * len(exact) if isinstance(terms, int | np.integer) else list(terms)
         if len(words) != len(exact):
             raise SettingError(f"there are {len(words)} terms for {len(exact)} payloads")
         if not exact:
-            raise SettingError("a block holds at least one entry")
+            raise SettingError("a block needs at least one entry")
         if len(exact) > BLOCK_ENTRIES_MAX:
             raise LimitError(
                 f"{len(exact)} entries are more than a block holds (limits.BLOCK_ENTRIES_MAX)"
@@ -326,7 +326,7 @@ class Block(Run):
             number = number_of("a term", word)
             term = number & ~CONTROL_BIT
             if not 1 <= term <= TERM_MAX:
-                raise LogError(f"a term is {word}, but it is 1 ... 2**62-1")
+                raise LogError(f"a term is {word}, but must be 1 ... 2**62-1")
             if term < before:
                 raise LogError(f"the term at position {position} goes back")
             before = term
@@ -476,7 +476,7 @@ class Log:
         self._refuse_term(number)
         first = self.last + 1
         if first + len(listed) - 1 > INDEX_MAX:
-            raise LimitError("the log's indices would leave 1 ... 2**62-1 (limits.INDEX_MAX)")
+            raise LimitError("the log's indices would exceed 2**62-1 (limits.INDEX_MAX)")
         exact = exact_payloads(listed)
         word = number | (CONTROL_BIT if control else 0)
         self._entries += [(word, payload) for payload in exact]
@@ -485,7 +485,7 @@ class Log:
 
     def _refuse_term(self, term: int) -> None:
         if term == 0:
-            raise LogError("an entry's term is 1 ... 2**62-1, not 0")
+            raise LogError("an entry's term must be 1 ... 2**62-1, not 0")
         if term < self.last_term:
             raise LogError(f"term {term} goes back: the last entry has {self.last_term}")
 
@@ -577,7 +577,7 @@ class Log:
         return self._base, self._base_term
 
     def _fitting(self, lo: Any, hi: Any, max_bytes: Any, bare: bool, empty: bool) -> list[Entry]:
-        """Entries [lo, hi), or as many as a block of max_bytes holds: at least one."""
+        """Entries [lo, hi), cut to fit a block of max_bytes, but at least one."""
         low, high = index_of("lo", lo), number_of("hi", hi)
         if not (self._base < low <= high <= self.last + 1) or (low == high and not empty):
             raise LogIndexError(

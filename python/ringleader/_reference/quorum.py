@@ -1,4 +1,4 @@
-"""What a quorum has, in plain Python: sort each group, count each row, keep each timer's ticks."""
+"""The quorum kernel in plain Python: sort each group, count each row, decrement each timer."""
 
 from __future__ import annotations
 
@@ -30,12 +30,12 @@ def simd_force(level: int) -> None:
 
 
 def checked_array(array: Any, dtype: type, dimensions: int, *, written: bool = False) -> None:
-    """Refuse what the native kernel cannot take a pointer to."""
+    """Reject the arrays that the native kernel rejects."""
     view = memoryview(array)
     if view.format not in {np.dtype(dtype).char, "L", "Q"} or view.itemsize != dtype().itemsize:
         raise ValueError(f"a buffer of {view.format}, not of {np.dtype(dtype)}")
     if view.ndim != dimensions or not view.c_contiguous:
-        raise ValueError(f"the buffer is no C-contiguous array of {dimensions} dimensions")
+        raise ValueError(f"the buffer is not a C-contiguous array of {dimensions} dimensions")
     if written and view.readonly:
         raise ValueError("the output is read-only")
 
@@ -103,7 +103,7 @@ def checked_word(value: Any) -> int:
         raise SettingTypeError(f"an index must be an int, not {type(value).__name__}")
     number = operator.index(value)
     if not 0 <= number < 1 << 64:
-        raise LimitError(f"index {number} lies outside 0 ... 2**64-1")
+        raise LimitError(f"index {number} is outside 0 ... 2**64-1")
     return number
 
 
@@ -123,7 +123,7 @@ def committed_map(voters: tuple[Hashable, ...], match: Mapping[Any, int], quorum
 
 @final
 class Timers:
-    """A timer for each row: the ticks that remain, 0 when it does not run."""
+    """One timer per row: its remaining ticks, or 0 if stopped."""
 
     def __init__(self, rows: int) -> None:
         self._ticks = [0] * checked_rows(rows, 0)
