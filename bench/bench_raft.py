@@ -1,16 +1,15 @@
 """A Raft group in one process: from a proposal to its command applied on every node.
 
-64-byte commands, one at a time or in batches; a batch is proposed when every node has applied the
-one before.  All contestants apply the same bytes, and every node sums them up as a CRC32C, which
-has to be that of what was proposed.
+Commands have 64 bytes, and are proposed singly or in batches. Each batch waits until every node has
+applied the previous one. Every node's CRC32C of the applied bytes must match the input.
 
-    ringleader                          the bare core in a loop, the state machine looks at columns
-    ..., each command a bytes object    its state machine takes each command by itself
-    ..., Driver                         as a node runs it: stored once more, outcomes reported
+    ringleader                          the bare core; the state machine reads columns
+    ..., each command a bytes object    the state machine takes commands one by one
+    ..., Driver                         as in a node: with a storage, and outcomes reported
     ..., commit with the next entries   eager_commit=False: followers apply one proposal later
     ..., plain Python                   RINGLEADER_PURE=1, in a process of its own
 
-libraft, too, tells followers of a commit with the next entries; etcd tells them at once.
+libraft also sends the commit index with the next entries. etcd sends it at once.
 """
 
 from __future__ import annotations
@@ -34,13 +33,13 @@ BYTES_OBJECTS = "ringleader, each command a bytes object"
 COUNT = {1: scaled(1_000, 20), 10: scaled(5_000, 40), 100: scaled(20_000, 200), 1024: 20 * 1024}
 if scaled(0, 1):
     COUNT[1024] = 1024
-#: Nanoseconds a proposal.
+#: Nanoseconds per proposal.
 GOALS = {1: 5_000, 1024: 150}
 
 
 @pytest.fixture
 def start() -> Iterator[Callable[[list[str], dict[str, str]], Program]]:
-    """Starts programs, and ends them with the case."""
+    """Start programs, and stop them when the case ends."""
     started: list[Program] = []
 
     def run(command: list[str], environment: dict[str, str]) -> Program:
@@ -142,7 +141,7 @@ def test_propose_to_applied(
 def test_beside_pysyncobj(
     compare: Compare, start: Callable[[list[str], dict[str, str]], Program], batch: int
 ) -> None:
-    """The other Raft that a Python program may have with pip, over sockets of this machine."""
+    """Compare with PySyncObj, the other Raft on PyPI, which runs over local sockets."""
     ours_count = scaled(1_000, 20) if batch == 1 else batch
 
     def peer(mode: str, count: int) -> Contestant | Absent:

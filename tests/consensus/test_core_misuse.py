@@ -133,8 +133,8 @@ def test_arguments(family: Family, arguments: dict[str, Any], error: type[Except
     [
         ({"election_ticks": 1}, "election_ticks=1"),
         ({"election_ticks": TIMER_TICKS_MAX}, "election_ticks"),
-        ({"election_ticks": 10.0}, "no integer"),
-        ({"election_ticks": True}, "no integer"),
+        ({"election_ticks": 10.0}, "not an integer"),
+        ({"election_ticks": True}, "not an integer"),
         ({"heartbeat_ticks": 0}, "heartbeat_ticks=0"),
         ({"heartbeat_ticks": 10}, "must be below election_ticks"),
         ({"heartbeat_ticks": 11}, "must be below election_ticks"),
@@ -179,7 +179,7 @@ def test_ready_without_has_ready(family: Family) -> None:
 def test_time_goes_forward(family: Family) -> None:
     core = family.new()
     for count in (-1, 2**40 + 1):
-        with pytest.raises(MisuseError, match="number of ticks"):
+        with pytest.raises(MisuseError, match="count must be"):
             core.tick(count)
     assert core.now == 0
 
@@ -323,7 +323,7 @@ def test_too_many_reads(family: Family) -> None:
 @pytest.mark.parametrize(
     "voters",
     [Membership([2, 3]), Membership([2, 3], learners=[1]), Membership()],
-    ids=["no member", "a learner", "nobody"],
+    ids=["not a member", "a learner", "nobody"],
 )
 def test_campaign_of_who_cannot_lead(family: Family, voters: Membership) -> None:
     core = family.new(voters=voters)
@@ -336,7 +336,7 @@ def test_campaign_of_who_cannot_lead(family: Family, voters: Membership) -> None
 @pytest.mark.parametrize("to", [4, 99, "2", None])
 def test_transfer_to_a_stranger(family: Family, to: Any) -> None:
     core = family.leading()
-    with pytest.raises(MembershipError, match="no voter"):
+    with pytest.raises(MembershipError, match="not a voter"):
         core.transfer(to)
     assert core.transferee is None
 
@@ -384,8 +384,8 @@ def compactable(family: Family) -> Any:
 @pytest.mark.parametrize(
     ("index", "round", "keep", "voters", "why"),
     [
-        (5, 2, None, VOTERS, "outside what was applied"),  # in the log, not applied
-        (9, 2, None, VOTERS, "outside what was applied"),
+        (5, 2, None, VOTERS, "outside the applied part"),  # in the log, not applied
+        (9, 2, None, VOTERS, "outside the applied part"),
         (4, 1, None, VOTERS, "of term 2"),
         (2, 2, None, VOTERS, "of term 1"),
         (3, 2, 5, VOTERS, "would drop entries"),
@@ -398,8 +398,8 @@ def test_compact_what_cannot_be(
     family: Family, index: int, round: int, keep: int | None, voters: list[int], why: str
 ) -> None:
     core = compactable(family)
-    if why.startswith("of term"):
-        why = f"of term {family.term(int(why[-1]))}"
+    if why.startswith("has term"):
+        why = f"has term {family.term(int(why[-1]))}"
     with pytest.raises(MisuseError, match=why):
         core.compact(snapshot(index, family.term(round), voters), keep)
     assert (core.log.base, core.log.last, core.snapshot) == (0, 5, None)

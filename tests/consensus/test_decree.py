@@ -645,7 +645,7 @@ def test_misuse_of_a_proposer() -> None:
         for name in ("retry_ticks", "backoff_ticks", "backoff_ticks_max"):
             with pytest.raises(SettingError, match=name):
                 Proposer(1, THREE, **{name: ticks})  # type: ignore[arg-type]
-    with pytest.raises(SettingError, match="not one of"):
+    with pytest.raises(SettingError, match="does not belong to"):
         Proposer(1, THREE, state=ProposerState(B12))
 
 

@@ -114,7 +114,7 @@ REFUSED = [
     ("1 2", "-1 -2", "last"),
     ("1", "l1", "last"),
     ("1 + 2", "-1", "last"),
-    ("1 2 3", "-4", "no member"),
+    ("1 2 3", "-4", "not a member"),
     ("1 2 3", "v2", "changes nothing"),
     ("1 2 3 + 4", "l4", "changes nothing"),
     ("1 2 3 w3", "w3", "changes nothing"),
@@ -189,8 +189,8 @@ def test_impossible_changes(arguments: dict[str, Any], why: str) -> None:
     [
         ({"learners": [1]}, "at least one voter"),
         ({"outgoing": [1]}, "at least one voter"),
-        ({"voters": [1, 2], "learners": [2]}, "cannot vote and only learn"),
-        ({"voters": [1], "witnesses": [2]}, "no voters"),
+        ({"voters": [1, 2], "learners": [2]}, "both voters and learners"),
+        ({"voters": [1], "witnesses": [2]}, "not voters"),
         ({"voters": [1], "witnesses": [1]}, "witnesses alone"),
         ({"voters": [1, 1]}, "twice"),
         ({"voters": range(1, VOTERS_MAX + 2)}, "at most"),
@@ -291,7 +291,7 @@ def test_bytes_are_fixed() -> None:
 
 
 def test_ids_of_one_kind() -> None:
-    with pytest.raises(MembershipError, match="all ints or all texts"):
+    with pytest.raises(MembershipError, match="all ints or all strings"):
         Membership([1, 2], learners=["3"])
 
 
@@ -341,7 +341,7 @@ def _refused_or_valid(data: bytes) -> None:
         (b"\1\0\1\0\0\0\0\0\0\0" + b"\2aaaaaaaaa", "damaged"),
         (b"\1\0\2\0\0\0\0\0\0\0" + b"\1\1a" * 2, "twice"),
         (b"\1\0\0\0\0\0\1\0\0\0" + b"\1\1a", "at least one voter"),
-        (b"\1\0\1\0\0\0\1\0\0\0" + b"\1\1a" * 2, "cannot vote"),
+        (b"\1\0\1\0\0\0\1\0\0\0" + b"\1\1a" * 2, "both voters and learners"),
         (b"\1\0\xff\xff\0\0\0\0\0\0", "cut short"),
     ],
 )

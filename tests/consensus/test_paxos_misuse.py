@@ -49,7 +49,7 @@ def test_arguments(arguments: dict[str, Any], error: type[Exception]) -> None:
     ("settings", "why"),
     [
         ({"window": 0}, "window=0"),
-        ({"window": True}, "no integer"),
+        ({"window": True}, "not an integer"),
         ({"window": BLOCK_ENTRIES_MAX + 1}, "window"),
         ({"max_aside_bytes": 0}, "max_aside_bytes"),
     ],

@@ -322,7 +322,7 @@ def test_families_that_cannot_be() -> None:
             Flexible([1, 2], replication=wrong, election=2)  # type: ignore[arg-type]
     with pytest.raises(QuorumError, match="1 is named twice"):
         AtLeast(1, [1, 1])
-    with pytest.raises(QuorumError, match="no voters"):
+    with pytest.raises(QuorumError, match="not voters"):
         Flexible([1, 2], replication=AtLeast(1, [3]), election=2)
     with pytest.raises(QuorumError, match="'b' has no voters"):
         Flexible.by_datacenter({"a": [1], "b": []}, replication=1, election=2)

@@ -193,13 +193,13 @@ def test_an_impossible_head(wire: ModuleType, head: dict[str, int]) -> None:
     kind = number_of(wire, "TimeoutNow")
     body = b"\0" + struct.pack("<q", 1) + b"\0" + struct.pack("<qq", 2, 3)
     assert wire.decode(sealed(body, kind=kind)).term == 3
-    with pytest.raises(FormatError, match="no message"):
+    with pytest.raises(FormatError, match="not a message"):
         wire.decode(sealed(body, kind=kind, **head))
 
 
 @pytest.mark.parametrize("kind", [0, 31, 60, 65, 255])
 def test_a_number_that_nobody_has(wire: ModuleType, kind: int) -> None:
-    with pytest.raises(FormatError, match=f"kind {kind} is no message of {wire.CODEC.core}"):
+    with pytest.raises(FormatError, match=f"kind {kind} is not a message of {wire.CODEC.core}"):
         wire.decode(sealed(b"", kind=kind))
 
 

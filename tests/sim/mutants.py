@@ -516,7 +516,7 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE_BASE,
             (
-                '        """The log stays as it is: what was not committed may still be."""',
+                '        """Drop leader state, but keep the log: its entries may still commit."""',
                 "        if self._last > self.commit:\n"
                 "            self.log.truncate(self.commit + 1)\n"
                 "            self._last = self.commit\n"
@@ -589,7 +589,7 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "                peer.sent = peer.offset  # lost on the way: go back\n",
+                "                peer.sent = peer.offset  # chunks were lost: resend\n",
                 "",
             ),
         ),
@@ -602,8 +602,8 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "        if index <= self.commit:\n            # Older than what is here already.",
-                "        if index < self._base:\n            # Older than what is here already.",
+                "        if index <= self.commit:\n            # The snapshot is obsolete.",
+                "        if index < self._base:\n            # The snapshot is obsolete.",
             ),
         ),
     ),
@@ -760,8 +760,7 @@ MUTANTS: tuple[Mutant, ...] = (
             ("elif self.has_lease or not self._peers:", "else:"),
             (
                 "        else:\n"
-                "            # The next round, not one that is under way: it has to begin "
-                "after the read.\n"
+                "            # Only a round that starts after the read proves leadership.\n"
                 "            self._reads.append("
                 "(self.round + 1, self.commit, context, requester))\n"
                 "            self._round_wanted = True\n",

@@ -660,7 +660,7 @@ MUTANTS: tuple[Mutant, ...] = (
                 "            if False:\n",
             ),
             (
-                '        """Leader: phase 1 with the voters of a membership that is coming."""\n',
+                '        """Leader: run phase 1 with the voters of a pending membership."""\n',
                 "        return\n",
             ),
         ),

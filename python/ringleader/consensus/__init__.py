@@ -1,16 +1,15 @@
-"""What all replicas agree on: the log, and the cores that decide its order.
+"""Consensus: the replicated log, and the Raft and Multi-Paxos cores that order it.
 
     from ringleader.consensus import Driver, Log, Raft
     from ringleader.consensus.raft import Config
 
-Names here are those that do not hang on the algorithm, and the cores; the settings and messages of
-a core are in its package.  A name is imported when it is asked for: storage, which needs the log
-alone, loads no core, and one core never loads another.
+This package exports the cores and the names they share. Each core's settings and messages are in
+its own package. Imports are lazy: storage loads no core, and one core never loads the other.
 """
 
 from typing import TYPE_CHECKING, Any
 
-import ringleader.kernels  # noqa: F401  it decides which form of the modules here is loaded
+import ringleader.kernels  # noqa: F401  selects the compiled or the source modules
 
 if TYPE_CHECKING:
     from ringleader.consensus.driver import Driver, Outcome, Recovered

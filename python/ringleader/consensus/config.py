@@ -1,4 +1,4 @@
-"""The settings that every core has, their defaults, and what must hold between them."""
+"""Settings common to all cores, with their defaults and checks."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from ringleader.limits import BLOCK_BYTES_MAX, TIMER_TICKS_MAX
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class CoreConfig:
-    """Settings of one node; all nodes of a group should have the same.
+    """Settings of one node. All nodes of a group should use the same.
 
-    A tick is whatever time passes between two calls of the core's `tick()`.  Sections are those of
-    the Raft paper, or of Ongaro's dissertation.
+    A tick is the time between two calls of the core's `tick()`. Section numbers refer to the Raft
+    paper or to Ongaro's dissertation.
 
     Attributes:
         election_ticks: a follower that hears nothing for this long, up to twice as long, campaigns
@@ -78,7 +78,7 @@ class CoreConfig:
         ):
             value = getattr(self, name)
             if isinstance(value, bool) or not isinstance(value, int) or not low <= value <= high:
-                raise ConfigError(f"{name}={value!r} is no integer in {low} ... {high}")
+                raise ConfigError(f"{name}={value!r} is not an integer in {low} ... {high}")
         if self.heartbeat_ticks >= self.election_ticks:
             raise ConfigError(
                 f"heartbeat_ticks={self.heartbeat_ticks} must be below election_ticks="
@@ -88,18 +88,18 @@ class CoreConfig:
             if not isinstance(getattr(self, name), bool):
                 raise ConfigError(f"{name}={getattr(self, name)!r} is neither True nor False")
         if not isinstance(self.clock_drift, int | float):
-            raise ConfigError(f"clock_drift={self.clock_drift!r} is no number")
+            raise ConfigError(f"clock_drift={self.clock_drift!r} is not a number")
         if not isinstance(self.priorities, Mapping) or not all(
             isinstance(priority, int) for priority in self.priorities.values()
         ):
-            raise ConfigError("priorities maps node ids to integers")
+            raise ConfigError("priorities must map node ids to integers")
         if not callable(self.quorum):
-            raise ConfigError(f"quorum={self.quorum!r} makes no quorum system of a tuple of voters")
+            raise ConfigError(f"quorum={self.quorum!r} must be a function of a tuple of voters")
         if not 0.0 <= self.clock_drift < 1.0:
-            raise ConfigError(f"clock_drift={self.clock_drift!r} lies outside 0 ... 1")
+            raise ConfigError(f"clock_drift={self.clock_drift!r} is outside 0 ... 1")
         if self.lease and not self.check_quorum:
             raise ConfigError(
-                "lease=True needs check_quorum=True: only so do followers keep the lease"
+                "lease=True needs check_quorum=True, which makes followers respect the lease"
             )
         if self.lease and self.lease_ticks <= self.heartbeat_ticks:
             raise ConfigError(
@@ -109,11 +109,11 @@ class CoreConfig:
 
     @property
     def lease_ticks(self) -> int:
-        """How long a lease lasts, in the leader's ticks since it sent the round that was answered.
+        """Length of a lease, in leader ticks since the acknowledged round was sent.
 
-        A follower that answered protects its leader for `election_ticks` of its own ticks, the
-        first of which may be cut short: at least (election_ticks - 1) * T / (1 + drift).  The
-        leader that has counted n ticks since it sent is at most (n + 1) * T * (1 + drift) later.
+        A follower protects its leader for `election_ticks` ticks after it answers. The first tick
+        may be cut short, so this lasts at least (election_ticks - 1) * T / (1 + drift). When the
+        leader has counted n ticks, at most (n + 1) * T * (1 + drift) has passed.
         """
         slack = (1.0 + self.clock_drift) ** 2
         return int((self.election_ticks - 1) / slack) - 1

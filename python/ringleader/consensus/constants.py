@@ -1,18 +1,18 @@
-"""Numbers and bytes that all cores know.
+"""Constants shared by all cores.
 
-They are a module of their own, so that each compiled one can hold the numbers in C.
+They have their own module so that each compiled module can import them into C variables.
 """
 
 from __future__ import annotations
 
-#: Roles; each core has another name for 1, the one of a node that asks whether it would win.
+#: Roles. Role 1 is the pre-vote phase, which each core names itself.
 FOLLOWER = 0
 CANDIDATE = 2
 LEADER = 3
 
 #: A deadline that no tick reaches.
 NEVER = 2**62
-#: Of Lehmer's generator of random numbers.
+#: Modulus of Lehmer's random number generator.
 RANDOM_MODULUS = 2**31 - 1
 
 #: The first byte of a control entry's payload.

@@ -1,4 +1,4 @@
-# The types under which core.py is compiled; its text says what each field means.
+# C types for core.py, which documents the fields.
 cimport cython
 from libc.stdint cimport int64_t
 
@@ -13,7 +13,7 @@ from ringleader.consensus.message cimport (
 from ringleader.consensus.progress cimport CoreProgress
 from ringleader.consensus.ready cimport FoundedState, HardState, Ready, new_ready
 
-# Numbers in C; for Python they are in core.py and constants.py alone.
+# Once compiled, these constants are C variables and not module attributes.
 cdef int FOLLOWER, CANDIDATE, LEADER
 cdef int64_t TICKS_MAX, PRIORITY_MEMORY, NEVER, RANDOM_MODULUS, ENTRY_BYTES, BLOCK_BYTES_MAX
 

@@ -1,24 +1,22 @@
 # cython: auto_pickle=False
-"""What a core does whatever its algorithm: time, proposals, reads, and what goes in and out.
+"""The parts that Raft and Multi-Paxos share: time, proposals, reads and `Ready`.
 
-`CoreBase` is a node of a group without an algorithm.  It has the log and what was done with it, and
-does all that Raft and Multi-Paxos do the same way; they do the rest: who may lead, what is sent,
-and when an entry is committed.  Sections are those of Ongaro's dissertation "Consensus: Bridging
-Theory and Practice", 2014, cited as D§n.
+`CoreBase` owns the log and tracks how much of it is durable, committed and applied. A subclass
+decides who may lead, what to send, and when an entry is committed. D§n cites Ongaro's dissertation
+"Consensus: Bridging Theory and Practice", 2014.
 
 The code is in this order:
 
     CoreBase.tick, step     time and messages
-    1  roles                what beginning and ending to lead have in common
+    1  roles                campaigning and stepping down
     2  replication          majorities, windows, blocks
     3  snapshots
     4  reads and transfer   D§6.4, D§3.10, leader priority
     5  proposals
-    6  Ready                what goes out, what comes back
-    7  hooks                what an algorithm has to say of itself
+    6  Ready                output, and the caller's reports
+    7  hooks                methods that each algorithm implements
 
-The file is plain Python; core.pxd gives it C types when the package is built, and
-RINGLEADER_PURE=1 runs it as it stands.
+The file is plain Python. The build adds the C types of core.pxd; RINGLEADER_PURE=1 runs the source.
 """
 
 from __future__ import annotations
@@ -73,42 +71,41 @@ from ringleader.errors import (
 from ringleader.kernels import hashing
 from ringleader.limits import BLOCK_BYTES_MAX, BLOCK_ENTRIES_MAX, PAYLOAD_BYTES_MAX, TERM_MAX
 
-#: Ticks in one call; far below what a clock's 64 bits hold.
+#: Most ticks in one call. Keeps the 64-bit clock far from overflow.
 TICKS_MAX = 2**40
-#: Tickets of forwarded proposals that a leader remembers, so that a repeated message adds nothing.
+#: Tickets of forwarded proposals that a leader remembers, to detect duplicates.
 TICKETS_KEPT = 2**12
-#: A node that gave way to one of higher priority remembers it for so many times as long as it had
-#: waited, and never waits longer than so many times `Config.priority_ticks`.
+#: After yielding to a higher priority, a node keeps its backoff for this many times its wait. The
+#: wait is capped at this many times `Config.priority_ticks`.
 PRIORITY_MEMORY = 16
-#: Lives of senders whose tickets it remembers in one term.
+#: Most sender incarnations whose tickets a leader remembers in one term.
 TICKET_LIVES_MAX = 2**12
 
 
 class CoreBase:
-    """One node of one group; the algorithms say what its arguments are.
+    """One node of one group. The subclasses document the arguments.
 
-    State that all algorithms have:
+    State common to all algorithms:
 
-    term            highest term (or ballot) seen.  Never goes back; durable before anything that
-                    shows it is sent.
-    log             Invariant: never changed at or below `commit`; `_last` is its last index,
-                    `_base` what it begins after.
-    commit          highest index known to be committed.  Never goes back.  Invariant: <= log.last.
+    term            highest term (or ballot) seen. Never decreases. Durable before any message
+                    reveals it.
+    log             Invariant: never changes at or below `commit`. `_last` is its last index,
+                    `_base` the index before its first.
+    commit          highest index known to be committed. Never decreases. Invariant: <= log.last.
     last_applied    highest index that the caller has reported as applied.  Invariant: <= commit.
-    stable          highest index that is durable here with all before it.  Invariant: <= log.last.
-    leader          who leads `term`, as far as known.
-    slack_ticks     by how much elections and the leader's count of its quorum wait longer than
-                    `Config.election_ticks` says: for round trips that are longer than expected.
-                    May be set at any time, and differ between nodes: promises and leases last as
-                    long as ever.
-    progress        leader: what it knows of each other member.
+    stable          end of the log's durable prefix. Invariant: <= log.last.
+    leader          the leader of `term`, if known.
+    slack_ticks     added to `Config.election_ticks` for elections and the quorum check, to allow
+                    for slow round trips. May change at any time and differ between nodes: leader
+                    stickiness and leases do not use it.
+    progress        on the leader, the replication state of each other member.
 
-    A disk that neither finishes a write nor fails hangs.  This is noticed when nothing was finished
-    for an election timeout although something was handed over (`disk_hangs`).  Then this node
+    The disk hangs (`disk_hangs`) if writes are pending and none has finished for an election
+    timeout. The node then
 
-     1. hands over, or steps down, if the others can elect a leader and commit without it;
-     2. does not campaign: its own vote would not become durable;
-     3. answers nothing that would have to wait for the disk: such a message counts as lost.
+     1. gives up leadership, if the others can elect a leader and commit without it;
+     2. does not campaign, because its own vote would not become durable;
+     3. drops replies that would have to wait for the disk.
     """
 
     def __init__(
@@ -127,7 +124,7 @@ class CoreBase:
         self._roles = roles
         self._transitions = transitions
         self.config = config
-        # What the hot path reads of it.
+        # Copied for the hot path.
         self._election_ticks = config.election_ticks
         self._eager_commit = config.eager_commit
         self._max_block_bytes = config.max_block_bytes
@@ -144,17 +141,17 @@ class CoreBase:
         if snapshot is not None:
             if not base <= snapshot.index <= self.log.last:
                 raise LogError(
-                    f"the snapshot's index {snapshot.index} lies outside the log, which has "
+                    f"the snapshot's index {snapshot.index} is outside the log, which has "
                     f"entries {base + 1} ... {self.log.last}"
                 )
         elif base:
             raise LogError(f"the log begins after {base}, but the snapshot of it is missing")
         if not 0 <= hard_state.term < TERM_MAX:
-            raise LogError(f"the hard state's term {hard_state.term} lies outside 0 ... 2**62-2")
+            raise LogError(f"the hard state's term {hard_state.term} is outside 0 ... 2**62-2")
 
         self.term = hard_state.term
         self.vote = hard_state.vote
-        #: What is on record of how the group was founded, and whether it has to be written anew.
+        #: The founding record, and whether it must be written again.
         self.founding: Founding | None = getattr(hard_state, "founding", None)
         self._founding_owed = True
         self._founders = Membership()
@@ -165,11 +162,11 @@ class CoreBase:
         self.leader: NodeId | None = None
         self.snapshot = snapshot
 
-        # Membership: (index, membership) of each that is known, oldest first; the first is the one
-        # in force where the log (or the snapshot) begins.
+        # Known memberships as (index, membership), oldest first. The first is in force at the start
+        # of the log, or at the snapshot.
         self.memberships: list[tuple[int, Membership]] = []
         self.membership = Membership()
-        # What the hot path asks of it, and of the quorum.
+        # Cached for the hot path. `_plain`: all members vote, and a quorum is a majority.
         self._voter = False
         self._witness = False
         self._plain = False
@@ -185,11 +182,11 @@ class CoreBase:
         self._excused = -1
         self.slack_ticks = 0
         self.seed = seed
-        # The id too: nodes that were given the same seed must not campaign in step.
+        # Mix in the id, so that nodes with the same seed do not campaign in lockstep.
         mixed = hashing.crc32c(f"{id!r} {seed} {self.term}".encode())
         self._random = mixed % (RANDOM_MODULUS - 1) + 1
         self._timeout = 0
-        # A lease that this node granted in an earlier life may still run (D§6.4.1).
+        # A lease granted before a restart may still be valid (D§6.4.1).
         self._sworn_until = config.election_ticks if config.lease and self.term > 0 else 0
 
         # The leader's bookkeeping.
@@ -211,25 +208,25 @@ class CoreBase:
         self._ticket_floors: dict[tuple[NodeId, int], int] = {}
         self._ticket = 0
 
-        # Reads: those that wait for the first commit of this term, and (round, index, context,
-        # requester) of those that wait for their round.
+        # Reads that wait for this term's first commit, then reads that wait for a heartbeat round:
+        # (round, index, context, requester).
         self._reads_early: list[tuple[bytes, NodeId]] = []
         self._reads: list[tuple[int, int, bytes, NodeId]] = []
 
-        # A snapshot that is arriving: its name, and the bytes received.
+        # The snapshot being received: its identity, and the bytes so far.
         self._incoming: tuple[int, int, int, int] | None = None
         self._incoming_bytes = 0
         self._incoming_crc = 0
         if partial is not None:
             index, term, total_bytes, checksum, received, crc = partial
-            if received < total_bytes:  # if complete, it was never installed: it comes again
+            if received < total_bytes:  # a complete one was never installed: fetch it again
                 self._incoming = (index, term, total_bytes, checksum)
                 self._incoming_bytes = received
                 self._incoming_crc = crc
         self._chunks: list[SnapshotChunk] = []
         self._install: Snapshot | None = None
 
-        # What goes out.
+        # Output for the next `Ready`.
         self._early: list[Message] = []
         self._waiting: list[Message] = []
         self._read_states: list[ReadState] = []
@@ -241,12 +238,12 @@ class CoreBase:
         self._handed = self.log.last
         self.applying = start
         self._shown = HardState(self.term, self.vote, self.commit)
-        #: The commit index that the hard state must have reached, as soon as it can.
+        #: A commit index to write to the hard state as soon as possible.
         self._commit_owed = 0
         self._ready_number = 0
         self._advanced = 0
         self._outstanding: list[Ready] = []
-        #: When the disk last finished a write, or was given one while it had none.
+        #: When the disk last finished a write, or got one while idle.
         self._disk_since = 0
         self.rejected: dict[str, int] = {}
 
@@ -258,11 +255,11 @@ class CoreBase:
 
     @property
     def uncommitted_bytes(self) -> int:
-        """What the entries after `commit` take in the log."""
+        """Size of the entries after `commit`."""
         return self._bytes_between(self.commit, self._last)
 
     def _bytes_between(self, after: int, last: int) -> int:
-        """What the entries after `after`, up to `last`, take in the log."""
+        """Size of the entries `after` + 1 ... `last`."""
         payloads: int = self.log.payload_size(after + 1, last + 1)
         return payloads + ENTRY_BYTES * (last - after)
 
@@ -279,12 +276,12 @@ class CoreBase:
 
     @property
     def disk_silent_ticks(self) -> int:
-        """For how long the disk has finished nothing of what it was given; 0: nothing waits."""
+        """Ticks for which pending writes have made no progress; 0 if none is pending."""
         return self.now - self._disk_since if self._outstanding else 0
 
     @property
     def disk_hangs(self) -> bool:
-        """Whether that is longer than an election timeout."""
+        """Whether pending writes have made no progress for an election timeout."""
         return self._disk_hangs()
 
     def _disk_hangs(self) -> bool:
@@ -321,19 +318,19 @@ class CoreBase:
     # --- time --------------------------------------------------------------------------------
 
     def tick(self, count: int = 1) -> None:
-        """`count` ticks have passed.  O(1) unless a timer fires; at most one does for each call.
+        """Advance the clock by `count` ticks. O(1) unless a timer fires; at most one does.
 
         Raises:
-            MisuseError: time went back, or on for ever.
+            MisuseError: `count` is negative or too large.
         """
         if not 0 <= count <= TICKS_MAX:
-            raise MisuseError(f"tick({count}): a number of ticks lies in 0 ... {TICKS_MAX}")
+            raise MisuseError(f"tick({count}): the count must be in 0 ... {TICKS_MAX}")
         self.now += count
         if self.now >= self.deadline:
             self._on_deadline()
 
     def _on_deadline(self) -> None:
-        # If the timer is late, this process stood still, and could not hear from its disk.
+        # A late timer means that the process was paused. Do not blame the disk for that time.
         self._disk_since += self.now - self.deadline
         if self.role_number == LEADER:
             self._on_leader_deadline()
@@ -358,7 +355,7 @@ class CoreBase:
                 if late == 0 or since == self._excused:
                     self._become_follower(self.term, None)
                     return
-                # This process stood still and could hear nobody: for once, wait a little longer.
+                # The process was paused and could not receive. Extend the deadline once.
                 self._excused = since
                 self.quorum_due = self.now + min(late, patience)
             for peer in self._peers:
@@ -377,26 +374,26 @@ class CoreBase:
         self._round_wanted = True
 
     def _set_election_deadline(self) -> None:
-        """Election timeouts are drawn anew each time, from [ticks, twice that)."""
+        """Draw a new election timeout from [ticks, 2 * ticks)."""
         ticks = self.config.election_ticks + self.slack_ticks
         self._timeout = ticks + self._draw() % ticks
-        # Those who should rather not lead let the others go first.
+        # Let nodes of higher priority campaign first.
         if self.config.priorities and self.role_number == FOLLOWER and self._outranked():
             self._timeout += ticks
         self.deadline = self.now + self._timeout
 
     def _draw(self) -> int:
-        """Lehmer's generator (Park and Miller 1988): 31 bits, with no state but the last number."""
+        """Return 31 random bits from Lehmer's generator (Park and Miller 1988)."""
         self._random = self._random * 48271 % RANDOM_MODULUS
         return self._random
 
     # --- messages ----------------------------------------------------------------------------
 
     def step(self, message: Message) -> None:
-        """Take in a message.  One that is impossible is counted in `rejected` and changes nothing.
+        """Process a message. An invalid one is counted in `rejected` and changes nothing.
 
         Raises:
-            MisuseError: it is no message at all.
+            MisuseError: the argument is not a message.
         """
         if not isinstance(message, Message):
             raise MisuseError(f"step() takes a message of a {type(self).__name__}, not {message!r}")
@@ -412,7 +409,7 @@ class CoreBase:
         self._step(message)
 
     def _is_usable(self, membership: bytes) -> bool:
-        """Whether an encoded membership is one that this node can do with."""
+        """Whether an encoded membership is valid and usable with this node's settings."""
         try:
             found = Membership.from_bytes(membership)
             self._check_usable(found)
@@ -438,8 +435,8 @@ class CoreBase:
         self.rejected[reason] = self.rejected.get(reason, 0) + 1
 
     def _reply(self, message: Message) -> None:
-        """A message that shows durable state: it leaves after what is being persisted.  It is lost
-        while the disk hangs, or such messages would pile up."""
+        """Queue a message that may leave only after pending writes are durable. If the disk hangs,
+        drop it, so that replies do not pile up."""
         if not self._disk_hangs():
             self._waiting.append(message)
 
@@ -462,7 +459,7 @@ class CoreBase:
         self._set_election_deadline()
 
     def _stop_leading(self) -> None:
-        """The log stays as it is: what was not committed may still be."""
+        """Drop leader state, but keep the log: its entries may still commit."""
         for context, requester in self._reads_early:
             self._refuse_read(context, requester)
         for _, _, context, requester in self._reads:
@@ -481,19 +478,18 @@ class CoreBase:
         self._keep_block(None, 0, 0, False)
 
     def campaign(self) -> None:
-        """Stand for election now, as if the election timeout had passed.
+        """Start an election now, as if the election timeout had elapsed.
 
         Raises:
-            MembershipError: this node is no voter, or a witness.
-            ProposalRefused: leases are in use and this node hears a leader, whose lease it
-                protects; or its disk hangs, so that its own vote would not count.
+            MembershipError: this node is not a voter, or is a witness.
+            ProposalRefused: the current leader may hold a lease, or this node's disk hangs.
         """
         if self.role_number == LEADER:
             return
         if not self._promotable():
             raise MembershipError(
-                f"{self.id!r} cannot lead: only voters that are no witnesses can, once a snapshot "
-                "that they are receiving is installed"
+                f"{self.id!r} cannot lead: it is not a voter, is a witness, or is installing "
+                "a snapshot"
             )
         if self.config.lease and self._hears_leader():
             raise ProposalRefused(
@@ -507,7 +503,7 @@ class CoreBase:
         self._campaign(self.config.pre_vote, False)
 
     def _first_membership(self, given: Membership) -> Membership:
-        """The one that the log begins with: what is on record counts, or else what is given."""
+        """The membership at the start of the log. Stored state takes precedence over `given`."""
         if self.snapshot is not None:
             found: Membership = self.snapshot.membership
             return found
@@ -516,14 +512,14 @@ class CoreBase:
         return given
 
     def _check_founding(self, given: Membership) -> None:
-        """The memberships of the log are known: does all fit what is on record?
+        """Check the arguments against the founding record. Call after loading `memberships`.
 
         Raises:
-            MembershipError: the node was started with other voters than before.
-            ConfigError: or with settings that must not change.
+            MembershipError: the node was restarted with different voters.
+            ConfigError: a setting that must stay fixed has changed.
         """
         known = [membership for _, membership in self.memberships]
-        # Whether nothing but `given` says who the members are.
+        # Whether `given` is the only source of the membership.
         decides = self.snapshot is None and len(known) == 1
         founding = self.founding
         if founding is None:
@@ -534,14 +530,14 @@ class CoreBase:
         if decides and given.voters and not founding.membership.voters:
             if self._last and self._quorum_of(given).has_quorum({self.id}):
                 raise MembershipError(
-                    f"{self.id!r} joined a group and holds entries of it: it cannot go on alone "
-                    f"with the voters {given.voters}; start it without any"
+                    f"{self.id!r} joined a group and holds its entries: it cannot go on alone "
+                    f"with the voters {given.voters}; start it without voters"
                 )
             self._founders = given
         self._founding_owed = founding != self._present_founding()
 
     def _present_founding(self) -> Founding:
-        """What the next life has to find the same."""
+        """The settings that must be the same after a restart."""
         return Founding(
             self._founders,
             self._founding_window(),
@@ -554,13 +550,14 @@ class CoreBase:
             return False
         if self.role_number == LEADER or self.now < self._sworn_until:
             return True
-        # By the time alone: whatever has happened to term and leader since, a lease may hang on it.
+        # Go by time alone: a lease may depend on it, even if term or leader have changed since.
         return self.now - self.heard < self.config.election_ticks
 
     def _system_of(self, voters: tuple[NodeId, ...]) -> QuorumSystem:
-        """
+        """Build the quorum system of `voters`.
+
         Raises:
-            MembershipError: `Config.quorum` makes no system of these voters.
+            MembershipError: `Config.quorum` fails for these voters.
         """
         try:
             system = self.config.quorum(voters)
@@ -573,7 +570,7 @@ class CoreBase:
     # --- 2  replication ----------------------------------------------------------------------
 
     def _heard(self, peer: CoreProgress, round: int) -> None:
-        """A member answered what was sent to it in `round`."""
+        """Record that `peer` answered a message of `round`."""
         peer.active = True
         peer.heard = self.now
         if round > peer.round:
@@ -582,8 +579,7 @@ class CoreBase:
                 self._count_rounds()
 
     def _majority_match(self) -> int:
-        """`quorum.committed` for the common case, a majority of all members, without a dict: the
-        highest index that more than half of them hold."""
+        """The highest index stored on a majority. A fast path for `quorum.committed`."""
         found = self.stable if self._majority_holds(self.stable) else 0
         for peer in self._peers:
             if peer.match > found and self._majority_holds(peer.match):
@@ -598,14 +594,14 @@ class CoreBase:
         return count > (len(self._peers) + 1) // 2
 
     def _majority_round(self) -> int:
-        """The same for rounds."""
+        """The highest round that a majority has answered."""
         rounds = [peer.round for peer in self._peers]
         rounds.append(self.round)
         rounds.sort()
         return rounds[(len(rounds) - 1) // 2]
 
     def _has_room(self, peer: CoreProgress) -> bool:
-        """Whether the window takes one more message (one of any size always fits)."""
+        """Whether the window has room for a message. An empty window takes any size."""
         inflight = peer.next - 1 - peer.match
         return inflight <= 0 or (
             inflight < self._max_inflight_entries
@@ -613,7 +609,7 @@ class CoreBase:
         )
 
     def _encode(self, first: int) -> Block:
-        """Entries from `first` on as one block; peers (and the disk) share its bytes."""
+        """Encode the entries from `first` on as one block, shared by peers and the disk."""
         if self._block_first == first and self._block_last == self._last and self._block_fits:
             kept: Block = self._block  # type: ignore[assignment]
             return kept
@@ -622,8 +618,8 @@ class CoreBase:
         return block
 
     def _keep_block(self, block: Block | None, first: int, last: int, fits: bool) -> None:
-        """Invariant: `_block` holds the log's entries `_block_first` ... `_block_last`; 0: none.
-        `fits`: it was made for a message; one that was received may be larger than ours are."""
+        """Cache `block`, the log's entries `first` ... `last` (0 if None). `fits` means that it
+        respects `max_block_bytes`, which a received block may not."""
         self._block = block
         self._block_first = first
         self._block_last = last
@@ -632,31 +628,30 @@ class CoreBase:
     # --- 3  snapshots ------------------------------------------------------------------------
 
     def compact(self, snapshot: Snapshot, keep_from: int | None = None) -> None:
-        """There is a durable snapshot of the state machine; the log may forget what it covers.
+        """Discard the log entries that a durable snapshot covers.
 
         Args:
-            snapshot: what was applied up to `snapshot.index`.
-            keep_from: entries from here on stay, for followers that are not far behind; by default
-                the first after the snapshot.
+            snapshot: the state machine after applying `snapshot.index`.
+            keep_from: first entry to keep for lagging followers. Default: `snapshot.index` + 1.
 
         Raises:
-            MisuseError: it covers what was not applied, is older than the last one, or `keep_from`
-                would drop entries that it does not cover.
+            MisuseError: the snapshot covers unapplied entries or is older than the last one, or
+                `keep_from` would drop entries that it does not cover.
         """
         if not self._base <= snapshot.index <= self.last_applied:
             raise MisuseError(
-                f"a snapshot at {snapshot.index} is outside what was applied and is still in the "
-                f"log, {self._base} ... {self.last_applied}: take it after applied()"
+                f"a snapshot at {snapshot.index} is outside the applied part of the log, "
+                f"{self._base} ... {self.last_applied}: take it after applied()"
             )
         if self.snapshot is not None and snapshot.index < self.snapshot.index:
             raise MisuseError(f"there is a newer snapshot already, at {self.snapshot.index}")
         if snapshot.term != self.log.term(snapshot.index):
             raise MisuseError(
-                f"entry {snapshot.index} is of term {self.log.term(snapshot.index)}, not "
+                f"entry {snapshot.index} has term {self.log.term(snapshot.index)}, not "
                 f"{snapshot.term}"
             )
         if not snapshot.membership.voters:
-            raise MisuseError("nobody's membership is known there: a snapshot would be unusable")
+            raise MisuseError("the snapshot is unusable: its membership has no voters")
         if snapshot.membership != self.membership_at(snapshot.index):
             raise MisuseError(
                 f"the membership at {snapshot.index} is {self.membership_at(snapshot.index)}, not "
@@ -670,7 +665,7 @@ class CoreBase:
                 "snapshot does not cover"
             )
         self.snapshot = snapshot
-        # Entries that no one was given yet to persist are not forgotten.
+        # Keep entries that have not been handed to storage yet.
         drop = self._unneeded(min(keep_from - 1, self._handed))
         if drop > self._base:
             self.log.compact(drop)
@@ -678,18 +673,18 @@ class CoreBase:
         self._forget_memberships(self._base)
 
     def _unneeded(self, index: int) -> int:
-        """Up to where, `index` at most, no member needs the log's entries."""
+        """The highest index, at most `index`, up to which no member needs the log."""
         return index
 
     def _forget_memberships(self, index: int) -> None:
-        """Those before the one that was in force at `index` are asked for no more."""
+        """Drop the memberships older than the one in force at `index`."""
         kept = 0
         while kept + 1 < len(self.memberships) and self.memberships[kept + 1][0] <= index:
             kept += 1
         del self.memberships[:kept]
 
     def _begin_receiving(self, name: tuple[int, int, int, int]) -> None:
-        """From now on bytes of this snapshot are taken: its index, term, total_bytes, checksum."""
+        """Start receiving the snapshot named (index, term, total_bytes, checksum)."""
         self._incoming = name
         self._incoming_bytes = self._incoming_crc = 0
         self._chunks.clear()
@@ -699,8 +694,7 @@ class CoreBase:
         self._incoming_bytes = self._incoming_crc = 0
 
     def _take_chunk(self, data: bytes) -> bool:
-        """The next bytes of the snapshot that arrives; False when all are here and the checksum is
-        not theirs: they are forgotten."""
+        """Add the next chunk. If the final checksum is wrong, drop all and return False."""
         assert self._incoming is not None
         index, term, total_bytes, checksum = self._incoming
         offset = self._incoming_bytes
@@ -714,7 +708,7 @@ class CoreBase:
         return True
 
     def _restore(self, index: int, term: int, membership: Membership, checksum: int) -> None:
-        """All of a snapshot is here; it takes the place of the log."""
+        """Replace the log with the snapshot that was just received."""
         self._install = Snapshot(index, term, membership, Received(), checksum)
         self._end_receiving()
         self.log.restore(index, term)
@@ -728,16 +722,16 @@ class CoreBase:
     # --- 4  reads and transfer: D§6.4, D§3.10, leader priority -------------------------------
 
     def read_index(self, context: bytes) -> None:
-        """Ask for an index that a linearizable read may be served at: `Ready.reads` answers with
-        the same `context`.  On a follower the leader is asked.
+        """Request an index at which a linearizable read may be served. The answer appears in
+        `Ready.reads` with the same `context`. A follower asks its leader.
 
         Raises:
-            NotLeader: no leader is known; nothing was asked.
+            NotLeader: no leader is known. Nothing was sent.
             ProposalRefused: too many reads are waiting.
             SettingTypeError: the context is not bytes.
         """
         if not isinstance(context, bytes):
-            raise SettingTypeError(f"a read's context is bytes, not {context!r}")
+            raise SettingTypeError(f"a read's context must be bytes, not {context!r}")
         if self.role_number == LEADER:
             if self._reads_are_full():
                 raise ProposalRefused(
@@ -765,18 +759,17 @@ class CoreBase:
         elif self.has_lease or not self._peers:
             self._answer_read(context, requester, self.commit)
         else:
-            # The next round, not one that is under way: it has to begin after the read.
+            # Only a round that starts after the read proves leadership.
             self._reads.append((self.round + 1, self.commit, context, requester))
             self._round_wanted = True
 
     def _knows_all(self) -> bool:
-        """Leader: whether all that was committed in earlier terms lies at or below the commit index
-        (D§6.4, step 1; figure 8 of the Raft paper, for reads): what earlier leaders left may have
-        been committed, and read, before."""
+        """Leader: whether the commit index covers all that earlier terms committed. Until it does,
+        a read could miss a committed entry (D§6.4, step 1; figure 8 of the Raft paper)."""
         return self.commit >= self.term_start
 
     def _begin_early_reads(self) -> None:
-        """The commit index moved."""
+        """Start the reads that waited for this term's first commit."""
         if self._reads_early and self._knows_all():
             for context, requester in self._reads_early:
                 self._begin_read(context, requester)
@@ -797,10 +790,10 @@ class CoreBase:
         if self.config.lease:
             self._round_ticks.append((self.round, self.now))
         self._send_wanted = True
-        self._count_rounds()  # alone among learners, it is a quorum already
+        self._count_rounds()  # a sole voter is a quorum by itself
 
     def _count_rounds(self) -> None:
-        """A quorum answered round r: whoever sent it was the leader when it did."""
+        """Renew the lease and release reads: a round that a quorum answered proves leadership."""
         if self._plain:
             round = self._majority_round()
         else:
@@ -821,12 +814,12 @@ class CoreBase:
         del self._reads[:answered]
 
     def transfer(self, to: NodeId) -> None:
-        """Hand leadership to `to`: bring it up to date, then tell it to campaign.  Proposals are
-        refused meanwhile; given up after `election_ticks`.
+        """Transfer leadership: bring `to` up to date, then tell it to campaign. Proposals are
+        refused meanwhile. The transfer is aborted after `election_ticks`.
 
         Raises:
-            NotLeader: only the leader can.
-            MembershipError: `to` is no voter that can lead.
+            NotLeader: this node is not the leader.
+            MembershipError: `to` is not a voter, or is a witness.
         """
         self._require_leader("transfer leadership")
         if to == self.id:
@@ -834,7 +827,7 @@ class CoreBase:
         if to not in self.progress or not self._may_lead(to):
             if self.membership.is_witness(to):
                 raise MembershipError(f"{to!r} is a witness and cannot lead")
-            raise MembershipError(f"{to!r} is no voter of this group")
+            raise MembershipError(f"{to!r} is not a voter of this group")
         self._stir()
         self.transferee = to
         self._transfer_deadline = self.now + self.config.election_ticks + self.slack_ticks
@@ -855,8 +848,8 @@ class CoreBase:
             self._campaign(False, True)
 
     def _outranked(self) -> bool:
-        """Whether somebody else should rather campaign.  Not the leader: when this matters, it is
-        the one that is heard no more."""
+        """Whether another voter has a higher priority. The leader does not count: if the timeout
+        elapses, the leader has failed."""
         priorities = self.config.priorities
         own = priorities.get(self.id, 0)
         return any(
@@ -865,8 +858,8 @@ class CoreBase:
         )
 
     def _successor(self, above: int, is_heard: bool) -> CoreProgress | None:
-        """Of the voters that have all that is committed, the one of the highest priority, if that
-        is above `above`; `is_heard`: only those that were heard lately."""
+        """The voter of highest priority over `above` that holds all committed entries. With
+        `is_heard`, only recently active voters count."""
         priorities = self.config.priorities
         best: CoreProgress | None = None
         for peer in self._peers:
@@ -882,8 +875,7 @@ class CoreBase:
         return best
 
     def _is_dispensable(self) -> bool:
-        """Whether the members that are heard can elect another leader and commit without this
-        node."""
+        """Whether the active members can elect a leader and commit without this node."""
         heard = {peer.id for peer in self._peers if peer.active}
         return (
             any(self._may_lead(node) for node in heard)
@@ -892,7 +884,7 @@ class CoreBase:
         )
 
     def _prefer_leader(self) -> None:
-        """Give way to a voter of higher priority that has been up to date for a while."""
+        """Yield to a voter of higher priority that has been up to date for `priority_ticks`."""
         config = self.config
         if not config.priorities or self.transferee is not None or self._between_memberships():
             return
@@ -901,8 +893,8 @@ class CoreBase:
             self._preferred = best.id if best is not None else None
             self._preferred_since = self.now
             return
-        # If this node leads again soon after it gave way, the other one is not well (its disk
-        # hangs now and then, or its network fails): each time it has to wait twice as long.
+        # If leadership comes back soon after a transfer, the preferred node has a flaky disk or
+        # network. Double the wait each time.
         if self.now - self._gave_way >= PRIORITY_MEMORY * self._priority_ticks:
             self._priority_ticks = config.priority_ticks
         if best.active and self.now - self._preferred_since >= self._priority_ticks:
@@ -921,15 +913,16 @@ class CoreBase:
             raise NotLeader(f"{self.id!r} cannot {what}: it is not the leader{known}", self.leader)
 
     def propose(self, payloads: Sequence[bytes]) -> int:
-        """Append commands to the log; the index of the first.  They stand next to each other, and
-        are committed when `Ready.committed` shows them with this node's present term.  An entry
-        there with another term is another command or, if the core's `terms_stay` is False, may be
-        this one.  A change of leader may keep only the first few.
+        """Append commands to the log at consecutive indices, and return the first index.
+
+        They are committed when they appear in `Ready.committed` with the current term. An entry
+        with another term is another command, or, if `terms_stay` is False, possibly the same one. A
+        leader change may keep only a prefix of the commands.
 
         Raises:
-            NotLeader: only the leader can; its `leader` says who is.
-            ProposalRefused: too much is under way, or leadership is being handed over.
-            LimitError: more or larger payloads than one block, or the window, takes.
+            NotLeader: this node is not the leader. The error's `leader` names it.
+            ProposalRefused: too much is uncommitted, or a leadership transfer is in progress.
+            LimitError: the payloads exceed one block, or the window.
             SettingTypeError: a payload is not bytes.
         """
         if self.role_number != LEADER:
@@ -948,7 +941,7 @@ class CoreBase:
         if not count:
             return first
         self._last = first + count - 1
-        # What is not durable and applied here counts, too: nothing of it can be compacted.
+        # Entries that are not yet durable and applied here count too: they cannot be compacted.
         done = min(self.commit, self.stable, self.last_applied)
         if first - 1 > done and (
             self._bytes_between(done, self._last) > self._max_uncommitted_bytes
@@ -956,19 +949,19 @@ class CoreBase:
             self.log.truncate(first)  # nobody has seen it
             self._last = first - 1
             raise ProposalRefused(
-                f"{self.uncommitted_bytes} bytes are uncommitted already, and no more than "
-                f"max_uncommitted_bytes={self._max_uncommitted_bytes} may be; try again later"
+                f"{self.uncommitted_bytes} bytes are uncommitted already, and the limit is "
+                f"max_uncommitted_bytes={self._max_uncommitted_bytes}; try again later"
             )
         self._stir()
         self._send_wanted = True
         return first
 
     def forward(self, payloads: Sequence[bytes]) -> int:
-        """Have commands proposed by the leader; a ticket.  `Ready.placed` answers with it, if an
-        answer comes at all: without one, nobody knows whether they will be committed.
+        """Forward commands to the leader, and return a ticket. The answer appears in `Ready.placed`
+        with that ticket. If none arrives, the outcome is unknown.
 
         Raises:
-            NotLeader: no leader is known, or this is the leader: propose() here.
+            NotLeader: no leader is known, or this node is the leader (use propose()).
             LimitError, SettingTypeError: as propose().
         """
         if self.role_number == LEADER:
@@ -986,17 +979,17 @@ class CoreBase:
             if len(payload) > PAYLOAD_BYTES_MAX:
                 raise LimitError(f"payload {position} has over {PAYLOAD_BYTES_MAX} bytes")
         if not self._ticket:
-            self._ticket = self._draw() << 31  # of this life alone
+            self._ticket = self._draw() << 31  # the high bits identify this incarnation
         self._ticket += 1
         ticket = self._ticket
         self._early.append(Propose(self.id, self.leader, self.term, ticket, payloads))
         return ticket
 
     def _on_propose(self, message: Propose) -> None:
-        # No answer leaves the outcome open.  A refusal is certain: only the leader of the ticket's
-        # term gives one, and remembers it: another copy may be under way, or have been taken.
+        # Silence leaves the outcome open, but a refusal is final. So only the leader of the
+        # ticket's term refuses, and it remembers the ticket in case a duplicate arrives.
         if self.role_number != LEADER or message.term != self.term:
-            return  # what was sent to an earlier leadership may have been taken then
+            return  # the leader of that term may have accepted a duplicate
         if not self._is_new(message.sender, message.ticket):
             return
         index = 0
@@ -1011,9 +1004,9 @@ class CoreBase:
         self._early.append(ProposeReply(self.id, message.sender, self.term, message.ticket, index))
 
     def _is_new(self, sender: NodeId, ticket: int) -> bool:
-        """Whether no copy of this ticket was answered yet.
+        """Whether this ticket has not been answered yet.
 
-        Those of one life count up: what is below the oldest remembered is taken for a copy.
+        An incarnation's tickets increase. Any below the oldest remembered counts as a duplicate.
         """
         life = (sender, ticket >> 31)
         tickets = self._tickets.get(life)
@@ -1037,7 +1030,7 @@ class CoreBase:
 
     @property
     def has_ready(self) -> bool:
-        """Whether `ready()` has anything to give."""
+        """Whether `ready()` has work to return."""
         return self._has_ready()
 
     def _has_ready(self) -> bool:
@@ -1058,7 +1051,7 @@ class CoreBase:
         )
 
     def _owes_commit(self) -> bool:
-        """Whether a commit index has to be put on record, and can be."""
+        """Whether a commit index must be persisted, and its entries are durable."""
         return bool(
             self._shown.commit < self._commit_owed
             and self._commit_owed <= self.commit
@@ -1066,10 +1059,10 @@ class CoreBase:
         )
 
     def ready(self) -> Ready:
-        """What there is to do now.
+        """Return the next batch of work: what to persist, send and apply.
 
         Raises:
-            MisuseError: there is nothing; see `has_ready`.
+            MisuseError: `has_ready` is False.
         """
         if not self._has_ready():
             raise MisuseError("ready() without has_ready: there is nothing to do")
@@ -1101,7 +1094,7 @@ class CoreBase:
             or self._owes_commit()
             or (self._founding_owed and (ready.block is not None or ready.snapshot is not None))
         ):
-            # Not beyond what is durable: after a crash, other entries may stand there.
+            # Never record a commit beyond `stable`: after a crash, other entries may be there.
             durable = self.commit if self.commit < self.stable else self.stable
             if self._founding_owed or self.founding is None:
                 self.founding = self._present_founding()
@@ -1114,7 +1107,7 @@ class CoreBase:
         messages = self._early
         self._early = []
         ready.early = len(messages)
-        # Replies wait for every entry that they speak of.
+        # Replies wait until every entry that they acknowledge is handed to storage.
         if self._waiting and self._handed == last:
             if messages:
                 messages.extend(self._waiting)
@@ -1127,7 +1120,7 @@ class CoreBase:
 
         ceiling = min(self.commit, self.stable)
         if self.applying < ceiling and self._witness:
-            self.applying = self.last_applied = ceiling  # it runs no state machine
+            self.applying = self.last_applied = ceiling  # a witness has no state machine
         elif self.applying < ceiling:
             entries = log.entries(self.applying + 1, ceiling + 1, self._max_apply_bytes)
             ready.committed = entries
@@ -1138,7 +1131,7 @@ class CoreBase:
         if self._placed:
             ready.placed = self._placed
             self._placed = []
-        # The others wait for nothing, and would pile up behind a disk that hangs.
+        # Track only a `Ready` that waits for the disk. Others would pile up if the disk hangs.
         if writes or (self._outstanding and ready.early < len(messages)):
             if not self._outstanding:
                 self._disk_since = self.now
@@ -1146,7 +1139,7 @@ class CoreBase:
         return ready
 
     def _speak(self) -> None:
-        """Leader: put what the others should hear into `_early`."""
+        """Leader: queue pending heartbeats and entries in `_early`."""
         if self._round_wanted:
             self._begin_round()
         if self._send_wanted:
@@ -1154,10 +1147,10 @@ class CoreBase:
             self._replicate_all()
 
     def advance(self, ready: Ready) -> None:
-        """`ready` is persisted, sent and applied.
+        """Report that `ready` is persisted, sent and applied.
 
         Raises:
-            MisuseError: it is not the oldest that is outstanding, or was not taken from here.
+            MisuseError: it is not the oldest outstanding `Ready` of this core.
         """
         if not self._advanced < ready.number <= self._ready_number or (
             self._outstanding
@@ -1175,7 +1168,7 @@ class CoreBase:
             self.applied(ready.applies)
 
     def persisted(self, ready: Ready) -> None:
-        """What `ready` persists is durable (its messages may leave).
+        """Report that the writes of `ready` are durable. Its messages may now be sent.
 
         Raises:
             MisuseError: an earlier one is not durable yet, or this one was reported before.
@@ -1207,14 +1200,14 @@ class CoreBase:
             self._count_own_vote()
 
     def applied(self, index: int) -> None:
-        """The state machine has applied everything up to `index`.
+        """Report that the state machine has applied all entries up to `index`.
 
         Raises:
-            MisuseError: that was never handed over, or the index goes back.
+            MisuseError: `index` was never handed over, or is below an earlier report.
         """
         snapshot = self.snapshot
         if index < self.last_applied and snapshot is not None and index <= snapshot.index:
-            return  # a snapshot that was installed meanwhile has overtaken it
+            return  # overtaken by an installed snapshot
         if not self.last_applied <= index <= self.applying:
             raise MisuseError(
                 f"applied({index}): entries were handed over up to {self.applying} and applied up "
@@ -1223,9 +1216,8 @@ class CoreBase:
         self.last_applied = index
 
     def _forget_stable(self, index: int) -> None:
-        """Entries after `index` were replaced: what is on its way to the disk counts no further,
-        even when its write completes later (two truncations can bring back an old index and
-        term)."""
+        """Entries after `index` were replaced, so pending writes count only up to `index`. Checking
+        index and term on completion is not enough: two truncations can restore both."""
         if index < self._handed:
             self._handed = index
         if index < self.stable:
@@ -1234,17 +1226,14 @@ class CoreBase:
             if ready.last > index:
                 ready.last = index
 
-    # --- 7  hooks: what an algorithm has to say of itself ------------------------------------
+    # --- 7  hooks: methods that each algorithm implements ------------------------------------
 
     def membership_at(self, index: int) -> Membership:
-        """The membership that a snapshot at `index` has to name."""
+        """The membership to record in a snapshot at `index`."""
         raise NotImplementedError
 
     def _quorum_of(self, membership: Membership) -> QuorumSystem:
-        """
-        Raises:
-            MembershipError: `Config.quorum` makes no system of these voters that is safe here.
-        """
+        """Build the quorum system. Raise `MembershipError` if it is unsafe for the algorithm."""
         raise NotImplementedError
 
     def _founding_window(self) -> int:
@@ -1252,19 +1241,15 @@ class CoreBase:
         return 0
 
     def _check_usable(self, membership: Membership) -> None:
-        """
-        Raises:
-            MembershipError: the algorithm has no use for it.
-        """
+        """Raise `MembershipError` if the algorithm cannot use `membership`."""
         self._quorum_of(membership)
 
     def _objection(self, message: Message) -> str | None:
-        """Why `message`, sound by itself, cannot come from an honest member, as far as is known
-        here; or None.  Looks before anything changes."""
+        """Why a well-formed `message` cannot come from a correct member, or None. Read-only."""
         raise NotImplementedError
 
     def _step(self, message: Message) -> None:
-        """Take in a message that nothing speaks against."""
+        """Process a validated message."""
         raise NotImplementedError
 
     def _promotable(self) -> bool:
@@ -1272,7 +1257,7 @@ class CoreBase:
         raise NotImplementedError
 
     def _campaign(self, pre: bool, transfer: bool) -> None:
-        """Ask the others for their votes; `pre`: whether they would give them."""
+        """Request votes, or pre-votes if `pre`."""
         raise NotImplementedError
 
     def _end_election(self) -> None:
@@ -1280,7 +1265,7 @@ class CoreBase:
         raise NotImplementedError
 
     def _count_own_vote(self) -> None:
-        """A candidate's vote for itself is durable."""
+        """Count a candidate's own vote, now that it is durable."""
         raise NotImplementedError
 
     def _may_lead(self, node: NodeId) -> bool:
@@ -1288,27 +1273,27 @@ class CoreBase:
         raise NotImplementedError
 
     def _follows(self, peer: CoreProgress) -> bool:
-        """Whether what is sent to `peer` arrives in its log without more ado."""
+        """Whether `peer` is in steady replication."""
         return True
 
     def _between_memberships(self) -> bool:
-        """Whether a change of membership is half done."""
+        """Whether a membership change is in progress."""
         return self.membership.joint
 
     def _is_quorum(self, ids: Collection[NodeId]) -> bool:
-        """Whether a leader that hears these may go on."""
+        """Whether a leader that hears from `ids` may keep leading."""
         return self.quorum.has_quorum(ids)
 
     def _can_elect(self, ids: Collection[NodeId]) -> bool:
-        """Whether these can elect a leader."""
+        """Whether `ids` can elect a leader."""
         return self.quorum.can_elect(ids)
 
     def _quorum_round(self, acked: Mapping[NodeId, int]) -> int:
-        """The highest number (a round answered, a tick heard) that all of a quorum have reached."""
+        """The highest round (or tick) that a whole quorum has reached."""
         return self.quorum.committed(acked)
 
     def _inflight_bytes(self, peer: CoreProgress) -> int:
-        """What was sent to `peer` and is not acknowledged yet."""
+        """Bytes sent to `peer` and not yet acknowledged."""
         raise NotImplementedError
 
     def _replicate_all(self) -> None:
@@ -1316,29 +1301,26 @@ class CoreBase:
         raise NotImplementedError
 
     def _advance_commit(self) -> None:
-        """More is durable: is more committed?"""
+        """Advance the commit index if a quorum has stored more."""
         raise NotImplementedError
 
     def _try_transfer(self) -> None:
-        """Tell the transferee to campaign, once it has all."""
+        """Tell the transferee to campaign once it is up to date."""
         raise NotImplementedError
 
     def _check_proposal(self, count: int) -> None:
-        """
-        Raises:
-            ProposalRefused, LimitError: so many entries are not taken now, or never.
-        """
+        """Raise `ProposalRefused` if `count` entries do not fit now, `LimitError` if never."""
         raise NotImplementedError
 
     def _hand_over_aside(self, ready: Ready) -> None:
-        """Put into `ready` what stands beside the log, if the algorithm has such."""
+        """Add to `ready` the entries stored outside the log, if the algorithm has any."""
 
     def _stir(self) -> None:
-        """There is something to do: a group that rests does so no more."""
+        """Wake the group if it is quiesced."""
 
 
 class Nobody(QuorumSystem):
-    """No voters are known yet: nothing is decided here."""
+    """The quorum system of a node that knows no voters yet. It decides nothing."""
 
     def committed(self, match: Mapping[NodeId, int]) -> int:
         return 0

@@ -1,4 +1,4 @@
-# The types under which driver.py is compiled; its text says what each field means.
+# C types for driver.py, which documents the fields.
 cimport cython
 from libc.stdint cimport int64_t
 

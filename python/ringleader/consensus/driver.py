@@ -1,15 +1,15 @@
 # cython: auto_pickle=False
-"""The order of things around a core: persist, then send, then apply.
+"""Runs a core's work in the safe order: persist, then send, then apply.
 
-`Driver` is what the node and the simulator run a core on, so that the order itself is tested by
-both.  It owns none of its surroundings; it reaches them through three small interfaces:
+The node and the simulator both use `Driver`, so the simulator tests this order too. All I/O goes
+through three small interfaces:
 
-    Storage        makes things durable, in the order in which they were handed over
-    Transport      sends messages, and may lose, delay, repeat or reorder them
-    StateMachine   what is being replicated
+    Storage        makes writes durable, in order
+    Transport      sends messages, and may lose, delay, duplicate or reorder them
+    StateMachine   the replicated application
 
-Nothing here blocks, and nothing here knows the time: `tick()` is called by a clock, `receive()` by
-a network, and the callback of `Storage.write` by a disk.
+The driver never blocks and reads no clock. A timer calls `tick()`, the network calls `receive()`,
+and the disk calls the callback of `Storage.write`.
 """
 
 from __future__ import annotations
@@ -35,12 +35,11 @@ from ringleader.limits import DRIVER_PENDING_MAX
 
 
 class Recovered:
-    """What a storage holds of an earlier life.
+    """The state that a storage loads at startup. An empty storage returns the defaults.
 
-    `partial` says what has arrived of a snapshot that was being received: the snapshot's index,
-    term, total_bytes and checksum, then how many bytes are there, and their CRC32C; or None.
-    `aside`: the blocks that stand beside the log (`Ready.aside`), in the order in which they were
-    written.  A storage that holds nothing gives the defaults.
+    `partial` describes a partly received snapshot, or is None: (index, term, total_bytes, checksum,
+    bytes received, their CRC32C). `aside` lists the blocks stored outside the log (`Ready.aside`),
+    in write order.
     """
 
     __slots__ = ("aside", "hard_state", "log", "partial", "snapshot")
@@ -61,37 +60,36 @@ class Recovered:
 
 
 class Storage(Protocol):
-    """One group's durable state.  `failed` is None, or the error after which it does no more."""
+    """One group's durable state. `failed` is the error that stopped the storage, or None."""
 
     @property
     def failed(self) -> BaseException | None: ...
 
     def load(self) -> Recovered:
-        """What is durable.
+        """Return the durable state.
 
         Raises:
-            StorageError: it is damaged where no crash can have damaged it, or belongs to another.
+            StorageError: the data has damage that no crash explains, or has another owner.
         """
         ...
 
     def write(self, ready: Ready, done: Callable[[Ready], None]) -> None:
         """Make `ready.hard_state`, `.chunks`, `.aside`, `.snapshot`, `.block` durable, in this
-        order, after all that was handed over before; then call `done(ready)`, at once or later.
+        order and after all earlier writes. Then call `done(ready)`, at once or later.
 
-        What stood aside before is forgotten after all of these (`.clears_aside`), or once a durable
-        snapshot covers it; a crash in between leaves it.  A `Ready` that persists nothing is done
-        when all before it are.  After an error nothing is ever done again.
+        Older aside blocks are dropped after these writes (`.clears_aside`), or once a durable
+        snapshot covers them. A crash before that keeps them. A `Ready` without writes is done when
+        all earlier ones are. After an error, `done` is never called again.
         """
         ...
 
     @property
     def takes_snapshots(self) -> bool:
-        """Whether one would be saved at once, and not wait in memory behind those of others."""
+        """Whether a snapshot would be saved at once, and not queue behind other groups'."""
         ...
 
     def save_snapshot(self, snapshot: Snapshot, keep_from: int, done: Callable[[], None]) -> None:
-        """Make a snapshot of the own state durable (`snapshot.source`), then forget log entries
-        below `keep_from`; then call `done()`."""
+        """Make a local snapshot durable, drop the entries below `keep_from`, and call `done()`."""
         ...
 
     def open_snapshot(self) -> SnapshotSource:
@@ -101,7 +99,7 @@ class Storage(Protocol):
 
 class Transport(Protocol):
     def send(self, messages: Sequence[Any]) -> None:
-        """Try to deliver each message to its `to`; never wait, never fail."""
+        """Try to deliver each message to its `to`. Must not block or raise."""
         ...
 
 
@@ -109,21 +107,21 @@ class StateMachine(Protocol):
     """Deterministic: the same commands in the same order give the same state and results."""
 
     def apply(self, entries: Entries) -> Sequence[Any]:
-        """Apply the commands, `for index, command in entries` (or, in half the time, `for command
-        in entries.commands()`), and return one result for each."""
+        """Apply the commands and return one result for each. Iterate with `for index, command in
+        entries`, or twice as fast over `entries.commands()`."""
         ...
 
     def snapshot(self) -> bytes:
-        """The whole state."""
+        """Serialize the whole state."""
         ...
 
     def restore(self, source: SnapshotSource) -> None:
-        """Replace the state by that of a snapshot."""
+        """Replace the state with a snapshot."""
         ...
 
 
 class Core(Protocol):
-    """What `Driver` asks of a consensus core; `Raft` and `MultiPaxos` are such."""
+    """The interface that `Driver` needs. `Raft` and `MultiPaxos` implement it."""
 
     id: NodeId
     leader: NodeId | None
@@ -132,7 +130,7 @@ class Core(Protocol):
     commit: int
     last_applied: int
     log: Log
-    #: Whether an entry keeps the term that it was proposed in for as long as it is in any log.
+    #: Whether an entry keeps, in every log, the term in which it was proposed.
     terms_stay: bool
 
     @property
@@ -154,13 +152,13 @@ class Core(Protocol):
 
 
 class Outcome:
-    """What became of a proposal or a read.
+    """The outcome of a proposal or a read.
 
-    kind        "applied": the commands took effect, `results` holds what the state machine returned
-                for each; for a read: the state machine may be read now, linearizably.
-                "refused": certainly nothing took effect, and nothing will.
+    kind        "applied": the commands took effect, and `results` has one result for each. For a
+                read: reading the state machine now is linearizable.
+                "refused": nothing took effect, and nothing will.
                 "unknown": the commands may have taken effect, or may yet.
-    leader      whom to ask instead, if that is known.
+    leader      the node to ask instead, if known.
     """
 
     __slots__ = ("kind", "leader", "results")
@@ -180,7 +178,7 @@ Done = Callable[[Outcome], None]
 
 
 class _Proposal:
-    """Commands that wait for their place in the log to be applied."""
+    """Commands that wait to be applied."""
 
     __slots__ = ("asked", "count", "done", "first", "results", "term")
 
@@ -194,21 +192,18 @@ class _Proposal:
 
 
 class Driver:
-    """Runs one core on its surroundings.
+    """Connects one core to its storage, transport and state machine.
 
     Args:
-        core: a `Raft`, a `MultiPaxos`, or another with the same surface.
+        core: a `Raft`, a `MultiPaxos`, or another `Core`.
         storage, transport, machine: see the protocols; `machine` may be None on a witness.
-        forward: send proposals to the leader when this node is not it, instead of refusing them.
-        snapshot_bytes: take a snapshot when the log holds so many bytes; None: only by
-            `take_snapshot()`.
-        keep_entries: entries that stay in the log behind a snapshot, for followers that lag a
-            little.
-        patience_ticks: after so many ticks a read or a proposal that got no answer is given up, as
-            refused or unknown.
+        forward: on a follower, forward proposals to the leader instead of refusing them.
+        snapshot_bytes: log size that triggers a snapshot. With None, only `take_snapshot()` does.
+        keep_entries: entries to keep before a snapshot's index, for lagging followers.
+        patience_ticks: timeout. An unanswered read then ends as refused, a proposal as unknown.
 
-    Once storage or state machine has failed, `failed` holds the error and nothing is done any more:
-    what they hold is unclear.
+    If the storage or the state machine fails, its state is unknown. The driver then stops for good,
+    and `failed` holds the error.
     """
 
     def __init__(
@@ -248,10 +243,10 @@ class Driver:
         if snapshot is not None and machine is not None:
             machine.restore(snapshot.source)
 
-    # --- what comes in -----------------------------------------------------------------------
+    # --- input -------------------------------------------------------------------------------
 
     def tick(self, count: int = 1) -> None:
-        """Time passes."""
+        """Advance the clock by `count` ticks."""
         if self.storage.failed is not None and self.failed is None:
             self._fail(self.storage.failed)
         core = self.core
@@ -259,25 +254,25 @@ class Driver:
         if core.now >= self._patience_due:
             self._lose_patience()
         if self._reads_ready and core.leader != core.id and getattr(core, "disk_hangs", False):
-            # Nothing is applied before it is durable: somebody else can answer sooner.
+            # A hanging disk blocks applying, so another node can answer sooner.
             self._refuse_behind(core.now)
         self.pump()
 
     def receive(self, message: Any) -> None:
-        """A message arrives."""
+        """Process one message."""
         self.core.step(message)
         self.pump()
 
     def receive_all(self, messages: Sequence[Any]) -> None:
-        """Several arrive together; they share what has to be persisted and sent."""
+        """Process several messages, and batch the resulting writes and replies."""
         step = self.core.step
         for message in messages:
             step(message)
         self.pump()
 
     def propose(self, commands: Sequence[bytes], done: Done) -> None:
-        """Have commands replicated and applied next to each other; `done(outcome)` is called once,
-        perhaps before this returns."""
+        """Replicate commands and apply them consecutively. `done(outcome)` is called once, possibly
+        before this method returns."""
         if self.failed is not None:
             done(Outcome("refused"))
             return
@@ -298,12 +293,12 @@ class Driver:
         self.pump()
 
     def read(self, done: Done) -> None:
-        """Ask for a linearizable read: when `done` gets "applied", read the state machine then."""
+        """Request a linearizable read. When `done` gets "applied", read the state machine."""
         if self.failed is not None or len(self._reads) >= DRIVER_PENDING_MAX:
             done(Outcome("refused"))
             return
         self._sequence += 1
-        # With the seed: an answer to a read of an earlier life must not meet one of this life.
+        # The seed keeps a reply from before a restart from matching a new read.
         context = f"{self.core.seed}:{self._sequence}".encode()
         self._reads[context] = (self.core.now, done)
         try:
@@ -315,9 +310,8 @@ class Driver:
         self.pump()
 
     def reads_now(self) -> bool:
-        """Whether the state machine may be read at once, linearizably: this node leads by a lease
-        and has applied all that is committed.  All ticks that have passed must be reported before.
-        """
+        """Whether a local read is linearizable now: this node holds a lease and has applied all
+        committed entries. Report all elapsed ticks first."""
         core = self.core
         return self.failed is None and core.has_lease and core.last_applied >= core.commit
 
@@ -332,10 +326,10 @@ class Driver:
         self.core.transfer(to)
         self.pump()
 
-    # --- what goes out -----------------------------------------------------------------------
+    # --- output ------------------------------------------------------------------------------
 
     def pump(self) -> None:
-        """Do what the core has ready.  Called by everything above."""
+        """Handle every `Ready` that the core has. The input methods call this."""
         if self._pumping or self.failed is not None:
             return
         self._pumping = True
@@ -418,10 +412,10 @@ class Driver:
             heapq.heappop(self._reads_ready)[3](Outcome("applied"))
 
     def _settle(self, entries: Entries, results: Sequence[Any]) -> None:
-        """Tell those who proposed what became of it."""
+        """Report the outcome of each proposal that `entries` decides."""
         first, last = entries.first, entries.last
         proposals = self._proposals
-        # Where the result of an entry stands: control entries have none.
+        # Maps an index to its position in `results`. Control entries have no result.
         places: dict[int, int] | None = None
         if len(results) != len(entries):
             commands = [index for index in range(first, last + 1) if not entries.is_control(index)]
@@ -434,20 +428,19 @@ class Driver:
             proposal = proposals[0][2]
             begin = proposal.first + len(proposal.results)
             if begin < first:
-                # It was placed by another node after it had been applied here.
+                # The leader reported its index after that entry was applied here.
                 heapq.heappop(proposals)
                 proposal.done(Outcome("unknown"))
                 continue
             end = min(proposal.first + proposal.count - 1, last)
             if entries.term(end) != proposal.term and not self._terms_stay:
-                # Another leader put it there, or another entry: the term does not tell.
+                # A later leader proposed this command again, or another. The term does not tell.
                 heapq.heappop(proposals)
                 proposal.done(Outcome("unknown", leader=self.core.leader))
                 continue
             if entries.term(end) != proposal.term:
-                # Another entry is committed in the place of one of its own, which can never be;
-                # those before it may have taken effect.  (Terms do not go back: all up to `end` are
-                # its own if that one is.)
+                # One of its entries was overwritten, but earlier ones may have taken effect.
+                # Checking `end` is enough, because terms never decrease along the log.
                 heapq.heappop(proposals)
                 own = proposal.results or entries.term(begin) == proposal.term
                 proposal.done(Outcome("unknown" if own else "refused", leader=self.core.leader))
@@ -460,7 +453,7 @@ class Driver:
             proposal.done(Outcome("applied", proposal.results))
 
     def _settle_lost(self, term: int) -> None:
-        """An entry of `term` is committed, before those of earlier terms: they can never be."""
+        """An entry of `term` is committed, so pending proposals of earlier terms never will be."""
         lost = [item for item in self._proposals if item[2].term < term]
         if not lost:
             return
@@ -471,7 +464,7 @@ class Driver:
             proposal.done(Outcome(kind, leader=self.core.leader))
 
     def _fail(self, error: BaseException) -> None:
-        """Nothing is done any more, and those who wait are told."""
+        """Stop for good, and end all pending proposals and reads."""
         self.failed = error
         waiting = [item[2] for item in self._proposals] + list(self._tickets.values())
         readers = [done for _, done in self._reads.values()]
@@ -483,7 +476,7 @@ class Driver:
             done(Outcome("refused"))
 
     def _skip_to(self, index: int) -> None:
-        """A snapshot took the place of entries up to `index`."""
+        """End the requests up to `index`, whose entries a snapshot has replaced."""
         while self._proposals and self._proposals[0][0] <= index:
             heapq.heappop(self._proposals)[2].done(Outcome("unknown"))
         while self._reads_ready and self._reads_ready[0][0] <= index:
@@ -537,8 +530,8 @@ class Driver:
                 proposal.done(Outcome("unknown", leader=self.core.leader))
 
     def _refuse_behind(self, old: int) -> None:
-        """Give up reads, asked for at `old` or before, that wait for entries to be applied here: a
-        replica that was cut off, or removed, may never get so far."""
+        """Refuse the reads from tick `old` or earlier that still wait for entries to be applied. A
+        partitioned or removed replica may never apply them."""
         behind = [item[3] for item in self._reads_ready if item[2] <= old]
         if behind:
             self._reads_ready = [item for item in self._reads_ready if item[2] > old]
@@ -549,10 +542,9 @@ class Driver:
     # --- snapshots ---------------------------------------------------------------------------
 
     def take_snapshot(self) -> None:
-        """Save the state machine's state, then let the log forget what it covers.
+        """Save a snapshot of the state machine, then compact the log.
 
-        One at a time: while one is being saved, or the storage has enough to do with those of other
-        groups, nothing happens.
+        Does nothing while a snapshot is being saved, or the storage is busy with other groups'.
         """
         core = self.core
         index = core.last_applied
@@ -562,7 +554,7 @@ class Driver:
             return
         membership = core.membership_at(index)
         if not membership.voters:
-            return  # a node that joined, before the first configuration: useless to anyone
+            return  # a joining node has no configuration to record yet
         try:
             data = self.machine.snapshot() if self.machine is not None else b""
         except BaseException as error:

@@ -1,11 +1,9 @@
-"""How a group was founded: what a node must find the same in each of its lives, beside its log.
+"""The founding record: settings that must stay the same across restarts.
 
-The log says what was decided, but not by whom: who the first voters were, how many slots later a
-membership of Multi-Paxos takes effect, and which sets of voters decide.  A node that came back with
-other answers could decide alone what the others have decided already.  So a core puts a `Founding`
-on record with its hard state (`ready.FoundedState`), and does not start with one that disagrees.
-No caller has to know of it: a storage that keeps the hard state as an object, or a log of
-`ringleader.storage`, gives it back.
+The log does not record the initial voters, the Multi-Paxos window or the quorum system. A node that
+restarted with different ones could decide an index again on its own. So a core stores a `Founding`
+with its hard state (`ready.FoundedState`), and refuses to start if it disagrees. Callers need do
+nothing: `ringleader.storage` keeps it, as does any storage that keeps the hard state object.
 """
 
 from __future__ import annotations
@@ -25,12 +23,11 @@ _FAMILY = struct.Struct("<BHH")
 class Founding:
     """An immutable value.
 
-    membership  the group's first voters, as this node was given them; empty when it joined, or when
-                a snapshot or the log knew a later membership already.
-    window      `Config.window` of Multi-Paxos; 0 of Raft.
-    voters      names the voters of the membership in force when this was written, see `name_of`;
-    quorum      and this the quorum system that `Config.quorum` made of them, see `digest_of`; 0:
-                not known.
+    membership  the initial voters given to this node. Empty if it joined later, or if a snapshot or
+                the log already had a later membership.
+    window      `Config.window` for Multi-Paxos, 0 for Raft.
+    voters      checksum of the voters in force when this was written; see `name_of`.
+    quorum      checksum of their quorum system, or 0 if unknown; see `digest_of`.
     """
 
     __slots__ = ("membership", "quorum", "voters", "window")
@@ -49,18 +46,18 @@ class Founding:
         window: int,
         quorum_of: Callable[[Membership], QuorumSystem],
     ) -> None:
-        """Whether a next life of `node` may begin so.
+        """Check that `node` may restart with these arguments.
 
         Args:
-            given: the first voters, those of today, or none.
+            given: the initial voters, the current ones, or none.
             known: the memberships in the log.
-            window, quorum_of: of its settings.
+            window, quorum_of: from its settings.
 
         Raises:
-            MembershipError, ConfigError: it may not.
+            MembershipError, ConfigError: the arguments contradict the record.
         """
-        # The voters on record count in any case.  Members change, also while a node is away: so a
-        # list is refused only if it has no majority of the first voters, and is none of the log's.
+        # The recorded voters apply in any case. Membership may change while a node is down, so
+        # refuse a list only if it lacks a majority of the initial voters and is not in the log.
         first = self.membership.voters
         if (
             first
@@ -70,12 +67,12 @@ class Founding:
         ):
             raise MembershipError(
                 f"{node!r} began with the voters {first}, and is now given {given.voters}: "
-                "give it those again, or none, to go on with what is on record"
+                "pass the original voters, or none, to restart from the stored state"
             )
         if self.window and window and self.window != window:
             raise ConfigError(
-                f"window={window}, but {node!r} began with window={self.window}: a group keeps its "
-                "window, or its nodes would disagree about when a membership takes effect"
+                f"window={window}, but {node!r} began with window={self.window}: a group must keep "
+                "its window, or its nodes would disagree about when a membership takes effect"
             )
         for membership in known:
             if self.quorum and self.voters == name_of(membership):
@@ -83,8 +80,8 @@ class Founding:
                 if quorum and quorum != self.quorum:
                     raise ConfigError(
                         f"Config.quorum makes another quorum system of {membership.voters} than "
-                        f"when {node!r} ran last: a group keeps its quorums, or what some have "
-                        "committed could be unknown to those who elect the next leader"
+                        f"when {node!r} ran last: a group must keep its quorums, or a new leader "
+                        "could miss committed entries"
                     )
 
     def to_bytes(self) -> bytes:
@@ -99,7 +96,7 @@ class Founding:
             FormatError: the bytes are damaged or of a newer version.
         """
         if len(data) < _HEADER.size:
-            raise FormatError("what a group was founded with is cut short")
+            raise FormatError("the founding record is cut short")
         window, voters, quorum = _HEADER.unpack_from(data)
         return cls(Membership.from_bytes(data[_HEADER.size :]), window, voters, quorum)
 
@@ -123,8 +120,7 @@ def name_of(membership: Membership) -> int:
 
 
 def digest_of(system: QuorumSystem) -> int:
-    """CRC32C of both families of quorums (docs/formats/log.md); 0 of a system that is not
-    written as nested thresholds."""
+    """CRC32C of both quorum families (docs/formats/log.md), or 0 unless both are `AtLeast`."""
     commits, elects = getattr(system, "replication", None), getattr(system, "election", None)
     if not isinstance(commits, AtLeast) or not isinstance(elects, AtLeast):
         return 0

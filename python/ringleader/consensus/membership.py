@@ -1,16 +1,15 @@
-"""Who belongs to a group: the configuration, its joint form, and the steps between them.
+"""Group membership: configurations, joint configurations, and the changes between them.
 
-Raft, section 6; dissertation, chapter 4.  A configuration is in force on a node from the moment
-that it stands in the node's log, committed or not (§6), so every entry that changes it carries the
-whole configuration and not a difference: a node that begins with none takes the first it sees.
+See the Raft paper, §6, and chapter 4 of the dissertation. A node uses a configuration as soon as it
+is in its log, committed or not. Each entry carries the whole configuration, not a difference, so a
+node that starts with none adopts the first it sees.
 
     voters      count for elections and commitment
     witnesses   voters that store the log without its payloads, run no state machine and never lead
-    learners    receive the log, count for nothing (§4.2.1 of the dissertation: catch up first)
-    retired     were witnesses once: what they have on disk lacks payloads, so the id may come back
-                as a witness only
-    outgoing    in a joint configuration, the voters of the old one: whatever is decided needs a
-                quorum of `voters` and a quorum of `outgoing`
+    learners    receive the log but do not vote (dissertation §4.2.1: catch up first)
+    retired     former witnesses. Their logs lack payloads, so they may return only as witnesses
+    outgoing    the voters of C_old in a joint configuration. Every decision needs a quorum of
+                `voters` and a quorum of `outgoing`
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from collections.abc import Iterable
 from ringleader.errors import FormatError, MembershipError
 from ringleader.limits import MEMBERS_MAX, NODE_ID_BYTES_MAX, VOTERS_MAX
 
-#: How a node is named: a positive integer or a non-empty text; one kind in one group.
+#: A node's name: a positive int or a non-empty str. All ids of a group have the same type.
 NodeId = int | str
 
 _VERSION = 1
@@ -32,10 +31,10 @@ _COUNT = struct.Struct("<H")
 
 
 def check_id(node: object) -> NodeId:
-    """`node` if it can name a node.
+    """Return `node` if it is a valid id.
 
     Raises:
-        MembershipError: it is neither a positive integer below 2**63 nor a non-empty text.
+        MembershipError: it is neither a positive integer below 2**63 nor a non-empty string.
     """
     if isinstance(node, str):
         try:
@@ -50,7 +49,7 @@ def check_id(node: object) -> NodeId:
     elif isinstance(node, bool) or not isinstance(node, int):
         raise MembershipError(f"node id {node!r} is neither an int nor a str")
     elif not 0 < node < 2**63:
-        raise MembershipError(f"node id {node}: an integer id lies in 1 ... 2**63-1")
+        raise MembershipError(f"node id {node}: an integer id must be in 1 ... 2**63-1")
     return node
 
 
@@ -74,7 +73,7 @@ def id_bytes(node: NodeId) -> bytes:
 
 
 def _read_ids(data: bytes, at: int, count: int) -> tuple[list[NodeId], int]:
-    """`count` ids from byte `at` on, and where they end."""
+    """Read `count` ids from byte `at`. Return them and the offset after them."""
     nodes: list[NodeId] = []
     for _ in range(count):
         kind = data[at] if at < len(data) else -1
@@ -95,8 +94,8 @@ def _read_ids(data: bytes, at: int, count: int) -> tuple[list[NodeId], int]:
 class Membership:
     """One configuration: an immutable value.
 
-    Invariants: learners are no voters (those of a joint configuration may still be outgoing ones);
-    witnesses are voters of one half; not every voter is a witness.
+    Invariants: no learner is in `voters`, though it may be in `outgoing`. Every witness is a voter
+    of either half. At least one voter is not a witness.
     """
 
     __slots__ = (
@@ -120,7 +119,7 @@ class Membership:
         auto_leave: bool = False,
     ) -> None:
         if isinstance(voters, str | bytes):
-            raise MembershipError(f"voters={voters!r} is one text, not several ids")
+            raise MembershipError(f"voters={voters!r} is one string, not a collection of ids")
         self.retired = _sorted(retired, "retired witnesses")
         self.voters = _sorted(voters, "voters")
         self.outgoing = _sorted(outgoing, "outgoing voters")
@@ -132,7 +131,7 @@ class Membership:
             *(*self.witnesses, *self.retired),
         )
         if len({isinstance(node, str) for node in named}) > 1:
-            raise MembershipError(f"the ids of one group are all ints or all texts, not {named}")
+            raise MembershipError(f"a group's ids must be all ints or all strings, not {named}")
         every_voter = {*self.voters, *self.outgoing}
         #: Every node that receives the log.
         self.members: tuple[NodeId, ...] = tuple(sorted(every_voter | {*self.learners}, key=_order))
@@ -143,9 +142,9 @@ class Membership:
         if not self.voters and self.members:
             raise MembershipError("a configuration needs at least one voter")
         if both := {*self.voters} & {*self.learners}:
-            raise MembershipError(f"{sorted(both, key=_order)} cannot vote and only learn")
+            raise MembershipError(f"{sorted(both, key=_order)} cannot be both voters and learners")
         if strange := {*self.witnesses} - every_voter:
-            raise MembershipError(f"{sorted(strange, key=_order)} are witnesses but no voters")
+            raise MembershipError(f"{sorted(strange, key=_order)} are witnesses but not voters")
         if self.voters and {*self.voters} <= {*self.witnesses}:
             raise MembershipError(
                 "witnesses alone cannot elect a leader: one voter must store data"
@@ -214,7 +213,7 @@ class Membership:
             raise FormatError(f"a membership has {_HEADER.size} bytes or more, not {len(data)}")
         version, flags, *counts = _HEADER.unpack_from(data)
         if version != _VERSION or flags & ~(_AUTO_LEAVE | _RETIRED):
-            raise FormatError(f"membership version {version}, flags {flags:#x}: not known here")
+            raise FormatError(f"unknown membership version {version} or flags {flags:#x}")
         at = _HEADER.size
         lists: list[list[NodeId]] = []
         for count in counts:
@@ -226,7 +225,7 @@ class Membership:
                 raise FormatError(f"a membership is cut short or damaged at byte {at}")
             (count,) = _COUNT.unpack_from(data, at)
             if not count:
-                raise FormatError("a membership says that some retired, and names none")
+                raise FormatError("a membership has the retired flag but no retired ids")
             retired, at = _read_ids(data, at + _COUNT.size, count)
         if at != len(data):
             raise FormatError(f"a membership has {len(data) - at} bytes too many")
@@ -245,11 +244,11 @@ class Membership:
     # --- the steps between configurations ----------------------------------------------------
 
     def changed(self, change: ConfChange, one_step: bool = True) -> Membership:
-        """The configuration that comes after `change`: the final one when at most one voter comes
-        or goes (none, where `one_step` is false), else the joint one on the way to it.
+        """Return the next configuration. It is the final one if at most one voter changes (none, if
+        `one_step` is false), and otherwise the joint one.
 
         Raises:
-            MembershipError: the change is impossible from here, or changes nothing.
+            MembershipError: the change is invalid here, or changes nothing.
         """
         if change.leave:
             return self.left()
@@ -267,7 +266,7 @@ class Membership:
                 )
         for node in change.remove:
             if node not in voters | learners:
-                raise MembershipError(f"{node!r} cannot be removed: it is no member")
+                raise MembershipError(f"{node!r} cannot be removed: it is not a member")
             voters.discard(node)
             learners.discard(node)
             witnesses.discard(node)
@@ -302,7 +301,7 @@ class Membership:
             after = Membership(
                 voters,
                 outgoing=self.voters,
-                learners=learners,  # a voter that becomes one still votes in the old half
+                learners=learners,  # a demoted voter still votes in the old half
                 witnesses=witnesses | {*self.witnesses},
                 retired=retired - witnesses - {*self.witnesses},
                 auto_leave=change.transition != "explicit",
@@ -329,19 +328,19 @@ class Membership:
 
 
 class ConfChange:
-    """A wish to change the membership: an immutable value.
+    """A requested membership change. Immutable.
 
     Args:
-        voters: become voters: added, or promoted from learners.
-        learners: become learners: added, or demoted from voters.
-        witnesses: are added as witnesses.
-        remove: leave the group.
-        transition: "auto": in one step when one voter changes, else by a joint configuration which
-            is left as soon as that is safe; "joint": always by a joint one; "explicit": by a joint
-            one that stays until `ConfChange.leave_joint()`.
+        voters: nodes to add as voters, or to promote from learners.
+        learners: nodes to add as learners, or to demote from voters.
+        witnesses: nodes to add as witnesses.
+        remove: nodes to remove.
+        transition: "auto" takes one step if one voter changes, and otherwise acts as "joint".
+            "joint" enters a joint configuration and leaves it as soon as that is safe. "explicit"
+            stays joint until `ConfChange.leave_joint()`.
 
     Raises:
-        MembershipError: a node stands in two places, or nothing is asked for.
+        MembershipError: a node is named twice, or the change is empty.
     """
 
     __slots__ = ("learners", "leave", "remove", "transition", "voters", "witnesses")
@@ -365,13 +364,13 @@ class ConfChange:
         if not named:
             raise MembershipError("an empty change: name nodes to add, move or remove")
         if len(set(named)) != len(named):
-            raise MembershipError("a node stands in two places of one change")
+            raise MembershipError("a node appears in two places of one change")
         if transition not in ("auto", "joint", "explicit"):
             raise MembershipError(f"transition {transition!r} is not auto, joint or explicit")
 
     @classmethod
     def leave_joint(cls) -> ConfChange:
-        """Leaves a joint configuration that was entered with transition="explicit"."""
+        """Leave a joint configuration that was entered with transition="explicit"."""
         change = cls.__new__(cls)
         change.voters = change.learners = change.witnesses = change.remove = ()
         change.transition = "auto"

@@ -1,4 +1,4 @@
-# The types under which message.py is compiled.
+# C types for message.py.
 from libc.stdint cimport int64_t
 
 cdef int64_t TERM_MAX, INDEX_MAX

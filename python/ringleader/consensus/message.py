@@ -1,10 +1,10 @@
 # cython: auto_pickle=False
-"""What the messages of every core have in common, and the messages that all of them know.
+"""Base classes of messages, and the messages that all cores share.
 
-TimeoutNow                          leadership is handed over: campaign at once
-ReadRequest, ReadReply              a follower asks its leader for an index to read at
+TimeoutNow                          leadership transfer: campaign at once
+ReadRequest, ReadReply              a follower asks its leader for a read index
 Propose, ProposeReply               a follower forwards its clients' commands
-SnapshotChunk                       what messages with a part of a snapshot have in common
+SnapshotChunk                       base of messages that carry part of a snapshot
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from ringleader.limits import INDEX_MAX, TERM_MAX
 
 
 class MessageBase:
-    """What every message has, of a single decree's too: who sent it, and to whom.  It is shown,
-    compared, hashed and copied by its `FIELDS`, in the order of its arguments."""
+    """Sender and receiver of any message, including single-decree Paxos. `FIELDS` lists the
+    constructor's arguments, and drives repr, equality, hashing and pickling."""
 
     __slots__ = ("sender", "to")
 
@@ -41,7 +41,7 @@ class MessageBase:
 
 
 class Message(MessageBase):
-    """What every message of a core has besides: the term that it was sent in."""
+    """A message of a core. It carries the sender's term."""
 
     __slots__ = ("term",)
 
@@ -50,8 +50,7 @@ class Message(MessageBase):
     term: int
 
     def problem(self) -> str | None:
-        """Why no honest sender can have sent this, or None.  Whatever it says of the log or of the
-        sender's role is for the receiver to judge."""
+        """Why this message is malformed, or None. The receiver checks it against its own state."""
         if not 0 <= self.term < TERM_MAX:  # the last term has no successor
             return "impossible term"
         if self.sender == self.to:
@@ -60,7 +59,7 @@ class Message(MessageBase):
 
 
 class TimeoutNow(Message):
-    """Campaign at once: you are the one that leadership goes to."""
+    """Tells the target of a leadership transfer to campaign at once."""
 
     __slots__ = ()
 
@@ -82,7 +81,7 @@ class ReadRequest(Message):
 
 
 class ReadReply(Message):
-    """The read may be served from a state that has applied `index`; 0: refused, ask again."""
+    """The read may be served once `index` is applied. Index 0 means refused: ask again."""
 
     __slots__ = ("context", "index")
     FIELDS = ("sender", "to", "term", "context", "index")
@@ -117,7 +116,7 @@ class Propose(Message):
 
 
 class ProposeReply(Message):
-    """The payloads of `ticket` stand from (`index`, `term`) on; index 0: they were refused."""
+    """The payloads of `ticket` were appended from `index` in `term`. Index 0 means refused."""
 
     __slots__ = ("index", "ticket")
     FIELDS = ("sender", "to", "term", "ticket", "index")
@@ -136,8 +135,8 @@ class ProposeReply(Message):
 
 
 class SnapshotChunk(Message):
-    """The bytes from `offset` on of the snapshot at `index`: `total_bytes` with the CRC32C
-    `checksum`.  `membership` is in force after it, encoded."""
+    """Bytes from `offset` of the snapshot at `index`. `total_bytes` and `checksum` (CRC32C)
+    describe the whole snapshot. `membership` is the encoded membership in force after it."""
 
     __slots__ = ("checksum", "data", "index", "membership", "offset", "total_bytes")
 

@@ -1,4 +1,4 @@
-# The types under which progress.py is compiled.
+# C types for progress.py.
 from libc.stdint cimport int64_t
 
 

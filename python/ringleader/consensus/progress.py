@@ -1,4 +1,4 @@
-"""What a leader knows of one other member, whatever the algorithm."""
+"""The leader's view of one other member, common to all algorithms."""
 
 from __future__ import annotations
 
@@ -6,15 +6,15 @@ from ringleader.consensus.membership import NodeId
 
 
 class CatchUp:
-    """A member that was sent a snapshot needs the log after it.  How long does that stay for it?
+    """Decides how long the leader retains log entries for a member that got a snapshot.
 
-    As a new server catches up (Ongaro's dissertation, section 4.2.1), in rounds: each ends when the
-    member has what the log held when it began.  The log stays while each round is shorter than the
-    one before: the end is near then.  It does not stay for a member that falls back, to twice what
-    it lacked, or it would grow without bound: a newer snapshot is better then.
+    The member catches up in rounds, like a new server (Ongaro's dissertation, §4.2.1). A round ends
+    when the member has all entries that existed at its start. The log is retained while the rounds
+    get shorter. If the lag doubles, the leader gives up, or its log would grow without bound. The
+    member then gets a newer snapshot.
 
-    until   where the present round ends.
-    count   how many entries it began with.
+    until   last index of the current round.
+    count   the lag at its start, in entries.
     """
 
     __slots__ = ("count", "until")
@@ -24,7 +24,7 @@ class CatchUp:
         self.count = last - held
 
     def goes_on(self, held: int, last: int) -> bool:
-        """Whether the log, which ends at `last`, stays for the member that has it up to `held`."""
+        """Whether to retain the log, which ends at `last`, for a member that is at `held`."""
         count = last - held
         if held < self.until:
             return count <= 2 * self.count
@@ -38,15 +38,13 @@ class CatchUp:
 class CoreProgress:
     """One member as its leader sees it.
 
-    match       it holds all entries up to here, durably.  Never goes back.
-    next        the first entry that was not sent yet.  Invariant: match < next.
+    match       highest index known to be durable on the member. Never decreases.
+    next        next index to send. Invariant: match < next.
     commit      the highest commit index sent to it.
-    round       the highest of the leader's rounds that it answered.  Invariant: at most the
-                leader's.
-    round_sent  the round that the last message to it carried.
-    heard       the leader's tick when it was heard last; at first, when it became a member.
-    active      it was heard within an election timeout before the leader last counted its quorum,
-                or since.
+    round       the highest round that it answered. Invariant: <= the leader's round.
+    round_sent  the round of the last message sent to it.
+    heard       the tick of its last reply, or initially of its joining.
+    active      it replied within an election timeout before the last quorum check, or since.
     """
 
     __slots__ = ("active", "commit", "heard", "id", "match", "next", "round", "round_sent")
@@ -62,5 +60,5 @@ class CoreProgress:
         self.active = True
 
     def held(self) -> int:
-        """It holds the whole log up to here, durably."""
+        """The end of the member's durable log prefix."""
         return self.match

@@ -4,22 +4,19 @@ A system has two families of quorums (Howard, Malkhi and Spiegelman, "Flexible P
 Intersection Revisited", 2016):
 
     replication   an entry is committed once such a set has it (Paxos: phase 2)
-    election      a candidate leads once such a set granted it (Paxos: phase 1)
+    election      a candidate leads once such a set voted for it (Paxos: phase 1)
 
-and must keep two rules, which the constructors prove, or refuse with the two quorums that do not
-meet:
+The constructors prove two rules, or raise an error that names two disjoint quorums:
 
-    1. Every election quorum meets every replication quorum: so a new leader hears of every entry
-       that may have been committed.
-    2. Every election quorum meets every other.  Flexible Paxos does not ask for this, since Paxos
-       gives each ballot to one proposer.  Raft's terms belong to nobody: with disjoint election
-       quorums two candidates could both win one term, as each voter votes once in it.  A core
-       whose ballots are owned may waive the rule with `owned_ballots=True`; Raft takes only
-       systems whose `elections_intersect` is true.
+    1. Every election quorum intersects every replication quorum. So a new leader learns of every
+       entry that may have been committed.
+    2. Any two election quorums intersect. Raft needs this, or two candidates could win the same
+       term. Paxos does not, because each ballot belongs to one proposer: it may waive the rule with
+       `owned_ballots=True`. Raft accepts only systems whose `elections_intersect` is true.
 
-`Majority`, `Flexible` and `Joint` are such systems; every quorum is written as nested thresholds
-(`AtLeast`), so that one proof serves them all.  The functions at the end do the same arithmetic
-for many groups at a time, over arrays; `Timers` keeps the timers of as many.
+`Majority`, `Flexible` and `Joint` write their quorums as nested thresholds (`AtLeast`), so one
+proof serves them all. The functions at the end do the same arithmetic for many groups at once, on
+arrays. `Timers` keeps the timers of many groups.
 """
 
 from __future__ import annotations
@@ -56,7 +53,7 @@ __all__ = [
     "vote_groups",
 ]
 
-#: How a voter is named: an int or a str, or anything that hashes and sorts.
+#: A voter's name: an int, a str, or any hashable and sortable value.
 NodeId: TypeAlias = Any
 
 VoteResult = Literal["won", "lost", "pending"]
@@ -65,7 +62,7 @@ Timers = _kernel.Timers
 
 
 class _Frozen:
-    """Attributes are set once, by the constructor; `_identity` is what equality is about."""
+    """Immutable after construction. `_identity` defines equality."""
 
     __slots__ = ()
 
@@ -98,9 +95,8 @@ class _Frozen:
 class AtLeast(_Frozen):
     """A family of quorums: the sets that hold at least `count` of these parts.
 
-    A part is a voter, held by the sets it is a member of, or another `AtLeast`.  A majority of
-    three is `AtLeast(2, [1, 2, 3])`; a majority in each of two datacenters of three is
-    `AtLeast(2, [AtLeast(2, dc) for dc in dcs])`.
+    A part is a voter or another `AtLeast`. A majority of three is `AtLeast(2, [1, 2, 3])`. A
+    majority in any two datacenters of three voters is `AtLeast(2, [AtLeast(2, dc) for dc in dcs])`.
 
     Attributes:
         count: how many of the parts a quorum holds.
@@ -108,8 +104,8 @@ class AtLeast(_Frozen):
         voters: every voter named in it, in ascending order.
 
     Raises:
-        QuorumError: `count` lies outside 1 ... the number of parts; a voter stands twice among
-            the parts; or there are more than `limits.VOTERS_MAX` voters.
+        QuorumError: `count` is outside 1 ... len(parts), a voter appears twice among the parts, or
+            there are more than `limits.VOTERS_MAX` voters.
         SettingTypeError: a voter cannot be hashed, or the voters cannot be sorted.
     """
 
@@ -136,7 +132,7 @@ class AtLeast(_Frozen):
         )
 
     def holds(self, ids: Iterable[NodeId]) -> bool:
-        """Whether the set of these voters is, or contains, a quorum.  Others count nothing."""
+        """Whether `ids` contains a quorum. Non-voters are ignored."""
         return self._holds(ids if isinstance(ids, set | frozenset) else frozenset(ids))
 
     def _holds(self, ids: set[NodeId] | frozenset[NodeId]) -> bool:
@@ -146,10 +142,10 @@ class AtLeast(_Frozen):
         return held >= self.count
 
     def committed(self, match: Mapping[NodeId, int]) -> int:
-        """The largest index that all of some quorum have reached.
+        """The highest index that a whole quorum has reached.
 
-        A family holds the voters at or above an index exactly if `count` of its parts do, so it
-        is the count-th largest of what its parts have committed.
+        A family reaches an index when `count` of its parts do. So the result is the count-th
+        largest of the parts' results.
         """
         if self._is_flat:
             return _kernel.committed_map(self.parts, match, self.count)
@@ -160,7 +156,7 @@ class AtLeast(_Frozen):
         return _kernel.committed_of(reached, self.count)
 
     def quorums(self) -> Iterator[frozenset[NodeId]]:
-        """Every quorum that is minimal (and, where parts share voters, some that are not)."""
+        """Yield every minimal quorum. If parts share voters, some non-minimal ones appear too."""
         if self._is_flat:
             yield from map(frozenset, combinations(self.parts, self.count))
             return
@@ -173,8 +169,8 @@ class AtLeast(_Frozen):
                 yield frozenset().union(*sets)
 
     def quorum_count(self) -> int:
-        """How many sets `quorums()` gives; found without making them."""
-        ways = [1] + [0] * self.count  # ways[k]: to have chosen k of the parts so far
+        """The number of sets that `quorums()` yields, without building them."""
+        ways = [1] + [0] * self.count  # ways[k]: ways to choose k of the parts so far
         for part in self.parts:
             own = part.quorum_count() if isinstance(part, AtLeast) else 1
             for chosen in range(self.count, 0, -1):
@@ -194,14 +190,14 @@ class AtLeast(_Frozen):
 def disjoint_pair(
     one: AtLeast, other: AtLeast
 ) -> tuple[frozenset[NodeId], frozenset[NodeId]] | None:
-    """A quorum of each family with no voter in common; None when every two of them meet.
+    """Return two disjoint quorums, one from each family, or None if all pairs intersect.
 
-    Linear in the parts where both have the same shape (counts over any voters, majorities of the
-    same datacenters).  Else the quorums of whichever family has fewer are enumerated.
+    Linear in the parts if both have the same shape (plain counts, or majorities of the same
+    datacenters). Otherwise the smaller family is enumerated.
 
     Raises:
-        QuorumError: both families have more than `limits.QUORUMS_CHECKED_MAX` quorums and are of
-            different shapes: nothing was proven.
+        QuorumError: the shapes differ, and both families have more than
+            `limits.QUORUMS_CHECKED_MAX` quorums. Nothing was proven.
     """
     if one._is_flat and other._is_flat:
         return _disjoint_counts(one, other)
@@ -224,7 +220,7 @@ def disjoint_pair(
 
 
 def _pruned(family: AtLeast, ids: frozenset[NodeId]) -> frozenset[NodeId]:
-    """A minimal quorum inside `ids`, which holds one."""
+    """A minimal quorum within `ids`, which must contain a quorum."""
     kept = set(ids)
     for voter in sorted(ids, reverse=True):
         if family._holds(kept - {voter}):
@@ -235,7 +231,7 @@ def _pruned(family: AtLeast, ids: frozenset[NodeId]) -> frozenset[NodeId]:
 def _disjoint_counts(
     one: AtLeast, other: AtLeast
 ) -> tuple[frozenset[NodeId], frozenset[NodeId]] | None:
-    """Each takes first the voters that the other does not have."""
+    """For flat families: each quorum first takes the voters that the other family lacks."""
     common = sorted(set(one.voters) & set(other.voters))
     apart = [voter for voter in one.voters if voter not in common]
     others_apart = [voter for voter in other.voters if voter not in common]
@@ -252,7 +248,7 @@ def _own_voters(part: NodeId | AtLeast) -> tuple[NodeId, ...]:
 
 
 def _same_shape(one: AtLeast, other: AtLeast) -> bool:
-    """Whether the parts of both are of the same voters, part by part, and share none of them."""
+    """Whether both families split their voters into the same disjoint parts."""
     if len(one.parts) != len(other.parts):
         return False
     if sum(len(_own_voters(part)) for part in one.parts) != len(one.voters):
@@ -267,7 +263,7 @@ def _same_shape(one: AtLeast, other: AtLeast) -> bool:
 def _disjoint_shapes(
     one: AtLeast, other: AtLeast
 ) -> tuple[frozenset[NodeId], frozenset[NodeId]] | None:
-    """Parts that can serve both at once, by disjoint quorums, do so; the rest is shared out."""
+    """A part with two disjoint quorums serves both sides. Each other part serves one."""
     first: list[frozenset[NodeId]] = []
     second: list[frozenset[NodeId]] = []
     undivided = []
@@ -307,7 +303,7 @@ def _sorted_voters(voters: Iterable[NodeId]) -> tuple[NodeId, ...]:
         given.sort()
         distinct = set(given)
     except TypeError as error:
-        raise SettingTypeError(f"voters must hash, and sort among themselves: {error}") from None
+        raise SettingTypeError(f"voters must be hashable and sortable: {error}") from None
     if len(distinct) != len(given):
         twice = next(voter for at, voter in enumerate(given[1:]) if voter == given[at])
         raise QuorumError(f"voter {twice!r} is named twice")
@@ -332,13 +328,13 @@ def _named(ids: Iterable[NodeId]) -> str:
 
 
 class QuorumSystem(_Frozen):
-    """What `Majority`, `Flexible` and `Joint` have in common.  Immutable and hashable.
+    """Base of `Majority`, `Flexible` and `Joint`. Immutable and hashable.
 
     Attributes:
         voters: in ascending order.
         replication: the sets that commit an entry.
         election: the sets that elect a leader.
-        elections_intersect: every two election quorums meet, as Raft needs.
+        elections_intersect: any two election quorums intersect, as Raft requires.
     """
 
     __slots__ = ("election", "elections_intersect", "replication", "voters")
@@ -349,28 +345,26 @@ class QuorumSystem(_Frozen):
     elections_intersect: bool
 
     def committed(self, match: Mapping[NodeId, int]) -> int:
-        """The largest index that a replication quorum has.
+        """The highest index stored on a replication quorum.
 
         Args:
-            match: the last index that each voter is known to have.  A voter that is missing
-                has 0; who is no voter counts nothing.
+            match: each voter's match index. A missing voter counts as 0. Non-voters are ignored.
 
         Raises:
-            LimitError: an index lies outside 0 ... 2**64-1.
-            SettingTypeError: an index is no int.
+            LimitError: an index is outside 0 ... 2**64-1.
+            SettingTypeError: an index is not an int.
         """
         return self.replication.committed(match)
 
     def vote(self, votes: Mapping[NodeId, bool | None]) -> VoteResult:
-        """What an election has come to.
+        """Tally an election.
 
         Args:
-            votes: true for granted, false for refused.  A voter that is missing, or None, may
-                still do either; who is no voter counts nothing.
+            votes: True for granted, False for refused. A voter that is missing or None has not
+                voted yet. Non-voters are ignored.
 
         Returns:
-            "won" once an election quorum has granted, "lost" once none can any more, else
-            "pending".
+            "won" if an election quorum has granted, "lost" if none still can, else "pending".
         """
         if self.election._holds({voter for voter, granted in votes.items() if granted}):
             return "won"
@@ -392,7 +386,7 @@ class Majority(QuorumSystem):
     """More than half of the voters, for replication and elections alike.
 
     Attributes:
-        quorum: how many that are.
+        quorum: the size of a majority.
 
     Raises:
         QuorumError: no voters, one named twice, or more than `limits.VOTERS_MAX`.
@@ -424,9 +418,9 @@ class Majority(QuorumSystem):
         """`committed` for a caller that keeps one index for each voter, in any order.
 
         Raises:
-            SettingError: there are not as many values as voters.
-            LimitError: a value lies outside 0 ... 2**64-1.
-            SettingTypeError: a value is no int.
+            SettingError: the numbers of values and voters differ.
+            LimitError: a value is outside 0 ... 2**64-1.
+            SettingTypeError: a value is not an int.
         """
         if len(values) != len(self.voters):
             raise SettingError(f"{len(values)} indices for {len(self.voters)} voters")
@@ -457,24 +451,24 @@ class Majority(QuorumSystem):
 
 @final
 class Flexible(QuorumSystem):
-    """Replication and election quorums chosen apart: small ones to commit, large ones to elect.
+    """Separate replication and election quorums: for example small to commit, large to elect.
 
         Flexible([1, 2, 3, 4, 5], replication=2, election=4)
         Flexible.by_datacenter({"a": [1, 2, 3], "b": [4, 5, 6], "c": [7, 8, 9]},
                                replication=2, election=2)
 
     Args:
-        voters: all of them; each that `replication` or `election` names is one.
+        voters: all voters, including every one that `replication` or `election` names.
         replication: how many voters commit an entry, or any family of sets.
         election: how many voters elect a leader, or any family of sets.
-        owned_ballots: waive rule 2 of this module, that election quorums meet each other: for
-            protocols that give each ballot to one proposer (Paxos), never for Raft.
+        owned_ballots: allow disjoint election quorums (rule 2 of this module). Safe for Paxos,
+            where each ballot has one proposer. Never safe for Raft.
 
     Raises:
-        QuorumError: an election quorum and a replication quorum have no voter in common (the
-            message names the two), or two election quorums have none; or the voters are none,
-            or too many, or one is named twice; or a count is not possible.
-        SettingTypeError: a voter cannot be hashed or sorted; a count is no int.
+        QuorumError: an election quorum is disjoint from a replication quorum or from another
+            election quorum (the message names both). Also for no voters, too many, a duplicate, or
+            an invalid count.
+        SettingTypeError: a voter cannot be hashed or sorted; a count is not an int.
     """
 
     __slots__ = ()
@@ -495,7 +489,7 @@ class Flexible(QuorumSystem):
             if not isinstance(family, AtLeast):
                 family = AtLeast(_checked_count(family, len(distinct), "voters"), distinct)
             if strangers := set(family.voters) - set(distinct):
-                raise QuorumError(f"{name} names {_named(strangers)}, which are no voters")
+                raise QuorumError(f"{name} names {_named(strangers)}, which are not voters")
             families.append(family)
         commits, elects = families
         if pair := disjoint_pair(elects, commits):
@@ -527,11 +521,11 @@ class Flexible(QuorumSystem):
         election: int,
         owned_ballots: bool = False,
     ) -> Flexible:
-        """A majority inside each of so many datacenters.
+        """A quorum is a majority in each of `replication` (or `election`) datacenters.
 
-        Of D datacenters, replication + election must be more than D; and 2·election more than
-        D, unless ballots are owned.  With one datacenter for replication an entry commits
-        without leaving it, and an election needs a majority in every one of them.
+        With D datacenters, replication + election must exceed D. Unless ballots are owned, so must
+        2 * election. With replication=1 an entry commits inside one datacenter, and an election
+        needs a majority in every datacenter.
 
         Raises:
             QuorumError, SettingTypeError: as for `Flexible`.
@@ -551,17 +545,17 @@ class Flexible(QuorumSystem):
 
     @classmethod
     def by_grid(cls, rows: Iterable[Iterable[NodeId]], *, owned_ballots: bool = False) -> Flexible:
-        """A rectangle of voters: all of one column commits an entry.
+        """Grid quorums: any full column commits an entry.
 
-        All of one row elects a leader where ballots are owned.  Two rows do not meet, so
-        otherwise it takes a row and a column.
+        With owned ballots, any full row elects a leader. Otherwise an election needs a row and a
+        column, because two rows do not intersect.
 
         Raises:
-            QuorumError: rows of different lengths, none, or an empty one; a voter named twice.
+            QuorumError: the grid is empty or ragged, or a voter appears twice.
         """
         table = [tuple(row) for row in rows]
         if not table or not table[0] or len({len(row) for row in table}) > 1:
-            raise QuorumError("a grid has rows of one length, and at least one voter")
+            raise QuorumError("a grid needs rows of one length, and at least one voter")
         any_row = AtLeast(1, [AtLeast(len(row), row) for row in table])
         columns = list(zip(*table, strict=True))
         any_column = AtLeast(1, [AtLeast(len(column), column) for column in columns])
@@ -599,22 +593,20 @@ def _flexible(
 
 @final
 class Joint(QuorumSystem):
-    """Both the incoming and the outgoing voters must agree: the middle of a membership change.
+    """Joint consensus, used during a membership change (Ongaro's dissertation, §4.3).
 
-    Ongaro's dissertation, section 4.3: while both configurations are in force, a decision needs
-    a quorum of either, so neither can decide without the other.
+    Every decision needs a quorum of both configurations, so neither can decide alone.
 
     Args:
-        incoming: the voters to come, or a quorum system over them.
-        outgoing: the same for those that leave.  Nobody outgoing means that no change is under
-            way: the incoming decide alone.
+        incoming: the new voters, or a quorum system over them.
+        outgoing: the same for the old voters. If empty, the incoming voters decide alone.
 
     Attributes:
         incoming: a quorum system.
         outgoing: a quorum system, or None.
 
     Raises:
-        QuorumError: nobody is incoming; voters named twice, or too many.
+        QuorumError: no incoming voters, a duplicate, or too many.
         SettingTypeError: a voter cannot be hashed, or the voters cannot be sorted.
     """
 
@@ -707,13 +699,13 @@ def committed_groups(
         uint64, [groups]: the quorum-th largest of each row.
 
     Raises:
-        SettingTypeError: `match` is no NumPy array of uint64; `quorum` is no int.
+        SettingTypeError: `match` is not a NumPy array of uint64, or `quorum` is not an int.
         SettingError: `match` does not have two dimensions; `quorum` is not 1 ... voters.
         LimitError: no voters, or more than `limits.VOTERS_MAX`.
         OutputTypeError, OutputError: `out` cannot take the result, or overlaps `match`.
 
-    Cost: linear in groups; for 3, 5 and 7 voters near what it takes to read them, for others up
-    to 6 a few ns a group, above that some ns a voter.  The GIL is not held.  A `match` that is
+    Cost: linear in groups. With 3, 5 or 7 voters it runs near memory speed. Other sizes up to 6
+    take a few ns per group, larger ones a few ns per voter. The GIL is released. A `match` that is
     not C-contiguous is copied first.
     """
     match = _checked_rows(match, np.uint64, "match")
@@ -729,13 +721,13 @@ def committed_joint_groups(
     outgoing_quorum: int | None = None,
     out: NDArray[np.uint64] | None = None,
 ) -> NDArray[np.uint64]:
-    """The committed index of each of many groups, all of them between two configurations.
+    """The committed index of each of many groups in joint consensus.
 
     Args:
         incoming: uint64, [groups, voters]: the last index that each incoming voter has.
-        outgoing: the same of the outgoing voters; their number may differ.
+        outgoing: the same for the outgoing voters; their number may differ.
         incoming_quorum: how many incoming voters commit an entry; a majority unless given.
-        outgoing_quorum: the same of the outgoing voters.
+        outgoing_quorum: the same for the outgoing voters.
         out: as for `committed_groups`.
 
     Raises, cost: as for `committed_groups`, once for each side.
@@ -760,11 +752,10 @@ def vote_groups(
     quorum: int | None = None,
     out: NDArray[np.int8] | None = None,
 ) -> NDArray[np.int8]:
-    """What the election in each of many groups has come to.
+    """Tally the election of each of many groups.
 
     Args:
-        ballots: int8, [groups, voters]: 1 for granted, -1 for refused, 0 for neither yet (of
-            other numbers the sign counts).
+        ballots: int8, [groups, voters]: positive for granted, negative for refused, else 0.
         quorum: how many voters elect a leader; a majority unless given.
         out: int8, [groups], C-contiguous, for the result; a new array unless given.
 
@@ -773,7 +764,7 @@ def vote_groups(
 
     Raises: as for `committed_groups`.
 
-    Cost: linear in groups, about 2 ns each for up to 8 voters.  The GIL is not held.
+    Cost: linear in groups, about 2 ns each for up to 8 voters.  The GIL is released.
     """
     ballots = _checked_rows(ballots, np.int8, "ballots")
     result = _checked_out(out, np.int8, len(ballots), (ballots,))

@@ -1,4 +1,4 @@
-# The types under which ready.py is compiled.
+# C types for ready.py.
 cimport cython
 from libc.stdint cimport int64_t
 

@@ -1,18 +1,17 @@
-"""What a consensus core hands to its surroundings, and takes back from them.
+"""`Ready`, the batch of work that a core gives its caller, and the values in it.
 
-A core does no input or output.  Its surroundings (`ringleader.consensus.driver`, which the node
-and the simulator share) take a `Ready` and
+A core does no I/O. Its caller, usually `ringleader.consensus.driver`, takes a `Ready` and must
 
-    1. persist  `hard_state`, `chunks`, `aside`, `snapshot`, `block` (in this order), so that they
-                survive a crash;
+    1. persist  `hard_state`, `chunks`, `aside`, `snapshot`, `block`, in this order;
     2. send     `messages`;
     3. apply    `committed`;
 
-and report back by `advance(ready)`.  Whoever wants the disk, the network and the state machine to
-work side by side reports by parts, `persisted(ready)` and `applied(index)`, and may take the next
-`Ready` before.  Then three rules hold: the first `early` messages need not wait for the disk, all
-others leave after what this `Ready` and every one before it persist; `Ready`s become persistent in
-the order in which they were taken; `committed` is durable here already and may be applied at once.
+and then call `advance(ready)`. To overlap disk, network and state machine, call `persisted(ready)`
+and `applied(index)` instead. The next `Ready` may then be taken at any time, under three rules:
+
+- The first `early` messages may leave at once. The rest wait for this and all earlier writes.
+- Each `Ready` becomes durable in the order in which it was taken.
+- `committed` is already durable on this node and may be applied at once.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ from ringleader.errors import MisuseError
 
 
 class HardState:
-    """What a node must not forget (figure 2, "persistent state"): an immutable value.
+    """The "persistent state" of figure 2, as an immutable value.
 
     `commit` is a hint: a node may restart from an older one, and learns the rest from its leader.
     """
@@ -54,10 +53,10 @@ class HardState:
 
 
 class FoundedState(HardState):
-    """A hard state with what the group was founded with, which must not change in the next life.
+    """A hard state plus the founding record, which is checked at the next start.
 
-    Equal to a `HardState` of the same three values.  A storage may keep it as a whole; one that
-    keeps the three values alone gives back a `HardState`, and nothing is compared then.
+    It equals a `HardState` with the same three values. A storage may keep only those and return a
+    `HardState`. The check is then skipped.
     """
 
     __slots__ = ("founding",)
@@ -71,13 +70,13 @@ class FoundedState(HardState):
 
 
 class SnapshotSource(Protocol):
-    """The bytes of a snapshot; they stay readable and the same while anyone holds this object."""
+    """The bytes of a snapshot. They stay readable and unchanged while this object lives."""
 
     @property
     def total_bytes(self) -> int: ...
 
     def read(self, offset: int, count: int) -> bytes:
-        """`count` bytes from `offset` on, fewer only at the end."""
+        """Return `count` bytes from `offset`, or fewer at the end."""
         ...
 
 
@@ -98,8 +97,8 @@ class BytesSource:
 
 
 class Received:
-    """Stands for the bytes of a snapshot that arrived: they are with the storage.  Who drives the
-    core puts `Storage.open_snapshot()` in its place before `persisted()`."""
+    """Placeholder source of a received snapshot, whose bytes are in storage. Replace it with
+    `Storage.open_snapshot()` before calling `persisted()`."""
 
     __slots__ = ()
     total_bytes = 0
@@ -111,8 +110,8 @@ class Received:
 class Snapshot:
     """The state after entry `index` of `term`, and the membership in force there.
 
-    `checksum` is the CRC32C of the source's bytes: with index, term and length it names the
-    snapshot, so that a transfer may go on with another sender, and never mixes two.
+    `checksum` is the CRC32C of the source's bytes. With index, term and length it identifies the
+    snapshot, so another sender can resume a transfer without mixing two snapshots.
     """
 
     __slots__ = ("checksum", "index", "membership", "source", "term")
@@ -136,9 +135,9 @@ class Snapshot:
 
 
 class SnapshotChunk:
-    """A piece of a snapshot that a leader sends; to be written at `offset`, beside the current one.
+    """Part of an incoming snapshot, to write at `offset`. The current snapshot stays intact.
 
-    Offset 0 begins anew: what was received of another snapshot is dropped.
+    Offset 0 starts over, and drops any partly received snapshot.
     """
 
     __slots__ = ("checksum", "data", "index", "offset", "term", "total_bytes")
@@ -161,7 +160,7 @@ class SnapshotChunk:
 
 
 class ReadState:
-    """A read that may be served once the state machine has applied `index`; 0: it was refused."""
+    """A read that may be served once `index` is applied. Index 0 means refused."""
 
     __slots__ = ("context", "index")
 
@@ -174,7 +173,7 @@ class ReadState:
 
 
 class Placed:
-    """Where a forwarded proposal stands: its first entry's index and term; index 0: refused."""
+    """Index and term of a forwarded proposal's first entry. Index 0 means refused."""
 
     __slots__ = ("index", "term", "ticket")
 
@@ -188,22 +187,19 @@ class Placed:
 
 
 class Ready:
-    """One batch of work; see the module's text for the order.
+    """One batch of work. The module docstring gives the order.
 
-    number          1, 2, ...: the order in which they were taken.
+    number          sequence number, from 1.
     hard_state      to persist, or None when it has not changed.
-    chunks          pieces of a snapshot that is arriving, to persist beside the current one.
-    aside           blocks to persist beside the log, or None: entries that do not follow it, or
-                    that would make its terms go back.  They are added to those that stand aside
-                    already; with `clears_aside` all of those are forgotten, but not before the
-                    rest of this `Ready` is durable: a crash may leave an entry both aside and in
-                    the log, never in neither.
-    snapshot        to install, or None: its chunks are complete (its `source` is `Received()`; the
-                    bytes are with the storage).  The log on disk then begins after it (entries that
-                    `Ready.block` does not repeat are gone), and the state machine is restored from
-                    it before anything in `committed` is applied.
-    block           entries to persist, or None.  Entries on disk from `block.first` on are
-                    replaced.
+    chunks          parts of an incoming snapshot, to persist beside the current one.
+    aside           blocks to persist outside the log, or None. Their entries would leave a gap in
+                    the log or make its terms decrease. They add to the earlier aside blocks. With
+                    `clears_aside`, drop the earlier ones once the rest of this `Ready` is durable:
+                    a crash may leave an entry both aside and in the log, never in neither.
+    snapshot        a fully received snapshot to install, or None. Its `source` is `Received()`, and
+                    its bytes are in storage. The log on disk restarts after it, with only the
+                    entries of `block`. Restore the state machine before applying `committed`.
+    block           entries to persist, or None. They replace the log from `block.first` on.
     messages        to send; the first `early` of them need not wait for the disk.
     committed       entries to apply, or None.
     reads           reads that may be served as soon as their index is applied.
@@ -240,8 +236,7 @@ class Ready:
         self.committed: Entries | None = None
         self.reads: list[ReadState] | None = None
         self.placed: list[Placed] | None = None
-        #: Entries up to here are durable with it; the core lowers it when they are replaced
-        #: meanwhile.
+        #: The last index that this `Ready` makes durable. The core lowers it on truncation.
         self.last = 0
         #: The last index of `committed`, or 0.
         self.applies = 0
@@ -283,8 +278,7 @@ class Ready:
 
 
 def new_ready(number: int) -> Ready:
-    """`Ready(number)` without its `messages`, which the core puts in; made without the cost of a
-    Python call when compiled."""
+    """`Ready(number)` without `messages`, which the core sets. Compiled, this is a C call."""
     ready = Ready.__new__(Ready)
     ready.number = number
     ready.hard_state = None

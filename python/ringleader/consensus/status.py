@@ -1,4 +1,4 @@
-"""What an operator wants to see of any core: values, not views."""
+"""Immutable status of any core, for monitoring."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from ringleader.consensus.membership import Membership, NodeId
 
 @dataclass(frozen=True, slots=True)
 class CorePeerStatus:
-    """One other member, as the leader sees it.  `lag` is in entries; `active`: heard lately."""
+    """The leader's view of a member. `lag` is in entries; `active` means it replied recently."""
 
     id: NodeId
     match: int

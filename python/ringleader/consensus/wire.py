@@ -1,12 +1,11 @@
-"""The messages of a consensus core as bytes, for whoever has no codec of its own.
+"""A wire encoding of the cores' messages, for callers without their own.
 
-Format version 1 (docs/formats): a fixed head with a checksum, the two node ids, then the fields
-of the message's kind in the order of its `FIELDS`; a field's name says how it is written.  What
-`decode` returns is well formed; whether an honest peer can have sent it is for `Message.problem`
-and the core to say.
+Format version 1 (docs/formats): a fixed header with a checksum, the two node ids, then the
+message's `FIELDS` in order. A field's name determines its encoding. `decode` checks only the
+format. `Message.problem` and the core check the content.
 
-Every core has numbers of its own for its kinds, those that it shares with others included.  So a
-message that came to a group which runs another algorithm is refused here already.
+Each core has its own range of kind numbers, even for shared messages. So `decode` rejects a message
+from a group that runs the other algorithm.
 """
 
 from __future__ import annotations
@@ -24,9 +23,9 @@ from ringleader.kernels import hashing
 from ringleader.limits import BLOCK_BYTES_MAX, BLOCK_ENTRIES_MAX, NODE_ID_BYTES_MAX
 
 VERSION: Final = 1
-#: Bytes of one message: the largest block, and room for everything else.
+#: Largest message: the largest block, plus room for the other fields.
 MESSAGE_BYTES_MAX: Final = BLOCK_BYTES_MAX + 2**20
-#: Whose kinds have which numbers.
+#: Each core's range of kind numbers.
 NUMBERS: Final = MappingProxyType({"Raft": range(1, 33), "Multi-Paxos": range(33, 65)})
 
 #: CRC32C of all that follows, version, kind, 0, total bytes.
@@ -47,11 +46,11 @@ def _put_id(out: list[bytes], node: NodeId) -> None:
 
 
 class Codec:
-    """The bytes of one core's messages.
+    """Encodes and decodes one core's messages.
 
     Args:
         core: its name in `NUMBERS`.
-        kinds: its kinds by their numbers.  They stand on the wire: never reuse or renumber.
+        kinds: message classes by number. The numbers go on the wire: never reuse or change them.
     """
 
     def __init__(self, core: str, kinds: Mapping[int, Callable[..., Message]]) -> None:
@@ -61,10 +60,10 @@ class Codec:
         self._numbers: dict[object, int] = {kind: number for number, kind in kinds.items()}
 
     def encode(self, message: Message) -> bytes:
-        """`message` as bytes.
+        """Encode `message`.
 
         Raises:
-            FormatError: it is of no kind that has a number here, or a field does not fit.
+            FormatError: it is not a message of this core, or a field is out of range.
         """
         number = self._numbers.get(type(message))
         if number is None:
@@ -101,11 +100,11 @@ class Codec:
         return crc.to_bytes(4, "little") + head + body
 
     def decode(self, data: bytes) -> Message:
-        """The message in `data`.  O(len(data)); never reads or makes more than that.
+        """Decode one message, in O(len(data)) time and memory.
 
         Raises:
             VersionError: a newer version wrote it.
-            FormatError: it is cut short, altered, or no message; a block in it breaks a guarantee.
+            FormatError: the data is truncated, corrupt, not a message, or has an invalid block.
         """
         if not isinstance(data, bytes):
             data = bytes(data)
@@ -121,12 +120,12 @@ class Codec:
         if hashing.crc32c(data[4:]) != crc:
             raise FormatError("a message was altered on the way: its checksum differs")
         if version != VERSION or zero:
-            raise FormatError(f"version {version}, flags {zero:#x}: no message")
+            raise FormatError(f"version {version}, flags {zero:#x}: not a message")
         kind = self.kinds.get(number)
         if kind is None:
             of = [core for core, own in NUMBERS.items() if number in own and core != self.core]
             raise FormatError(
-                f"kind {number} is no message of {self.core}"
+                f"kind {number} is not a message of {self.core}"
                 + (f", but of {of[0]}: its sender runs another algorithm" if of else "")
             )
         reader = _Reader(data, _HEAD.size)
@@ -138,7 +137,7 @@ class Codec:
 
 
 class _Reader:
-    """Takes fields from bytes, and never more than are there."""
+    """Reads fields from bytes, with bounds checks."""
 
     def __init__(self, data: bytes, at: int) -> None:
         self.data = data
@@ -146,7 +145,7 @@ class _Reader:
 
     def take(self, count: int) -> bytes:
         if count > len(self.data) - self.at:
-            raise FormatError(f"a message ends at byte {len(self.data)}, amid a field")
+            raise FormatError(f"a message ends at byte {len(self.data)}, inside a field")
         start, self.at = self.at, self.at + count
         return self.data[start : self.at]
 
@@ -161,7 +160,7 @@ class _Reader:
     def flag(self) -> bool:
         value = self.take(1)
         if value not in (b"\0", b"\1"):
-            raise FormatError(f"a flag is 0 or 1, not {value[0]}")
+            raise FormatError(f"a flag must be 0 or 1, not {value[0]}")
         return value == b"\1"
 
     def node(self) -> NodeId:
@@ -169,7 +168,7 @@ class _Reader:
         if kind == b"\0":
             number = self.number()
             if number <= 0:
-                raise FormatError(f"a node id is positive, not {number}")
+                raise FormatError(f"a node id must be positive, not {number}")
             return number
         if kind != b"\1":
             raise FormatError(f"there is no kind {kind[0]} of node id")

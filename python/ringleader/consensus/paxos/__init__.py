@@ -1,5 +1,5 @@
-"""Paxos: `core` is Multi-Paxos, `messages` what its nodes say, `config` its settings; `decree`
-decides one value, by a `Proposer`, `Acceptor`s and `Learner`s."""
+"""Paxos. Multi-Paxos is in `core`, with its `messages` and `config`. Single-decree Paxos
+(`Proposer`, `Acceptor`, `Learner`) is in `decree`."""
 
 from ringleader.consensus import core as core_base
 from ringleader.consensus import message, ready

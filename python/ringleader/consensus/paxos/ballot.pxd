@@ -1,4 +1,4 @@
-# The types under which ballot.py is compiled.
+# C types for ballot.py.
 from libc.stdint cimport int64_t
 
 cdef int64_t _NUMBERS

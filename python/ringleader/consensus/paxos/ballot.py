@@ -1,4 +1,4 @@
-"""Ballots: integers of which each belongs to one proposer.
+"""Ballot numbers. Each belongs to one proposer.
 
 Lamport, "Paxos Made Simple" (2001), §2.5: "Different proposers choose their numbers from disjoint
 sets of numbers, so two different proposers never issue a proposal with the same number."  Here a
@@ -6,8 +6,8 @@ ballot is
 
     round * 2**32 + number of the proposer          (0: no ballot)
 
-so that ballots are ordered by their rounds first, fit a column of terms, and name their owner.
-Raft needs no such thing: its terms belong to whom a quorum votes for.
+So ballots sort by round, fit the log's term column, and name their owner. Raft needs no owners: a
+term belongs to the winner of its election.
 """
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ ROUND_MAX = (TERM_MAX >> NUMBER_BITS) - 1
 
 
 def number_of(node: NodeId) -> int:
-    """A node's number among proposers: an integer id below 2**32 is its own, any other has the
-    CRC32C of its bytes.  Members of one group have different ones; `check_numbers` sees to it."""
+    """A node's proposer number: its id if that is an int below 2**32, else the id's CRC32C.
+    `check_numbers` ensures that the numbers in a group are distinct."""
     if isinstance(node, int) and node < _NUMBERS:
         return node
     data = node.encode() if isinstance(node, str) else node.to_bytes(8, "little")
@@ -34,10 +34,7 @@ def number_of(node: NodeId) -> int:
 
 
 def check_numbers(nodes: Iterable[NodeId]) -> None:
-    """
-    Raises:
-        MembershipError: two nodes have the same number, so that their ballots could be the same.
-    """
+    """Raise `MembershipError` if two nodes have the same number, and so the same ballots."""
     seen: dict[int, NodeId] = {}
     for node in nodes:
         other = seen.setdefault(number_of(node), node)
@@ -62,5 +59,5 @@ def next_ballot(after: int, number: int) -> int:
 
 
 def describe(ballot: int) -> str:
-    """Round and owner's number, as people read them: "7.2"."""
+    """Format a ballot as round.proposer, for example "7.2"."""
     return f"{ballot >> NUMBER_BITS}.{ballot & (_NUMBERS - 1)}"

@@ -11,7 +11,7 @@ from ringleader.limits import BLOCK_ENTRIES_MAX
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Config(CoreConfig):
-    """Settings of one Multi-Paxos node: those of `CoreConfig`, and
+    """Settings of one Multi-Paxos node. Extends `CoreConfig`.
 
     Attributes:
         window: a leader proposes no slot further than this beyond its commit index, and a change of
@@ -19,7 +19,7 @@ class Config(CoreConfig):
         max_aside_bytes: accepted entries that a node keeps beside its log. Above it, the node
             accepts only entries that follow its log.
 
-    `quorum` may make any system whose phase-1 and phase-2 quorums meet, with owned ballots too.
+    `quorum` may return any system whose phase-1 quorums intersect its phase-2 quorums.
     """
 
     window: int = 2**14
@@ -33,4 +33,4 @@ class Config(CoreConfig):
         ):
             value = getattr(self, name)
             if isinstance(value, bool) or not isinstance(value, int) or not low <= value <= high:
-                raise ConfigError(f"{name}={value!r} is no integer in {low} ... {high}")
+                raise ConfigError(f"{name}={value!r} is not an integer in {low} ... {high}")

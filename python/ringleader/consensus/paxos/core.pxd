@@ -1,4 +1,4 @@
-# The types under which core.py is compiled; its text says what each field means.
+# C types for core.py, which documents the fields.
 cimport cython
 from libc.stdint cimport int64_t
 
@@ -28,7 +28,7 @@ from ringleader.consensus.paxos.progress cimport Progress
 from ringleader.consensus.progress cimport CoreProgress
 from ringleader.consensus.ready cimport Ready
 
-# Numbers in C; for Python they are in core.py and constants.py alone.
+# Once compiled, these constants are C variables and not module attributes.
 cdef int FOLLOWER, PROBING, CANDIDATE, LEADER
 cdef int64_t ROUND_JUMP_MAX, NEVER, NOWHERE, BLOCK_BYTES_MAX, ASIDE_SLACK_BYTES
 

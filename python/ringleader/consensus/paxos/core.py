@@ -1,44 +1,43 @@
 # cython: auto_pickle=False
-"""Multi-Paxos, without input or output: one run of phase 1 for all slots, then phase 2 in blocks.
+"""Multi-Paxos without I/O: phase 1 once for all slots, then phase 2 in blocks.
 
 Sources: Lamport, "Paxos Made Simple", 2001, cited as PMS §n; van Renesse and Altinbuken, "Paxos
 Made Moderately Complex", 2015, cited as PMMC §n; Howard, Malkhi and Spiegelman, "Flexible Paxos:
 Quorum Intersection Revisited", 2016, cited as FP; Chandra, Griesemer and Redstone, "Paxos Made
 Live", 2007, cited as PML §n; Ongaro's dissertation, 2014, cited as D§n for what both cores share.
 
-What it guarantees (the simulator checks each at every step):
+Guarantees (the simulator checks each at every step):
 
-    Ballots          a ballot belongs to one proposer, who proposes one value for a slot in it
-    Promises         nothing is accepted below a promise, across all crashes
-    P2c (PMS §2.2)   a value is proposed for a slot only if some phase-1 quorum had accepted none
-                     there, or had accepted it in the highest ballot below
+    Ballots          a ballot has one proposer, which proposes at most one value per slot in it
+    Promises         an acceptor accepts nothing below its promise, even after a crash
+    P2c (PMS §2.2)   a value is proposed for a slot only if some phase-1 quorum has accepted none
+                     there, or it is the value of their highest earlier ballot
     Agreement        so at most one value is chosen for a slot: accepted by a phase-2 quorum of the
                      membership that governs the slot
-    Learning         a node commits and applies only what is chosen, in order, without a gap
+    Learning         a node commits and applies only chosen values, in order, without gaps
 
-How it works.  Surroundings and driving surface are Raft's.  The log is the acceptor's memory: the
-term of an entry is the ballot in which it was accepted here, and proposing it again in a later
-ballot stamps it anew (Raft never does that).  What an acceptor must remember but the log cannot
-hold -- entries that came before those that they follow, entries of lower ballots behind some that
-were replaced -- stands *aside*, as blocks, on disk as well.
+The interface is the same as Raft's. The log is the acceptor's state: an entry's term is the ballot
+in which this node accepted it. A later leader proposes it again and restamps it, which Raft never
+does. Some accepted entries do not fit the log: those that arrive out of order, and those of lower
+ballots after a replaced entry. They are kept *aside*, as blocks, in memory and on disk.
 
-A committed entry's stamp is at or above the ballot that it was chosen in, and may differ from node
-to node; its value cannot.  So whoever holds a slot in the ballot of the leader that announces a
-commit index knows it to be chosen; whoever holds it in another asks for it (`Fetch`).
+A committed entry's stamp is at least the ballot in which it was chosen. Stamps may differ between
+nodes, but values cannot. When a leader announces a commit index, a follower commits the slots that
+it accepted in that leader's ballot, and asks for the others (`Fetch`).
 
-What does not hang on the algorithm is in `CoreBase` (`ringleader.consensus.core`): the clock, reads
-and leases, most of a transfer, proposals, `Ready`.  The code here is in this order:
+`CoreBase` (`ringleader.consensus.core`) has the parts shared with Raft: the clock, reads and
+leases, most of leadership transfer, proposals and `Ready`. This file is in this order:
 
-    MultiPaxos._step        messages: what all roles have in common
+    MultiPaxos._step        dispatch of messages
     1  phase 1              PMS §2.2, for all open slots at once (§3)
     2  phase 2              PMS §2.2; blocks, windows, any order
-    3  the log and aside    what an acceptor keeps
+    3  the log and aside    the acceptor's state
     4  learning             commit, Fetch, Learn, snapshots
     5  membership           PMS §3, last paragraphs: a window of alpha slots
     6  reads and transfer   D§6.4, D§3.10
-    7  proposals and Ready  the window; what stands aside
+    7  proposals and Ready  the window; persisting aside blocks
 
-Its rules beside those of `raft/core.py`:
+Counterparts in `raft/core.py`:
 
                           Raft                          Multi-Paxos
     durable promise       term, vote                    term (the ballot), vote (its owner)
@@ -60,8 +59,8 @@ Its rules beside those of `raft/core.py`:
     membership            _use_membership               _adopt_memberships
     limit of a leader     max_uncommitted_bytes         window, _update_ceiling
 
-No clock, no randomness (an injected seed), no thread, no socket.  The file is plain Python;
-core.pxd gives it C types when the package is built, and RINGLEADER_PURE=1 runs it as it stands.
+The core has no clock, thread or socket, and its randomness comes from a seed. The file is plain
+Python. The build adds the C types of core.pxd; RINGLEADER_PURE=1 runs the source.
 """
 
 from __future__ import annotations
@@ -141,14 +140,14 @@ TRANSITIONS: dict[tuple[int, int], str] = {
     (LEADER, FOLLOWER): "sees a higher ballot, hears no phase-2 quorum, or left the group",
 }
 
-#: How many rounds beyond the own promise a stranger's ballot may lie.
+#: How many rounds a non-member's ballot may exceed this node's promise.
 ROUND_JUMP_MAX = 2**20
 #: No slot.
 NOWHERE = 2**62
-#: What blocks set aside may take on disk beyond twice their bytes in memory.
+#: Aside blocks on disk may take twice their live size, plus this much.
 ASIDE_SLACK_BYTES = 2**20
 
-#: A value that was accepted somewhere: its ballot, whether it is a control entry, the payload.
+#: An accepted value: (ballot, is a control entry, payload).
 Value = tuple[int, bool, bytes]
 
 
@@ -157,35 +156,34 @@ class MultiPaxos(CoreBase):
 
     Args:
         id: this node's name, a positive int or a non-empty str.
-        voters: the group's first acceptors (or a `Membership`), the same on every node that starts
-            with it; empty for a node that joins a running group, or that goes on with what is on
-            record.
-        log: what was durable, or None for an empty one.  The core owns it from now on.
+        voters: the initial acceptors (or a `Membership`), the same on every founding node. Leave it
+            empty to join a running group, or to restart from stored state.
+        log: the recovered log, or None for an empty one. The core takes ownership.
         config: see `Config`.
-        seed: makes timeouts differ; give every node and every life another one.
-        hard_state, snapshot, partial, aside: what `Storage.load()` gave.
+        seed: randomizes timeouts. Use a new one for every node and process start.
+        hard_state, snapshot, partial, aside: from `Storage.load()`.
 
     Raises:
-        ConfigError, MembershipError: an argument cannot be used, or is not what it was in an
-            earlier life (`ringleader.consensus.founding`).
-        LogError: log, snapshot and hard state do not fit together.
+        ConfigError, MembershipError: an argument is invalid, or has changed since the last start
+            (see `ringleader.consensus.founding`).
+        LogError: log, snapshot and hard state are inconsistent.
 
-    State, beside that of `CoreBase`:
+    State, in addition to that of `CoreBase`:
 
     term            the highest ballot promised (PMS §2.2).
-    vote            to whom, as far as known.
-    log             what was accepted, without gaps; `log.term(slot)` is the ballot.  Invariant:
+    vote            the owner of that ballot, if known.
+    log             accepted entries, without gaps; `log.term(slot)` is the ballot.  Invariant:
                     terms are at most `term`; nothing at or below `commit` ever changes.
-    aside           blocks of what else was accepted.  Invariant: none lies wholly within the log.
-    commit          all slots up to it are known to be chosen, and stand in the log.
-    memberships     (first slot, membership) of all that are known, ascending: the first is in force
-                    for slot commit + 1, or was lately.
-    promised_by     candidate and leader: who promised ballot `term`, and told all that they had
-                    accepted after the commit index of the question.
-    found           leader: values above its last slot that it has to propose when their turn comes.
+    aside           blocks of other accepted entries. Invariant: each ends beyond the log.
+    commit          all slots up to it are known to be chosen, and are in the log.
+    memberships     known memberships as (first slot, membership), ascending. The first governs slot
+                    commit + 1, or did recently.
+    promised_by     candidate and leader: acceptors that promised ballot `term` and reported all
+                    values accepted after the Prepare's commit index.
+    found           leader: values from phase 1 that it has yet to propose, by slot.
     """
 
-    #: A later leader proposes again, in its own ballot, what it finds.
+    #: A new leader proposes the values it finds again, in its own ballot.
     terms_stay = False
 
     def __init__(
@@ -204,7 +202,7 @@ class MultiPaxos(CoreBase):
         if config is None:
             config = Config()
         elif not isinstance(config, Config):
-            raise ConfigError(f"config={config!r} is no Config of ringleader.consensus.paxos")
+            raise ConfigError(f"config={config!r} is not a Config of ringleader.consensus.paxos")
         CoreBase.__init__(
             self, id, ROLES, TRANSITIONS, log, config, seed, hard_state, snapshot, partial
         )
@@ -221,10 +219,10 @@ class MultiPaxos(CoreBase):
                 "accepted"
             )
 
-        # The acceptor.  Where the last run of one ballot in the log begins.
+        # The acceptor. `_run_start` is the first slot of the log's last ballot.
         self._run_start = self._last + 1
-        # Blocks beside the log; those not handed over yet; what they take, here and on disk; and up
-        # to where the log has to be durable before the disk may forget what was dropped.
+        # Aside blocks: all, and those not yet handed to storage. Their size in memory and on disk.
+        # The slot up to which the log must be durable before dropped blocks may leave the disk.
         self.aside: list[Block] = list(aside)
         self._aside_new: list[Block] = []
         self._aside_bytes = sum(block.nbytes for block in aside)
@@ -236,10 +234,10 @@ class MultiPaxos(CoreBase):
         start = snapshot.index if snapshot is not None else 0
         self.memberships = [(start + 1, first)]
         self.membership = first
-        # Of every membership in force in the window after the commit index.
+        # One for each membership in force in the window after the commit index.
         self._quorums: list[QuorumSystem] = [self.quorum]
-        # The first control entry that may stand after the commit index; the first slot of a
-        # membership that is not in force yet.
+        # The first slot after `commit` that may hold a control entry, and the first slot of a
+        # pending membership.
         self._control_from = NOWHERE
         self._coming = NOWHERE
         self.progress: dict[NodeId, Progress] = {}
@@ -250,25 +248,25 @@ class MultiPaxos(CoreBase):
         self.attempt = 0
         self.promised_by: set[NodeId] = set()
         self._answers: dict[NodeId, bool] = {}
-        # Of reports in several parts: (checksum, parts), and those that came.
+        # Incomplete multi-part promises: (checksum, number of parts), and the parts so far.
         self._parts: dict[NodeId, tuple[tuple[int, int], dict[int, Block | None]]] = {}
         self._asked: set[NodeId] = set()
-        #: Not a voter: who knows as much to be chosen as this node does.
+        #: On a non-voter: the nodes whose commit index has reached this node's.
         self._informed: set[NodeId] = set()
         self._seen = self.term
         self.found: dict[int, Value] = {}
         self.nacks = 0
         self._ceiling = 0
 
-        # The learner: how much is known to be chosen, whom and when to ask for it.
+        # The learner: the highest slot known to be chosen, and where and when to fetch it.
         self.known = self.commit
         self._fetch_from: NodeId | None = None
         self._fetch_commit = -1
         self._fetch_due = 0
         self._fetch_end = 0
         self._fetch_blocks = 0
-        #: Who fetches from here: when it asked last, the slot after which it needs the log, the
-        #: snapshot that it is being sent before, or how it catches up after that.
+        #: Nodes that fetch from this one: (tick of the last request, slot after which it needs the
+        #: log, snapshot being sent, catch-up state after that).
         self._served: dict[NodeId, tuple[int, int, Snapshot | None, CatchUp | None]] = {}
 
         self._find_run()
@@ -283,13 +281,13 @@ class MultiPaxos(CoreBase):
 
     @property
     def pending_membership(self) -> Membership | None:
-        """The membership that is chosen and whose first slot has not come yet, if there is one."""
+        """The membership that is chosen but not yet in force, if any."""
         first, membership = self.memberships[-1]
         return membership if first > self.commit + 1 else None
 
     def chosen_beyond(self) -> tuple[tuple[int, int], ...]:
-        """Leader: runs of slots that are chosen although one before them is not, as far as known.
-        O(runs that members hold beyond a gap, squared)."""
+        """Leader: the ranges of slots known to be chosen beyond a gap. Quadratic in the number of
+        ranges that members hold beyond gaps."""
         if self.role_number != LEADER:
             return ()
         edges = {self.commit + 1, self.stable + 1, self._last + 1}
@@ -315,7 +313,7 @@ class MultiPaxos(CoreBase):
         return tuple(chosen)
 
     def status(self) -> Status:
-        """Everything that an operator may want to see, as values that no longer change."""
+        """Return an immutable copy of the node's state, for monitoring."""
         peers = tuple(
             PeerStatus(
                 id=peer.id,
@@ -460,20 +458,17 @@ class MultiPaxos(CoreBase):
         return None
 
     def _leaps(self, message: Message) -> bool:
-        """Whether a stranger's ballot lies further ahead than elections can have brought it."""
+        """Whether a non-member's ballot is implausibly far ahead."""
         return round_of(message.term) > round_of(self.term) + ROUND_JUMP_MAX and not self._knows(
             message.sender
         )
 
     def _knows(self, node: NodeId) -> bool:
-        """Whether `node` belongs to a membership that is in force or coming."""
+        """Whether `node` is in a current or pending membership."""
         return any(node in membership.members for _, membership in self.memberships)
 
     def _check_usable(self, membership: Membership) -> None:
-        """
-        Raises:
-            MembershipError: Paxos has no use for it.
-        """
+        """Raise `MembershipError` if Multi-Paxos cannot use `membership`."""
         if membership.joint or membership.witnesses:
             raise MembershipError(
                 f"{membership!r}: Multi-Paxos has neither joint memberships nor witnesses"
@@ -502,8 +497,8 @@ class MultiPaxos(CoreBase):
         return self._voter
 
     def _campaign(self, pre: bool, transfer: bool) -> None:
-        """Phase 1a.  A ballot is promised to oneself before anyone hears of it, so that no life of
-        this node ever uses it again."""
+        """Phase 1a. The node promises the ballot to itself, durably, before it sends any Prepare.
+        So it never reuses a ballot, even after a crash."""
         asked_in = self.term if transfer else 0
         self._end_election()
         self._become(PROBING if pre else CANDIDATE)
@@ -529,10 +524,9 @@ class MultiPaxos(CoreBase):
         self._count_answers()
 
     def _hand_over(self) -> None:
-        """A node that does not vote (any more) and hears no leader tells the voters that it knows
-        of how much is chosen.  When those before them were told to leave, this may be the only way
-        for them to hear that they are voters.  It ends when so many know it that any quorum of
-        theirs has one who does."""
+        """On a non-voter without a leader, send the commit index to the known voters. If all their
+        predecessors have left, they may have no other way to learn that they are voters. Stop once
+        a phase-1 quorum is informed."""
         if self._voter or not self.commit or self.quorum.can_elect(self._informed):
             return
         ballot = next_ballot(max(self._seen, self.term), self.number)
@@ -556,19 +550,19 @@ class MultiPaxos(CoreBase):
             return
         if ballot > self.term:
             if message.commit < self.commit:
-                # It would ask for slots that are decided, and that may be compacted here.  (Who was
-                # removed learns so, even while there is a leader.)
+                # It would ask for chosen slots, which may be compacted here. This also tells a
+                # removed node of its removal, even while there is a leader.
                 self._reply(Nack(self.id, message.sender, self.term, ballot, self.commit))
                 return
-            # D§4.2.3: who hears a leader does not help to depose it, unless that one asks for it.
+            # D§4.2.3: ignore candidates while there is a leader, unless it asked for the transfer.
             if message.asked_in != self.term and self._hears_leader():
                 if message.commit == self.commit and message.sender not in self._acceptors():
-                    # It has left, and need not go on asking whether this is known.
+                    # Tell a removed node that its removal is known; see `_hand_over`.
                     self._reply(Nack(self.id, message.sender, self.term, ballot, self.commit))
                 return
             if message.probe:
                 if message.commit > self.commit and not self._voter:
-                    # Perhaps this node is a voter by now, and nobody else is left to tell.
+                    # This node may have become a voter, with nobody else left to tell it.
                     self.known = max(self.known, message.commit)
                     if self.now >= self._fetch_due:
                         self._fetch(message.sender)
@@ -577,9 +571,9 @@ class MultiPaxos(CoreBase):
             self._become_follower(ballot, None)
             self.vote = message.sender
         elif self.now < self._sworn_until and self.config.check_quorum:
-            return  # the leader before this one may hold a lease: it asks again
+            return  # the previous leader may hold a lease; the sender will retry
         elif message.commit < self.commit:
-            # Its leader asks a voter of a membership that is coming, and that one knows more.
+            # The leader asks a voter of a pending membership, and this voter is ahead of it.
             self._reply(Nack(self.id, message.sender, self.term, ballot, self.commit))
             return
         blocks = self._report(message.commit, ballot)
@@ -595,7 +589,7 @@ class MultiPaxos(CoreBase):
             )
 
     def _report(self, after: int, ballot: int) -> list[Block | None]:
-        """All that was accepted in slots after `after` in ballots below `ballot`, in blocks."""
+        """Blocks of all values accepted after slot `after` in ballots below `ballot`."""
         blocks: list[Block | None] = []
         end = self._last
         if end > after and self.log.last_term >= ballot:
@@ -635,7 +629,7 @@ class MultiPaxos(CoreBase):
             name = (message.report, message.parts)
             known, parts = self._parts.get(sender, (name, {}))
             if known != name:
-                parts = {}  # of another answer: parts of two may miss what lies between
+                parts = {}  # a different report: mixing parts of two could miss slots
             self._parts[sender] = name, parts
             parts[message.part] = message.block
             if len(parts) < message.parts:
@@ -669,8 +663,8 @@ class MultiPaxos(CoreBase):
         return any(node in membership.voters for _, membership in self.memberships)
 
     def _take_report(self, block: Block) -> None:
-        """PMS §2.2: of the values accepted for a slot, the one with the highest ballot counts."""
-        # What is here already was proposed in this ballot, or is chosen.
+        """PMS §2.2: for each slot, keep the value of the highest-numbered proposal."""
+        # Slots up to `done` are chosen, or already proposed in this ballot.
         done = self._last if self.role_number == LEADER else self.commit
         found = self.found
         for slot in range(max(block.first, done + 1), block.last + 1):
@@ -697,17 +691,17 @@ class MultiPaxos(CoreBase):
         if not self._voter and message.commit >= self.commit:
             self._informed.add(message.sender)
         if message.ballot != (self.term if self.role_number == LEADER else self.ballot):
-            return  # of an earlier try
+            return  # refuses an earlier ballot
         self.nacks += 1
         if message.term > self._seen:
             self._seen = message.term
         if self.role_number == LEADER:
             if message.ballot == self.term and message.term > self.term:
-                # Someone promised a higher ballot: ours gets nowhere with it any more.
+                # Preempted by a higher ballot.
                 self._become_follower(self.term, None)
             elif message.ballot == self.term and message.commit > self.commit:
-                # A later membership has chosen slots without this node, and its voters cannot
-                # promise what is asked of them before it has learned those.
+                # A later membership has chosen slots without this node. Its voters will not promise
+                # until this node has learned them.
                 self._become_follower(self.term, None)
                 self.known = max(self.known, message.commit)
                 self._fetch(message.sender)
@@ -718,7 +712,7 @@ class MultiPaxos(CoreBase):
             self._reject("refusal of a non-voter")
             return
         if message.term <= message.ballot and message.commit > self.commit:
-            # First learn what that one knows to be chosen.
+            # Learn the chosen slots before trying again.
             self._become_follower(self.term, None)
             self.known = max(self.known, message.commit)
             self._fetch(message.sender)
@@ -727,8 +721,8 @@ class MultiPaxos(CoreBase):
         self._count_answers()
 
     def _become_leader(self) -> None:
-        """A phase-1 quorum has promised: for every slot after the commit index, the value accepted
-        in the highest ballot is proposed again, and a no-op where there is none below another."""
+        """A phase-1 quorum has promised. For each slot after the commit index, propose the value of
+        the highest ballot again, and fill the gaps with no-ops."""
         for block in self._report(self.commit, self.ballot):
             if block is not None:
                 self._take_report(block)
@@ -755,7 +749,7 @@ class MultiPaxos(CoreBase):
         if self._last < old_last or self._bytes_between(self.commit, self._last) > (
             BLOCK_BYTES_MAX // 2
         ):
-            # Not all of it is proposed again at once, in one record: until then, remember it.
+            # One write will not replace all old entries. Keep them aside until it is done.
             for block in kept:
                 self._set_aside(block)
         self._drop_covered()
@@ -764,8 +758,7 @@ class MultiPaxos(CoreBase):
         self._round_wanted = self._send_wanted = True
 
     def _refill(self) -> None:
-        """Propose what phase 1 found and what a change of membership needs, as far as the window
-        allows."""
+        """Propose phase 1's values and a membership change's no-ops, up to the window."""
         if self.role_number != LEADER:
             return
         log, found = self.log, self.found
@@ -789,15 +782,15 @@ class MultiPaxos(CoreBase):
     # --- 2  phase 2: PMS §2.2; PMMC §2.2 -----------------------------------------------------
 
     def _hear_leader(self, sender: NodeId) -> None:
-        """A message of this ballot's leader came."""
+        """Follow `sender`, the leader of this ballot, and reset the election timer."""
         if self.role_number != FOLLOWER or self.leader is None:
             self._become_follower(self.term, sender)
         self.deadline = self.now + self._timeout
         self.heard = self.now
 
     def _keep_oath(self) -> None:
-        """The promise is about to rise without this node's doing: the leader that it heard may hold
-        a lease of its, and nobody else gets a promise before that has run out (D§6.4.1)."""
+        """Call before the promise rises without a Prepare. The previous leader may hold a lease, so
+        answer no Prepare until that has expired (D§6.4.1)."""
         self._sworn_until = max(self._sworn_until, self.heard + self.config.election_ticks)
 
     def _on_accept(self, message: Accept) -> None:
@@ -813,7 +806,7 @@ class MultiPaxos(CoreBase):
         self._hear_leader(message.sender)
         first = last = 0
         block = message.block
-        if block is not None and self._take(block):  # no room aside: it comes again
+        if block is not None and self._take(block):  # if aside is full, the leader resends
             first, last = block.first, block.last
         if message.commit > self.commit:
             self._learn_from_leader(message.commit, message.sender)
@@ -852,7 +845,7 @@ class MultiPaxos(CoreBase):
             self._try_transfer()
 
     def _send_again(self, peer: Progress) -> None:
-        """What was sent before a round that it answered, and did not arrive."""
+        """Resend the slots that were sent before an answered round and did not arrive."""
         for first, last in peer.gaps(self.commit, peer.mark):
             at = first
             while at <= last:
@@ -870,7 +863,7 @@ class MultiPaxos(CoreBase):
                 held[self.id] = self.stable
                 index = self.quorum.committed(held)
             if index >= self._coming:
-                index = self._coming - 1  # the last slot that the membership in force governs
+                index = self._coming - 1  # the last slot of the current membership
             if index <= self.commit:
                 return
             is_boundary = index + 1 == self._coming
@@ -883,9 +876,9 @@ class MultiPaxos(CoreBase):
             self._replicate(peer)
 
     def _replicate(self, peer: Progress) -> None:
-        """Send `peer` what was proposed since, as far as its window has room."""
+        """Send `peer` the new proposals, up to its flow-control window."""
         if peer.next <= self._base:
-            peer.next = self._base + 1  # chosen and compacted: it asks for that
+            peer.next = self._base + 1  # compacted: the peer will fetch those slots
         while peer.next <= self._last and self._has_room(peer):
             block = self._encode(peer.next)
             peer.next = (self._block_last if block is self._block else block.last) + 1
@@ -896,14 +889,14 @@ class MultiPaxos(CoreBase):
             self._accept_to(peer, None)
 
     def _inflight_bytes(self, peer: CoreProgress) -> int:
-        """As far as the log still has it."""
+        """Compacted entries do not count."""
         done = peer.match if peer.match > self._base else self._base
         if peer.next - 1 <= done:
             return 0
         return self._bytes_between(done, peer.next - 1)
 
     def _accept_to(self, peer: Progress, block: Block | None) -> None:
-        """Round 0 asks for no answer to a message without a block."""
+        """Queue an Accept. One with round 0 and no block asks for no reply."""
         round = 0 if block is None and peer.round_sent == self.round else self.round
         if round and peer.mark_round == 0 and peer.round_sent < self.round:
             peer.mark = peer.next - 1
@@ -912,13 +905,13 @@ class MultiPaxos(CoreBase):
         peer.commit = self.commit
         self._early.append(accept(self.id, peer.id, self.term, self.commit, round, block))
 
-    # --- 3  the log and aside: what an acceptor keeps ----------------------------------------
+    # --- 3  the log and aside: the acceptor's state ------------------------------------------
 
     def _take(self, block: Block) -> bool:
-        """Accept `block`, all of it in ballot `term`; False when there is no room aside."""
+        """Accept `block`, which is all in ballot `term`. Return False if aside is full."""
         first, last = block.first, block.last
         if last <= self.commit:
-            return True  # chosen, so the same
+            return True  # already chosen, so the values are the same
         if first <= self.commit:
             first = self.commit + 1
             block = _cut(block, first, last)
@@ -929,7 +922,7 @@ class MultiPaxos(CoreBase):
                 self._set_aside(block)
             return True
         if first <= self._last and self.log.term(first) == self.term:
-            # All from there on is of this ballot: it is the same.
+            # The rest of the log is of this ballot, so the values are the same.
             if last <= self._last:
                 return True
             first = self._last + 1
@@ -938,7 +931,7 @@ class MultiPaxos(CoreBase):
         return True
 
     def _stands_aside(self, block: Block) -> bool:
-        """Whether exactly this was set aside before: a repeated message."""
+        """Whether `block` duplicates one that is already aside."""
         for kept in self.aside:
             if (
                 kept.first == block.first
@@ -950,8 +943,7 @@ class MultiPaxos(CoreBase):
         return False
 
     def _write(self, block: Block) -> None:
-        """Put `block` into the log, where it follows what stands there or replaces it; what lies
-        behind it and is replaced by nothing goes aside."""
+        """Append `block` to the log, or overwrite with it. Old entries after it go aside."""
         first, last = block.first, block.last
         ballot = block.last_term
         replaces = first <= self._last
@@ -995,7 +987,7 @@ class MultiPaxos(CoreBase):
         self._aside_disk_bytes += block.nbytes
 
     def _absorb(self) -> None:
-        """What stands aside and follows the log now, in no lower ballot, joins it."""
+        """Move aside entries into the log where they now continue it without a lower ballot."""
         while True:
             at = self._last + 1
             floor = self.log.last_term
@@ -1023,7 +1015,7 @@ class MultiPaxos(CoreBase):
         self._drop_covered()
 
     def _drop_covered(self) -> None:
-        """Forget what the log holds, or has in a higher ballot, or knows to be chosen."""
+        """Drop aside blocks whose slots the log holds: the same, in a higher ballot, or chosen."""
         kept = [block for block in self.aside if block.last > self._last]
         if len(kept) == len(self.aside):
             return
@@ -1037,7 +1029,7 @@ class MultiPaxos(CoreBase):
         return self._run_start <= self._last and self.log.last_term == ballot
 
     def _find_run(self) -> None:
-        """Where the last run of one ballot begins."""
+        """Set `_run_start` to the first slot of the log's last ballot."""
         last = self._last
         if last == self._base:
             self._run_start = last + 1
@@ -1053,13 +1045,12 @@ class MultiPaxos(CoreBase):
     # --- 4  learning: commit, Fetch, Learn, snapshots; PMMC §4.1, PML §5.1 -------------------
 
     def _learn_from_leader(self, commit: int, sender: NodeId) -> None:
-        """The leader of ballot `term` knows all slots up to `commit` to be chosen.  What was
-        accepted here in that ballot is what it proposed, so that was chosen; the rest is asked
-        for."""
+        """The leader of ballot `term` announces that all slots up to `commit` are chosen. Values
+        accepted in that ballot are the chosen ones. Fetch the rest."""
         if commit > self.known:
             self.known = commit
         if self._fetch_from is None:
-            self._fetch_from = sender  # should nothing more come from it
+            self._fetch_from = sender  # in case the leader falls silent
         is_under_way = self._last < commit
         if self._holds_run(self.term):
             if self._run_start <= self.commit + 1:
@@ -1071,14 +1062,14 @@ class MultiPaxos(CoreBase):
             else:
                 is_under_way = False
         if self._fetch_commit != self.commit:
-            # Leave it a moment, unless nothing that comes can tell.
+            # Wait a heartbeat if the missing entries may still be in flight.
             self._fetch_commit = self.commit
             self._fetch_due = self.now + (self.config.heartbeat_ticks if is_under_way else 0)
         if self.now >= self._fetch_due:
             self._fetch(sender)
 
     def _fetch(self, sender: NodeId) -> None:
-        """Ask for what is known to be chosen and is not here."""
+        """Ask `sender` for the chosen slots that this node lacks."""
         if self._install is not None or self.known <= self.commit:
             return
         self._fetch_from = sender
@@ -1099,7 +1090,7 @@ class MultiPaxos(CoreBase):
         )
 
     def _fetch_elsewhere(self) -> None:
-        """No answer came, and no leader that could be asked again: try any member."""
+        """If a Fetch timed out and there is no leader, ask a random member."""
         if self.known <= self.commit or self.now < self._fetch_due:
             return
         nodes = [node for node in self._acquaintances() if node != self.id]
@@ -1107,7 +1098,7 @@ class MultiPaxos(CoreBase):
             self._fetch(nodes[self._draw() % len(nodes)])
 
     def _acquaintances(self) -> list[NodeId]:
-        """Who may know more: whoever belongs to the group or did, and who was asked last."""
+        """Nodes to fetch from: present and past members, and the one asked last."""
         found: dict[NodeId, None] = {}
         for _, membership in self.memberships:
             found.update(dict.fromkeys(membership.members))
@@ -1116,12 +1107,12 @@ class MultiPaxos(CoreBase):
         return list(found)
 
     def _put_off(self) -> None:
-        """What was asked for comes: until it is here, a campaign would only be refused."""
+        """Postpone the election while catching up: it would be refused."""
         if self.role_number == FOLLOWER:
             self.deadline = max(self.deadline, self.now + self._timeout)
 
     def _on_fetch(self, message: Fetch) -> None:
-        """Serve what is chosen, whoever asks: also one who was removed, and has to hear of it."""
+        """Serve chosen entries to any node. A removed one must learn of its removal."""
         if message.first > self.commit:
             return
         if message.first <= self._base:
@@ -1138,7 +1129,7 @@ class MultiPaxos(CoreBase):
 
     def _on_learn(self, message: Learn) -> None:
         if self.role_number == LEADER:
-            return  # it asked when it was none
+            return  # fetched before it became leader
         if message.commit > self.known:
             self.known = message.commit
         block = message.block
@@ -1148,15 +1139,15 @@ class MultiPaxos(CoreBase):
         if message.sender == self._fetch_from:
             self._fetch_blocks += 1
             if self._fetch_blocks == self.config.max_inflight_chunks:
-                self._fetch(message.sender)  # so many come in one answer
+                self._fetch(message.sender)  # that was the last block of one answer
 
     def _learn(self, block: Block) -> None:
-        """These slots are chosen; the first follows the commit index, or comes before it."""
+        """Store and commit a block of chosen slots that starts at or before commit + 1."""
         first, last = block.first, block.last
         if first <= self.commit:
             first = self.commit + 1
             block = _cut(block, first, last)
-        # A stamp says "chosen in this ballot or before"; here it may have to be higher.
+        # A stamp means "chosen in this ballot or earlier", so raising it is safe.
         floor = self.log.term(self.commit)
         if block.term(first) < floor:
             block = _restamped(block, floor)
@@ -1201,8 +1192,8 @@ class MultiPaxos(CoreBase):
         self._begin_early_reads()
 
     def membership_at(self, index: int) -> Membership:
-        """The membership in force after a snapshot at `index`; an empty one while the state there
-        knows of another that comes later: no snapshot is taken then."""
+        """The membership in force after a snapshot at `index`. It is empty if a change is pending
+        at `index`: no snapshot may be taken there."""
         window = self.config.window
         known = [item for item in self.memberships if item[0] - window <= max(index, 0)]
         if not known or index < self.memberships[0][0] - 1:
@@ -1211,7 +1202,7 @@ class MultiPaxos(CoreBase):
         return membership if first <= index + 1 else Membership()
 
     def _serve(self, node: NodeId, after: int, snapshot: Snapshot | None) -> None:
-        """`node` fetches what comes after slot `after`, and this snapshot before."""
+        """Record that `node` is fetching `snapshot`, if any, and the slots after `after`."""
         served = self._served.get(node)
         if served is None and len(self._served) >= MEMBERS_MAX:
             return
@@ -1221,8 +1212,8 @@ class MultiPaxos(CoreBase):
         self._served[node] = (self.now, after, snapshot, catch_up)
 
     def _unneeded(self, index: int) -> int:
-        """Who fetches gets on: a snapshot in the middle of a transfer is not replaced by a newer
-        one, and the log after it stays."""
+        """Retain the log that fetching nodes need, including the entries after a snapshot in
+        transfer. That snapshot is not replaced, so the transfer can finish."""
         since = self.now - self.config.election_ticks - self.slack_ticks
         for node, (asked, after, _, catch_up) in list(self._served.items()):
             if asked < since or (catch_up is not None and not catch_up.goes_on(after, self.commit)):
@@ -1237,7 +1228,7 @@ class MultiPaxos(CoreBase):
         if snapshot is None or (snapshot.index, snapshot.checksum) != name:
             snapshot = self.snapshot
         if snapshot is None or isinstance(snapshot.source, Received):
-            return  # it is being installed: ask again
+            return  # still being installed; the sender will retry
         self._serve(message.sender, snapshot.index, snapshot)
         source = snapshot.source
         total = source.total_bytes
@@ -1265,12 +1256,12 @@ class MultiPaxos(CoreBase):
             return
         if index > self.known:
             self.known = index
-        # Nodes may stamp the same entry with different ballots; the bytes tell.
+        # Nodes may stamp a slot with different ballots, so identify the snapshot by its bytes.
         total_bytes, checksum = message.total_bytes, message.checksum
         incoming = self._incoming
         if incoming is None or (index, incoming[1], total_bytes, checksum) != incoming:
             if message.offset or message.sender != self._fetch_from:
-                return  # of one that is not being received (any more)
+                return  # not part of the snapshot being received
             incoming = (index, message.ballot, total_bytes, checksum)
             self._begin_receiving(incoming)
         if message.offset != self._incoming_bytes or not self._take_chunk(message.data):
@@ -1282,7 +1273,7 @@ class MultiPaxos(CoreBase):
             self._fetch(message.sender)
 
     def _install_snapshot(self, name: tuple[int, int, int, int], members: bytes) -> None:
-        """What was accepted in slots that the snapshot does not cover is remembered, as ever."""
+        """Install a snapshot, and keep the values accepted in later slots."""
         index, ballot, _, checksum = name
         membership = Membership.from_bytes(members)
         if ballot > self.term:
@@ -1300,23 +1291,23 @@ class MultiPaxos(CoreBase):
     # --- 5  membership: PMS §3 ---------------------------------------------------------------
 
     def change_config(self, change: ConfChange) -> int:
-        """Propose a change of membership; the slot of its entry.  Once chosen, it is in force from
-        `Config.window` slots later on, in one step whatever it changes; the leader fills the slots
-        between with no-ops.  (Of two changes that two leaders proposed within one window, without
-        knowing of each other, the first that is chosen counts and the other is void: look at
-        `membership` afterwards.)
+        """Propose a membership change, and return the slot of its entry.
+
+        Once chosen, any change takes effect in one step, `Config.window` slots later. The leader
+        fills the slots between with no-ops. If changes of two leaders are chosen within one window,
+        only the first counts, so check `membership` afterwards.
 
         Raises:
-            NotLeader: only the leader can.
-            ProposalRefused: another change is not in force yet, what phase 1 found is not chosen
-                yet, or a transfer is under way.
-            MembershipError: the change is impossible from here.
+            NotLeader: this node is not the leader.
+            ProposalRefused: another change is pending, the values found in phase 1 are not chosen
+                yet, or a leadership transfer is in progress.
+            MembershipError: the change is invalid for the current membership.
         """
         self._require_leader("change the membership")
         if self._change_pending():
             raise ProposalRefused("another change is not in force yet; try again later")
         if self.commit < self.term_start:
-            raise ProposalRefused("what earlier leaders left is not chosen yet; try again later")
+            raise ProposalRefused("earlier leaders' values are not chosen yet; try again later")
         if self.transferee is not None:
             raise ProposalRefused(f"leadership is being handed to {self.transferee!r}")
         if change.leave:
@@ -1325,7 +1316,7 @@ class MultiPaxos(CoreBase):
         if after.joint:
             after = after.left()
         self._check_usable(after)
-        # Those who leave still use their ballots for a while.
+        # Departing members still use their ballots for a while.
         check_numbers({*self.membership.members, *after.members})
         if self._last >= self._ceiling:
             raise ProposalRefused("the window is full; try again later")
@@ -1337,7 +1328,7 @@ class MultiPaxos(CoreBase):
 
     @property
     def is_changing(self) -> bool:
-        """Whether a change of membership is not in force yet."""
+        """Whether a membership change is pending."""
         return self._change_pending()
 
     def _change_pending(self) -> bool:
@@ -1354,8 +1345,8 @@ class MultiPaxos(CoreBase):
         return False
 
     def _adopt_memberships(self, upto: int) -> None:
-        """Take up the memberships among the entries that are chosen.  Two leaders may have proposed
-        one each within a window, and a third chosen both: then the first counts."""
+        """Load the chosen membership entries up to `upto`. Two leaders may each have proposed one
+        within a window, and a third had both chosen. Then only the first counts."""
         index = max(self._control_from, self.log.first)
         while index <= self._last:
             index = self.log.find_control(index)
@@ -1365,7 +1356,7 @@ class MultiPaxos(CoreBase):
             if index > upto:
                 break
             payload = bytes(self.log[index])
-            # Void while another is coming: whoever proposed it did not know of that one.
+            # Void if another change is pending: its proposer did not know of that one.
             if payload[:1] == MEMBERSHIP and self.memberships[-1][0] <= index:
                 self._coming = index + self._window
                 self.memberships.append((self._coming, Membership.from_bytes(payload[1:])))
@@ -1382,7 +1373,7 @@ class MultiPaxos(CoreBase):
         return len(self._quorums) > 1
 
     def _in_force(self) -> list[tuple[int, Membership]]:
-        """The membership of the next slot, and the one that comes after it, if one does."""
+        """The membership of the next slot, and the pending one, if any."""
         slot = self.commit + 1
         at = len(self.memberships) - 1
         while at > 0 and self.memberships[at][0] > slot:
@@ -1397,12 +1388,12 @@ class MultiPaxos(CoreBase):
         return self._quorum_of(governing)
 
     def _use_memberships(self) -> None:
-        """The commit index moved, or memberships became known: which are in force?"""
+        """Update the memberships in force, after a commit or a new membership."""
         in_force = self._in_force()
         membership = in_force[0][1]
         if len(in_force) == 1:
             self._coming = NOWHERE
-            # On record, or a node that restarts would ask the members of old once more.
+            # Persist this commit index, or a restarted node would ask the old members again.
             self._commit_owed = in_force[0][0] - 1
         if (
             membership is self.membership
@@ -1425,14 +1416,11 @@ class MultiPaxos(CoreBase):
             self._adopt_progress()
 
     def _quorum_of(self, membership: Membership) -> QuorumSystem:
-        """
-        Raises:
-            MembershipError: `Config.quorum` makes no system of these voters.
-        """
+        """Build the quorum system. Raise `MembershipError` if `Config.quorum` fails."""
         return self._system_of(membership.voters) if membership.voters else Nobody()
 
     def _adopt_progress(self) -> None:
-        """One `Progress` for each other member; those that stay keep theirs."""
+        """Keep one `Progress` per other member, reusing the existing ones."""
         before = self.progress
         self.progress = {}
         for _, membership in self._in_force():
@@ -1446,15 +1434,15 @@ class MultiPaxos(CoreBase):
         self._peers = list(self.progress.values())
         if self.transferee is not None and self.transferee not in self.progress:
             self._end_transfer()
-        # Counted under the quorums that are in force now: a lease of the old ones is none.
+        # A lease granted by the old quorums is void. Count again under the new ones.
         self._lease_from = -NEVER
         self._count_rounds()
 
     def _on_membership_moved(self) -> None:
-        """Leader: a membership was chosen, or its first slot has come."""
+        """Leader: a membership was chosen, or has taken effect."""
         in_force = self._in_force()
         if len(in_force) == 1 and self.id not in in_force[0][1].voters:
-            # It governs no slot any more; first, one more message to each, so that they know.
+            # This node is no longer a voter. Announce the commit, then step down.
             heir: Progress | None = None
             for peer in self._peers:
                 self._accept_to(peer, None)
@@ -1468,8 +1456,8 @@ class MultiPaxos(CoreBase):
         self._prepare_newcomers()
 
     def _update_ceiling(self) -> None:
-        """Up to where slots may be proposed: the window, and no slot of a membership of which no
-        phase-1 quorum has promised."""
+        """Set the last slot that may be proposed: within the window, and before any membership that
+        has not completed phase 1."""
         ceiling = self.commit + self._window
         for first, membership in self._in_force():
             if not self._quorum_of(membership).can_elect(self.promised_by):
@@ -1477,7 +1465,7 @@ class MultiPaxos(CoreBase):
         self._ceiling = ceiling
 
     def _prepare_newcomers(self) -> None:
-        """Leader: phase 1 with the voters of a membership that is coming."""
+        """Leader: run phase 1 with the voters of a pending membership."""
         if len(self._quorums) < 2 and self._quorums[0].can_elect(self.promised_by):
             return
         for _, membership in self._in_force():
@@ -1499,18 +1487,18 @@ class MultiPaxos(CoreBase):
     # --- 6  reads and transfer: D§6.4, D§3.10 ------------------------------------------------
 
     def _quorum_round(self, acked: Mapping[NodeId, int]) -> int:
-        """A phase-2 quorum answered round r in this ballot: it meets every phase-1 quorum, so no
-        higher ballot had one when the round was sent."""
+        """The highest round that a phase-2 quorum answered in this ballot. It intersects every
+        phase-1 quorum, so no higher ballot had completed phase 1 when that round was sent."""
         return min(quorum.committed(acked) for quorum in self._quorums)
 
     def _try_transfer(self) -> None:
         assert self.transferee is not None
         peer = self.progress[self.transferee]
         if peer.held() == self._last:
-            # From here on it may campaign at any time, however slow the message is, and acceptors
-            # will not protect us: no lease in this ballot any more.
+            # From here on the transferee may campaign at any time, and acceptors will not protect
+            # this leader. So it holds no lease for the rest of the ballot.
             self._lease_lost = True
-            # With the commit index, so that nobody finds that it lacks what is chosen.
+            # Send the commit index first, so that its Prepare is not refused as outdated.
             self._accept_to(peer, None)
             self._early.append(TimeoutNow(self.id, peer.id, self.term))
         else:
@@ -1519,14 +1507,14 @@ class MultiPaxos(CoreBase):
     # --- 7  proposals and Ready --------------------------------------------------------------
 
     def _knows_all(self) -> bool:
-        """What phase 1 found may have been chosen, and applied somewhere; so may slots of a
-        membership that is in force and has not promised yet."""
+        """Values found in phase 1 may already be chosen and applied elsewhere. So may the slots of
+        a current membership that has not promised yet."""
         return self.commit >= self.term_start and self._ceiling > self.commit
 
     def _check_proposal(self, count: int) -> None:
         if self._last + count > self._ceiling or self._last < self.term_start:
             raise ProposalRefused(
-                f"slot {self._last + count} lies beyond {self._ceiling}, up to where slots may be "
+                f"slot {self._last + count} is beyond {self._ceiling}, the last that may be "
                 f"proposed now (window={self._window}); try again later"
             )
 
@@ -1534,8 +1522,8 @@ class MultiPaxos(CoreBase):
         return bool(self._aside_new) or CoreBase._has_ready(self)
 
     def _hand_over_aside(self, ready: Ready) -> None:
-        """What was set aside lately; and all anew, when most of what the disk holds is of no use,
-        and what took its place in the log is durable."""
+        """Hand over the new aside blocks. Rewrite all of them if most on disk are obsolete and
+        their replacements in the log are durable."""
         if not self._aside_disk_bytes:
             return
         stale = self._aside_disk_bytes - self._aside_bytes
@@ -1570,8 +1558,7 @@ def _cut(block: Block, first: int, last: int) -> Block:
 
 
 def _lead(block: Block, other: Block, first: int) -> int:
-    """The first slot from `first` on where `other` has a higher ballot than `block`; else the one
-    after the last of `block`."""
+    """The first slot from `first` where `other` has a higher ballot, else `block.last` + 1."""
     end = block.last + 1
     for slot in range(max(first, other.first), min(end, other.last + 1)):
         if other.term(slot) > block.term(slot):

@@ -1,23 +1,23 @@
 # cython: auto_pickle=False
-"""What the nodes of Multi-Paxos say to each other.
+"""The messages of Multi-Paxos.
 
-    Prepare, Promise        phase 1, for all slots after one at a time; `probe` asks whether a real
-                            one would succeed, and promises nothing
+    Prepare, Promise        phase 1, for all open slots at once. A `probe` is a pre-vote: it
+                            promises nothing
     Accept, Accepted        phase 2, for a block of slots; without a block, the heartbeat
-    Nack                    either is refused, because of a higher promise or because the candidate
-                            knows less of what is chosen
+    Nack                    refuses either phase: a higher ballot is promised, or the candidate
+                            lacks chosen entries
     Fetch, Learn, SnapshotPart
-                            a node that lacks chosen entries asks for them, any other serves them
+                            catch-up: a node fetches chosen entries from any other
     TimeoutNow, ReadRequest, ReadReply, Propose, ProposeReply
                             as in Raft (`ringleader.consensus.message`)
 
 Sources: Lamport, "Paxos Made Simple" (2001), §2.2 and §3; van Renesse and Altinbuken, "Paxos Made
 Moderately Complex" (2015), whose p1a, p1b, p2a, p2b are the first four.
 
-`term` is a ballot (`ringleader.consensus.paxos.ballot`): of phase 1 and 2, the one that they are
-about; of a `Nack`, the sender's promise; of the others, the one that the sender follows.  `commit`
-says up to where the sender knows all slots to be chosen, and holds them.  `round` numbers a
-leader's broadcasts, as in Raft.
+`term` is a ballot (`ringleader.consensus.paxos.ballot`). In phases 1 and 2 it is the proposer's
+ballot, in a `Nack` the sender's promise, and elsewhere the ballot that the sender follows. The
+sender holds all slots up to `commit` and knows them to be chosen. `round` numbers a leader's
+broadcasts, as in Raft.
 """
 
 from __future__ import annotations
@@ -56,11 +56,11 @@ __all__ = [
 
 
 class Prepare(Message):
-    """Phase 1a: promise `term`, and tell what you accepted in slots after `commit`.
+    """Phase 1a: asks for a promise of `term`, and for the values accepted after slot `commit`.
 
-    `attempt` counts the sender's tries within the ballot; answers to an earlier one are void.
-    `asked_in`: the ballot of the leader who asked for this (0: nobody did): who follows that one
-    does not protect it.
+    `attempt` counts the sender's tries within the ballot. Replies to earlier ones are ignored.
+    `asked_in` is the ballot of the leader that asked for this election, or 0. That leader's
+    followers do not protect it.
     """
 
     __slots__ = ("asked_in", "attempt", "commit", "probe")
@@ -95,12 +95,11 @@ class Prepare(Message):
 
 
 class Promise(Message):
-    """Phase 1b: the sender accepts nothing below ballot `term` any more, and has accepted what is
-    in `block`, part `part` of `parts` (from 0 on; None: nothing after the `commit` of the request).
+    """Phase 1b: the sender will accept nothing below ballot `term`. `block` is part `part` (from 0)
+    of `parts` of the values it accepted after the request's `commit`, or None if there are none.
 
-    `report` is a checksum of all parts: only those with the same one belong together.  The words of
-    the block's column of terms are the ballots in which the entries were accepted.  No two parts
-    hold the same slot in the same ballot; they may hold it in different ones.
+    `report` is a checksum of all parts, and identifies those that belong together. The block's
+    terms are the ballots of acceptance. A slot may appear in two parts, but in different ballots.
     """
 
     __slots__ = ("attempt", "block", "part", "parts", "probe", "report")
@@ -143,8 +142,8 @@ class Promise(Message):
 
 
 class Nack(Message):
-    """Phase 1 or 2 of `ballot` is refused.  `term` is the sender's promise; if that is not higher,
-    the candidate lacks chosen entries up to `commit`, or the sender hears a leader."""
+    """Refuses phase 1 or 2 of `ballot`. `term` is the sender's promise. If that is not higher, the
+    candidate lacks chosen entries up to `commit`, or the sender has a live leader."""
 
     __slots__ = ("ballot", "commit")
     FIELDS = ("sender", "to", "term", "ballot", "commit")
@@ -167,7 +166,7 @@ class Nack(Message):
 
 
 class Accept(Message):
-    """Phase 2a: accept these slots in ballot `term`, or None: the heartbeat.  All slots up to
+    """Phase 2a: asks to accept `block` in ballot `term`. A heartbeat has no block. All slots up to
     `commit` are chosen."""
 
     __slots__ = ("block", "commit", "round")
@@ -204,9 +203,8 @@ class Accept(Message):
 
 
 class Accepted(Message):
-    """Phase 2b: slots `first` ... `last` are accepted in ballot `term`, durably (0, 0: none; the
-    answer to a heartbeat names the last run of slots).  What is chosen up to `commit` is held, too.
-    """
+    """Phase 2b: slots `first` ... `last` are durably accepted in ballot `term` (0, 0 for none). A
+    heartbeat reply names the last such range. The sender also holds all slots up to `commit`."""
 
     __slots__ = ("commit", "first", "last", "round")
     FIELDS = ("sender", "to", "term", "first", "last", "commit", "round")
@@ -240,8 +238,7 @@ class Accepted(Message):
 
 
 class Fetch(Message):
-    """The sender knows that more is chosen than it holds: it wants the entries from `first` on, or,
-    of the snapshot at `index` whose first `offset` bytes it has, the rest."""
+    """Requests the chosen entries from `first` on, or the snapshot at `index` from `offset` on."""
 
     __slots__ = ("checksum", "first", "index", "offset")
     FIELDS = ("sender", "to", "term", "first", "index", "checksum", "offset")
@@ -273,8 +270,8 @@ class Fetch(Message):
 
 
 class Learn(Message):
-    """These slots are chosen.  The words of the block's column of terms are at or above the ballots
-    that they were chosen in; `commit` is how much the sender could send."""
+    """A block of chosen slots. Each term is at least the ballot in which the slot was chosen. The
+    sender can serve slots up to `commit`."""
 
     __slots__ = ("block", "commit")
     FIELDS = ("sender", "to", "term", "commit", "block")
@@ -298,7 +295,7 @@ class Learn(Message):
 
 
 class SnapshotPart(SnapshotChunk):
-    """The slot `index` was accepted in `ballot`."""
+    """Part of a snapshot whose last slot, `index`, was accepted in `ballot`."""
 
     __slots__ = ("ballot",)
     FIELDS = (
@@ -339,7 +336,7 @@ class SnapshotPart(SnapshotChunk):
 def accept(
     sender: NodeId, to: NodeId, term: int, commit: int, round: int, block: Block | None
 ) -> Accept:
-    """`Accept(...)`, made without the cost of a Python call when compiled."""
+    """Build an `Accept`. Compiled, this is a C call."""
     message = Accept.__new__(Accept)
     message.sender = sender
     message.to = to
@@ -353,7 +350,7 @@ def accept(
 def accepted(
     sender: NodeId, to: NodeId, term: int, first: int, last: int, commit: int, round: int
 ) -> Accepted:
-    """`Accepted(...)`; see `accept`."""
+    """Build an `Accepted`. Compiled, this is a C call."""
     message = Accepted.__new__(Accepted)
     message.sender = sender
     message.to = to

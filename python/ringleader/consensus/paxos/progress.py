@@ -1,7 +1,6 @@
-"""What a leader of Multi-Paxos knows of one other member.
+"""A Multi-Paxos leader's replication state for one other member.
 
-Acceptances may come in any order, so beside the slots that a member holds without a gap there may
-be runs of slots that it holds beyond one.
+Slots may be accepted in any order, so a member holds a prefix plus ranges beyond gaps.
 """
 
 from __future__ import annotations
@@ -11,16 +10,16 @@ from ringleader.consensus.progress import CoreProgress
 
 
 class Progress(CoreProgress):
-    """One member as its leader sees it: what `CoreProgress` has, and
+    """One member as its leader sees it. Extends `CoreProgress`.
 
-    match       it has accepted all slots up to here that the leader had open: what counts for
-                quorums.  `held()` is what it has of the whole log.
-    beyond      runs (first, last) of slots of this ballot that it holds after a gap, ascending;
-                neighbours do not touch.  Invariant: the first begins after match + 1.
-    floor       where `match` began: the leader's commit index then, whatever the member held.
-    known       up to where the member says that it knows all to be chosen, and holds it.
-    mark        what had been sent when round `mark_round` was: if the answer to that round shows
-                less, it was lost.
+    match       it has accepted all of this leader's open slots up to here. Quorums count this.
+                `held()` gives its prefix of the whole log.
+    beyond      ranges (first, last) accepted in this ballot beyond a gap, ascending and not
+                adjacent. Invariant: the first begins after match + 1.
+    floor       the initial `match`: the leader's commit index then, whatever the member held.
+    known       the commit index that the member reported.
+    mark        the last slot sent as of round `mark_round`. If the reply to that round shows less,
+                messages were lost.
     """
 
     __slots__ = ("beyond", "floor", "known", "mark", "mark_round")
@@ -34,11 +33,11 @@ class Progress(CoreProgress):
         self.mark_round = 0
 
     def held(self) -> int:
-        """It holds the whole log up to here, durably."""
+        """The end of the member's durable log prefix."""
         return self.match if self.known >= self.floor else self.known
 
     def holds(self, first: int, last: int) -> bool:
-        """Take note that it holds slots `first` ... `last`; whether `match` moved."""
+        """Record that it holds slots `first` ... `last`. Return whether `match` advanced."""
         if last <= self.match:
             return False
         if first > self.match + 1:
@@ -67,7 +66,7 @@ class Progress(CoreProgress):
             self.next = last + 1
 
     def gaps(self, after: int, upto: int) -> list[tuple[int, int]]:
-        """The runs of slots after `after`, up to `upto`, that it is not known to hold."""
+        """The ranges within `after` + 1 ... `upto` that it has not acknowledged."""
         missing = []
         at = max(after, self.match) + 1
         for first, last in self.beyond:

@@ -1,4 +1,4 @@
-"""What an operator wants to see of a Multi-Paxos node: values, not views."""
+"""Immutable status of a Multi-Paxos node, for monitoring."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from ringleader.consensus.status import CorePeerStatus, CoreStatus
 
 @dataclass(frozen=True, slots=True)
 class PeerStatus(CorePeerStatus):
-    """One other member, as the leader sees it.  `lag` is in entries; `beyond`: runs of slots that
-    it holds after a gap; `active`: heard lately."""
+    """The leader's view of a member. `lag` is in entries. `beyond` lists the ranges of slots that
+    it holds after a gap. `active` means that it replied recently."""
 
     beyond: tuple[tuple[int, int], ...]
     promised: bool
@@ -19,8 +19,8 @@ class PeerStatus(CorePeerStatus):
 
 @dataclass(frozen=True, slots=True)
 class Status(CoreStatus):
-    """One node.  `peers` and `chosen_beyond` (slots known to be chosen after a gap) are empty but
-    on the leader; `ballot` is `term` as people read it, round.proposer."""
+    """One node. `peers` and `chosen_beyond` (slots chosen after a gap) are empty except on the
+    leader. `ballot` is `term` formatted as round.proposer."""
 
     ballot: str
     pending_membership: Membership | None

@@ -1,4 +1,4 @@
-"""The messages of Multi-Paxos as bytes: numbers of its kinds; see `ringleader.consensus.wire`."""
+"""Wire encoding of Multi-Paxos messages; see `ringleader.consensus.wire`."""
 
 from __future__ import annotations
 
@@ -30,20 +30,19 @@ KINDS = CODEC.kinds
 
 
 def encode(message: Message) -> bytes:
-    """`message` as bytes.
+    """Encode `message`.
 
     Raises:
-        FormatError: it is of no kind that has a number here, or a field does not fit.
+        FormatError: it is not a Multi-Paxos message, or a field is out of range.
     """
     return CODEC.encode(message)
 
 
 def decode(data: bytes) -> Message:
-    """The message in `data`.  O(len(data)); never reads or makes more than that.
+    """Decode one message, in O(len(data)) time and memory.
 
     Raises:
         VersionError: a newer version wrote it.
-        FormatError: it is cut short, altered, or no message of Multi-Paxos; a block in it breaks a
-            guarantee.
+        FormatError: the data is truncated, corrupt, not of Multi-Paxos, or has an invalid block.
     """
     return CODEC.decode(data)

@@ -1,4 +1,4 @@
-"""Raft: `core` is the algorithm, `messages` what its nodes say, `config` its settings."""
+"""Raft: the algorithm is in `core`, its RPCs in `messages`, its settings in `config`."""
 
 from ringleader.consensus import core as core_base
 from ringleader.consensus import message, ready

@@ -9,5 +9,5 @@ from ringleader.consensus.config import CoreConfig
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Config(CoreConfig):
-    """Settings of one Raft node: see `CoreConfig`.  Any two election quorums that `quorum` makes
-    must meet (`QuorumSystem.elections_intersect`)."""
+    """Settings of one Raft node; see `CoreConfig`. Any two election quorums of `quorum` must
+    intersect (`QuorumSystem.elections_intersect`)."""

@@ -1,4 +1,4 @@
-# The types under which core.py is compiled; its text says what each field means.
+# C types for core.py, which documents the fields.
 cimport cython
 from libc.stdint cimport int64_t
 
@@ -25,7 +25,7 @@ from ringleader.consensus.raft.messages cimport (
 )
 from ringleader.consensus.raft.progress cimport Progress
 
-# Numbers in C; for Python they are in core.py and constants.py alone.
+# Once compiled, these constants are C variables and not module attributes.
 cdef int FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER
 cdef int PROBE, REPLICATE, SNAPSHOT
 cdef int64_t TERM_JUMP_MAX, STRANGER_TIMEOUTS, NEVER

@@ -1,11 +1,11 @@
 # cython: auto_pickle=False
-"""Raft, without input or output: figure 2 of the paper, and what a production system adds to it.
+"""Raft without I/O: figure 2 of the paper, plus the extensions that production needs.
 
 Sources: Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm (Extended
 Version)", 2014, cited as §n; Ongaro's dissertation "Consensus: Bridging Theory and Practice", 2014,
 cited as D§n.
 
-What it guarantees (figure 3; the simulator checks each at every step):
+Guarantees (figure 3; the simulator checks each at every step):
 
     Election Safety       at most one leader is elected in a term
     Leader Append-Only    a leader never overwrites or deletes entries of its log
@@ -13,16 +13,16 @@ What it guarantees (figure 3; the simulator checks each at every step):
     Leader Completeness   an entry committed in a term is in the logs of the leaders of later terms
     State Machine Safety  no two nodes apply different commands at one index
 
-How it works.  The caller gives ticks, messages and proposals, and takes a `Ready`: what to persist,
-send and apply, in this order (`ringleader.consensus.ready` has the rules).  Everything between two
-`ready()` calls goes into one: proposals share a block, followers share its bytes, reads share a
-round of messages.  Entries are never touched one by one here; the log's kernels do that.
+The caller feeds in ticks, messages and proposals, and takes out a `Ready`: what to persist, send
+and apply, in that order (see `ringleader.consensus.ready`). All work between two `ready()` calls is
+batched: proposals share a block, followers share its bytes, and reads share a heartbeat round.
+Per-entry work is left to the log kernel.
 
-What does not hang on the algorithm is in `CoreBase` (`ringleader.consensus.core`): the clock, reads
-and leases (D§6.4), most of a transfer (D§3.10), proposals, `Ready`.  The code here is in the order
-of the paper:
+`CoreBase` (`ringleader.consensus.core`) has the parts shared with Paxos: the clock, reads and
+leases (D§6.4), most of leadership transfer (D§3.10), proposals and `Ready`. This file follows the
+order of the paper:
 
-    Raft._step              messages: what all roles have in common (figure 2)
+    Raft._step              rules for all servers (figure 2)
     1  elections            §5.2, §5.4.1, pre-vote D§9.6, leader stickiness D§4.2.3
     2  replication          §5.3, commit rule §5.4.2, flow control
     3  snapshots            §7
@@ -57,8 +57,8 @@ Where the rules of figure 2 are, here or in `CoreBase`:
     C_old,new (section 6)                   change_config, _append_membership
     C_new                                   _on_membership_committed
 
-No clock, no randomness (an injected seed), no thread, no socket.  The file is plain Python;
-core.pxd gives it C types when the package is built, and RINGLEADER_PURE=1 runs it as it stands.
+The core has no clock, thread or socket, and its randomness comes from a seed. The file is plain
+Python. The build adds the C types of core.pxd; RINGLEADER_PURE=1 runs the source.
 """
 
 from __future__ import annotations
@@ -129,9 +129,9 @@ TRANSITIONS: dict[tuple[int, int], str] = {
     (LEADER, FOLLOWER): "sees a higher term, hears no quorum, or left the group",
 }
 
-#: How far beyond the own term a stranger's may lie.
+#: How far a non-member's term may exceed this node's.
 TERM_JUMP_MAX = 2**32
-#: A leader sends its log to a node that was removed for so many election timeouts at most.
+#: Most election timeouts for which a leader keeps replicating to a removed node.
 STRANGER_TIMEOUTS = 16
 
 
@@ -140,25 +140,25 @@ class Raft(CoreBase):
 
     Args:
         id: this node's name, a positive int or a non-empty str.
-        voters: the group's first voters (or a `Membership`), the same on every node that starts
-            with it; empty for a node that joins a running group, or that goes on with what is on
-            record.  A snapshot's membership and those in the log come later and win.
-        log: what was durable, or None for an empty one.  The core owns it from now on.
+        voters: the initial voters (or a `Membership`), the same on every founding node. Leave it
+            empty to join a running group, or to restart from stored state. A membership in the
+            snapshot or the log takes precedence.
+        log: the recovered log, or None for an empty one. The core takes ownership.
         config: see `Config`.
-        seed: makes election timeouts differ; give every node and every life another one.
-        hard_state, snapshot, partial: what `Storage.load()` gave.
+        seed: randomizes election timeouts. Use a new one for every node and process start.
+        hard_state, snapshot, partial: from `Storage.load()`.
 
     Raises:
-        ConfigError, MembershipError: an argument cannot be used, or is not what it was in an
-            earlier life (`ringleader.consensus.founding`).
-        LogError: log, snapshot and hard state do not fit together.
+        ConfigError, MembershipError: an argument is invalid, or has changed since the last start
+            (see `ringleader.consensus.founding`).
+        LogError: log, snapshot and hard state are inconsistent.
 
     State, in the names of figure 2 (`CoreBase` has the rest):
 
-    vote            whom this node voted for in `term`.  Invariant: changes once a term at most.
+    vote            votedFor in `term`. Invariant: changes at most once per term.
     """
 
-    #: An entry is of the term that it was proposed in, in every log.
+    #: In every log, an entry keeps the term in which it was proposed.
     terms_stay = True
 
     def __init__(
@@ -176,14 +176,14 @@ class Raft(CoreBase):
         if config is None:
             config = Config()
         elif not isinstance(config, Config):
-            raise ConfigError(f"config={config!r} is no Config")
+            raise ConfigError(f"config={config!r} is not a Config")
         CoreBase.__init__(
             self, id, ROLES, TRANSITIONS, log, config, seed, hard_state, snapshot, partial
         )
         given = voters if isinstance(voters, Membership) else Membership(voters)
         first = self._first_membership(given)
         if snapshot is not None and self.log.term(snapshot.index) != snapshot.term:
-            raise LogError(f"the snapshot at {snapshot.index} is of another term than the log")
+            raise LogError(f"the snapshot at {snapshot.index} has another term than the log")
         if self.term < self.log.last_term:
             raise LogError(
                 f"the hard state's term {self.term} is below the log's {self.log.last_term}"
@@ -192,20 +192,20 @@ class Raft(CoreBase):
         self.memberships = [(start, first)]
         self.membership = first
         self.membership_index = start
-        # What the hot path asks of it.
+        # Cached for the hot path.
         self._joint = False
         self._has_witnesses = False
         #: Leader: the last entry that witnesses may be sent; see `_witness_last`.
         self._for_witnesses = 0
-        #: The leader that this node followed last, until it leads itself.
+        #: The last leader that this node followed. Cleared when it becomes leader.
         self._followed: NodeId | None = None
         self.progress: dict[NodeId, Progress] = {}
         self._peers: list[Progress] = []
-        #: Leader: nodes that are no members (any more) and may not know it; see `_inform`.
+        #: Leader: removed nodes that may not know of their removal; see `_inform`.
         self._strangers: dict[NodeId, Progress] = {}
         self.ballots: dict[NodeId, bool] = {}
         self.quiesced = False
-        # The term and the round of the last message of the snapshot that is arriving.
+        # Term and round of the latest snapshot chunk received.
         self._incoming_since = (0, 0)
         self._adopt_memberships(start + 1)
         self._check_founding(given)
@@ -214,7 +214,7 @@ class Raft(CoreBase):
     # --- views -------------------------------------------------------------------------------
 
     def status(self) -> Status:
-        """Everything that an operator may want to see, as values that no longer change."""
+        """Return an immutable copy of the node's state, for monitoring."""
         peers = tuple(
             PeerStatus(
                 id=peer.id,
@@ -260,11 +260,11 @@ class Raft(CoreBase):
         CoreBase._on_leader_deadline(self)
 
     def _watch_snapshot(self, peer: Progress) -> None:
-        """A heartbeat later: does the snapshot that it is being sent make progress?"""
+        """On each heartbeat, check for a stalled snapshot transfer."""
         if peer.state == SNAPSHOT:
             peer.stalled += self.config.heartbeat_ticks
             if peer.stalled >= self.config.election_ticks and peer.active:
-                peer.sent = peer.offset  # lost on the way: go back
+                peer.sent = peer.offset  # chunks were lost: resend
                 peer.stalled = 0
 
     def _set_election_deadline(self) -> None:
@@ -276,24 +276,24 @@ class Raft(CoreBase):
 
     def _step(self, message: Message) -> None:
         if self.role_number == LEADER and isinstance(message, RequestVote):
-            self.wake()  # it has not heard what the others have
+            self.wake()  # the sender missed the Quiesce
             if message.sender not in self.progress:
                 self._meet(message.sender)
         if message.term > self.term:
             if isinstance(message, RequestVote):
-                # D§4.2.3: who hears a leader does not help to depose it.
+                # D§4.2.3: ignore candidates while there is a current leader.
                 if not message.transfer and self._hears_leader():
                     return
                 if not message.pre:
                     self._become_follower(message.term, None)
             elif isinstance(message, VoteReply) and message.pre and message.granted:
-                pass  # it answers for the term that a candidacy would have
+                pass  # a granted pre-vote carries the future term
             elif isinstance(message, (AppendEntries, InstallSnapshot)):
                 self._become_follower(message.term, message.sender)
             else:
                 self._become_follower(message.term, None)
         elif message.term < self.term:
-            # A leader or candidate of the past learns so (§5.1); answers to the past mean nothing.
+            # §5.1: answer a stale request with the current term. Ignore a stale reply.
             if isinstance(message, (AppendEntries, InstallSnapshot)):
                 self._reply(AppendReply(self.id, message.sender, self.term, 0, 0, True))
             elif isinstance(message, RequestVote):
@@ -354,7 +354,7 @@ class Raft(CoreBase):
             if not self._is_usable(message.membership):
                 return "impossible snapshot"
         if (
-            # Candidates and leaders may be unknown here as yet (§6); all others speak as members.
+            # A candidate or leader may not be known here yet (§6). Other senders must be members.
             not isinstance(message, (RequestVote, InstallSnapshot))
             and message.sender not in self.membership.members
             and message.term >= self.term
@@ -375,8 +375,8 @@ class Raft(CoreBase):
         return None
 
     def _outlasts(self, message: Message) -> bool:
-        """Whether a node that is no member any more may still say this: a leader that was removed
-        hands over, and others answer what tells them that they were."""
+        """Whether a removed node may still send `message`. A removed leader transfers leadership,
+        and a removed follower acknowledges the entries that remove it."""
         if isinstance(message, TimeoutNow):
             return message.sender == self.leader
         return message.sender in self._strangers and isinstance(
@@ -398,7 +398,7 @@ class Raft(CoreBase):
         if block.has_control and not self._controls_are_valid(block):
             return "unknown control entry"
         if message.prev_index < self.commit and message.term >= self.term:
-            # What is committed here, the leader has too (Leader Completeness).
+            # Leader Completeness: the leader has every entry that is committed here.
             for index in range(
                 max(message.prev_index + 1, self._base), min(block.last, self.commit) + 1
             ):
@@ -423,15 +423,14 @@ class Raft(CoreBase):
         self._lease_lost = False
         self._adopt_progress()
         self.quorum_due = self.now + self.config.election_ticks + self.slack_ticks
-        # §8: an entry of its own term, so that what earlier leaders left can be committed (§5.4.2).
+        # §8: append a no-op, so that entries of earlier terms can commit (§5.4.2).
         self.term_start = self._last = self.log.append(self.term, [NO_OP], control=True)
         self._expect_steps(voted)
         self.deadline = self.now + self.config.heartbeat_ticks
         self._round_wanted = self._send_wanted = True
 
     def _expect_steps(self, voted: Collection[NodeId]) -> None:
-        """A new leader takes the others for being in step until it knows better, but not the leader
-        before it, if that has been silent for so long that this election began."""
+        """Assume that all peers are in step, except a previous leader that timed out."""
         for peer in self._peers:
             peer.goal = self._last
             peer.goal_round = 1
@@ -451,8 +450,8 @@ class Raft(CoreBase):
             return False
         if self.membership.is_voter(self.id):
             return True
-        # D§4.2.2: who leaves the voters may still be needed until that is committed, when nobody
-        # who stays has a log as long.  Its own vote does not count then.
+        # D§4.2.2: a removed voter may have to lead until its removal commits, because it may have
+        # the longest log. Its own vote does not count then.
         if self.membership_index <= self.commit or len(self.memberships) < 2:
             return False
         before = self.memberships[-2][1]
@@ -489,8 +488,8 @@ class Raft(CoreBase):
         self._count_ballots()
 
     def _on_request_vote(self, message: RequestVote) -> None:
-        # One vote a term (§5.2), and none against a leader that is known.  A pre-vote promises
-        # nothing: for a later term it is free.
+        # §5.2: one vote per term, and none against a known leader. A pre-vote binds nobody, so one
+        # for a later term is always available.
         free = (
             self.vote == message.sender
             or (
@@ -541,7 +540,7 @@ class Raft(CoreBase):
     # --- 2  replication: §5.3, §5.4.2 --------------------------------------------------------
 
     def _hear_leader(self, sender: NodeId) -> None:
-        """A message of this term's leader came."""
+        """Follow `sender`, the leader of this term, and reset the election timer."""
         if self.role_number != FOLLOWER or self.leader is None:
             self._become_follower(self.term, sender)
         self._followed = sender
@@ -550,7 +549,7 @@ class Raft(CoreBase):
         self.heard = self.now
 
     def _repeats(self, block: Block) -> bool:
-        """Whether a block has, up to the commit index, what is committed (§5.4.3)."""
+        """Whether `block` agrees with the log up to the commit index (§5.4.3)."""
         log = self.log
         for index in range(max(block.first, log.first), self.commit + 1):
             if block.term(index) != log.term(index):
@@ -566,7 +565,7 @@ class Raft(CoreBase):
         if message.prev_index < self.commit:
             last = block.last if block is not None else message.prev_index
             if last <= self.commit:
-                # Late or repeated: it is all committed here.
+                # Delayed or duplicate: all its entries are committed here.
                 self._reply(
                     AppendReply(self.id, message.sender, self.term, self.commit, message.round)
                 )
@@ -597,12 +596,12 @@ class Raft(CoreBase):
         if block is not None:
             written = message.prev_index + 1
             if written > self._last:
-                self._last = matched  # nothing stood there: all of it is new
+                self._last = matched  # a pure append
             else:
                 written = self.log.written_from
                 self._last = self.log.last
             if written <= self._last:
-                # What goes to the disk are the bytes that came, if all of them are new.
+                # If all entries are new, persist the received block without encoding it again.
                 if written == message.prev_index + 1:
                     self._keep_block(block, written, self._last, False)
                 else:
@@ -652,20 +651,19 @@ class Raft(CoreBase):
                 self._try_transfer()
 
     def beat(self, sender: NodeId, term: int, prev_index: int, commit: int, round: int) -> bool:
-        """`step(AppendEntries(...))` of a heartbeat that has nothing new for a follower that holds
-        and has committed all, without the message; whether it was one.  Then the answer is
-        `accepted(id, sender, term, prev_index, round)`, which may leave at once, and `ready()` has
-        no more to give than before.  Whatever is not as plain changes nothing here, and is for
-        `step()`.
+        """Fast path of `step()` for a heartbeat to a follower that has committed the whole log.
 
-        By thousands of these a process with many groups lives; what is looked at is chosen to lie
-        close together in memory.
+        If it returns True, send `accepted(id, sender, term, prev_index, round)` at once; `ready()`
+        has no new work. If it returns False, nothing has changed: call `step()`.
+
+        A process with many groups makes thousands of these calls, so the fields read here are
+        adjacent in memory.
         """
         if (
             self.role_number != FOLLOWER
             or term != self.term
             or prev_index != self._last
-            or prev_index != self.commit  # so the leader has it in the same term, too
+            or prev_index != self.commit  # committed, so the terms match too
             or prev_index != self.stable
             or commit != prev_index
             or round == 0
@@ -680,8 +678,8 @@ class Raft(CoreBase):
         return True
 
     def beat_answered(self, sender: NodeId, term: int, match: int, round: int) -> bool:
-        """`step(accepted(...))` of an answer that says nothing new but that its sender hears this
-        leader, while no read and no lease waits for it; whether it was one, as with `beat()`."""
+        """Fast path of `step()` for a heartbeat reply that no read or lease waits for. Return
+        whether it was handled, as `beat()` does."""
         if (
             self.role_number != LEADER
             or term != self.term
@@ -704,9 +702,9 @@ class Raft(CoreBase):
         """§5.3: decrement nextIndex and try again, by whole terms rather than by entries."""
         refused = message.match
         if peer.state == SNAPSHOT or refused <= peer.match:
-            return  # late: accepted since
+            return  # stale: accepted since
         if peer.state == PROBE and refused != peer.next - 1:
-            return  # not the one that is being tried
+            return  # not the current probe
         hint = min(message.hint_index, refused - 1)
         if hint >= self._base:
             hint = self.log.last_not_after(hint, message.hint_term)[0]
@@ -715,10 +713,9 @@ class Raft(CoreBase):
 
     def _advance_commit(self) -> None:
         """Figure 2, "Leaders": if a majority has replicated N > commitIndex and log[N].term is the
-        current one, set commitIndex = N.  Entries of earlier terms are committed by those
-        (§5.4.2)."""
+        current term, set commitIndex = N. Earlier terms commit indirectly (§5.4.2)."""
         if self._has_witnesses:
-            self._send_wanted = True  # what more members have stored may be for the witnesses now
+            self._send_wanted = True  # `_witness_last` may have advanced
         if self._plain:
             index = self._majority_match()
         else:
@@ -748,14 +745,14 @@ class Raft(CoreBase):
     def _witness_last(self) -> int:
         """The last entry that witnesses may be sent now.
 
-        A witness votes for no log that is shorter than its own, and cannot lead itself.  So it must
-        not be ahead of those who can lead after this leader.  It is sent what is committed (who
-        lacks that cannot lead anyway), and beyond that what is stored by
+        A witness cannot lead, and refuses its vote to any log shorter than its own. So it must not
+        get ahead of the possible next leaders. It gets the committed entries, which every leader
+        needs anyway, plus the entries stored by all of:
 
-         1. this leader: if it restarts, it must be able to lead again;
-         2. every full voter that is in step: whichever of them is left can lead;
-         3. a full voter of each configuration in force, if this leader is in one only: witnesses
-            may be a quorum by themselves, and the payloads must not leave with the leader.
+         1. this leader, so that it can lead again after a restart;
+         2. every full voter that is in step, so that any survivor can lead;
+         3. one full voter of each configuration that excludes this leader. Witnesses alone may be a
+            quorum, and the payloads must not leave with the leader.
         """
         last = self.stable
         for peer in self._peers:
@@ -771,7 +768,7 @@ class Raft(CoreBase):
         return max(last, self.commit)
 
     def _replicate(self, peer: Progress) -> None:
-        """Send `peer` what it lacks, as far as its window has room."""
+        """Send `peer` the entries it lacks, up to its flow-control window."""
         last = self._for_witnesses if peer.witness else self._last
         if peer.state == SNAPSHOT:
             self._send_chunks(peer)
@@ -797,7 +794,7 @@ class Raft(CoreBase):
             self._append_to(peer, None)
 
     def _entries_for(self, peer: Progress) -> Block:
-        """What `peer` lacks, as one block; a witness gets no payloads."""
+        """The next block for `peer`. A witness gets no payloads."""
         if peer.witness:
             return self.log.block(peer.next, self._for_witnesses + 1, self._max_block_bytes, True)
         return self._encode(peer.next)
@@ -808,7 +805,7 @@ class Raft(CoreBase):
         return self._bytes_between(peer.match, peer.next - 1)
 
     def _append_to(self, peer: Progress, block: Block | None) -> None:
-        """Round 0 asks for no answer unless the message is refused."""
+        """Queue an AppendEntries. Round 0 asks for a reply only on refusal."""
         prev = peer.next - 1
         round = 0 if block is None and peer.round_sent == self.round else self.round
         peer.round_sent = self.round
@@ -825,11 +822,11 @@ class Raft(CoreBase):
             if not peer.active:
                 continue
             if peer.snapshot is not None:
-                # What comes after a snapshot that is being sent is needed when it has arrived ...
+                # Keep the entries after a snapshot while it is being sent ...
                 if peer.snapshot.index < index:
                     index = peer.snapshot.index
             elif peer.catch_up is not None:
-                # ... and for a while after that.
+                # ... and while its receiver catches up.
                 if not peer.catch_up.goes_on(peer.match, self._last):
                     peer.catch_up = None
                 elif peer.match < index:
@@ -837,7 +834,7 @@ class Raft(CoreBase):
         return index
 
     def membership_at(self, index: int) -> Membership:
-        """The configuration in force at `index`; for taking a snapshot there."""
+        """The configuration in force at `index`, to record in a snapshot."""
         for since, membership in reversed(self.memberships):
             if since <= index:
                 return membership
@@ -846,7 +843,7 @@ class Raft(CoreBase):
     def _begin_snapshot(self, peer: Progress) -> None:
         snapshot = self.snapshot
         if snapshot is None or not peer.active or isinstance(snapshot.source, Received):
-            # Not worth the bytes until it answers; a heartbeat keeps asking.
+            # Send only heartbeats until the peer answers.
             if peer.round_sent < self.round:
                 self._heartbeat_below(peer)
             return
@@ -858,13 +855,13 @@ class Raft(CoreBase):
         self._send_chunks(peer)
 
     def _end_snapshot(self, peer: Progress) -> None:
-        """It has the snapshot, or need not have it, and catches up by the log."""
+        """Resume replication: `peer` has installed the snapshot, or does not need it."""
         peer.become_replicate()
         peer.catch_up = CatchUp(peer.match, self._last)
         self._send_wanted = True
 
     def _heartbeat_below(self, peer: Progress) -> None:
-        """To a member whose next entry is compacted: the question is where it stands."""
+        """Probe a member whose next entry is compacted, at the base of the log."""
         peer.round_sent = self.round
         self._early.append(
             AppendEntries(
@@ -918,14 +915,14 @@ class Raft(CoreBase):
     def _on_install_snapshot(self, message: InstallSnapshot) -> None:
         self._hear_leader(message.sender)
         if self._install is not None:
-            return  # one at a time: the last one has not been taken from here yet
+            return  # the previous snapshot still waits for `ready()`
         index = message.index
         if index > self.commit and self.log.match(index, message.index_term):
             # §7: "if existing log entry has same index and term as snapshot's last included entry,
             # retain log entries following it".
             self._commit_to(index)
         if index <= self.commit:
-            # Older than what is here already.
+            # The snapshot is obsolete.
             if self._incoming is not None and self._incoming[0] <= self.commit:
                 self._end_receiving()
             self._reply(
@@ -938,7 +935,7 @@ class Raft(CoreBase):
             and self._incoming != name
             and ((message.term, message.round) < self._incoming_since)
         ):
-            return  # late, of a snapshot that another has followed
+            return  # a delayed chunk of a superseded snapshot
         self._incoming_since = (message.term, message.round)
         if self._incoming != name:
             self._begin_receiving(name)
@@ -1011,7 +1008,7 @@ class Raft(CoreBase):
             peer.stalled = 0
             self._send_wanted = True
         elif message.offset < peer.offset and message.round > peer.offset_round:
-            # It answers a later message than the one that it had more at: it lost that (a restart).
+            # A later round reports fewer bytes: the peer restarted and lost some.
             peer.offset = peer.sent = message.offset
             peer.offset_round = message.round
             peer.stalled = 0
@@ -1020,16 +1017,16 @@ class Raft(CoreBase):
     # --- 4  membership: §6, D§4 --------------------------------------------------------------
 
     def change_config(self, change: ConfChange) -> int:
-        """Propose a change of membership; the index of its entry.  It is in force here at once, on
-        each member as soon as it arrives (§6); done when that index is committed, and, for a joint
-        one, when the entry that leaves it is.
+        """Propose a membership change, and return the index of its entry.
+
+        Each node uses the new configuration as soon as it is in its log (§6). The change is done
+        when that entry commits, or, with joint consensus, when C_new commits.
 
         Raises:
-            NotLeader: only the leader can.
-            ProposalRefused: another change is not committed yet, this leader has committed nothing
-                of its own term yet (the correction to D§4.1 of July 2015), or a transfer is under
-                way.
-            MembershipError: the change is impossible from here.
+            NotLeader: this node is not the leader.
+            ProposalRefused: another change is uncommitted, no entry of this term has committed yet
+                (the July 2015 correction to D§4.1), or a leadership transfer is in progress.
+            MembershipError: the change is invalid for the current membership.
         """
         self._require_leader("change the membership")
         if self.membership_index > self.commit:
@@ -1043,7 +1040,7 @@ class Raft(CoreBase):
         after = self.membership.changed(change)
         quorum = self._quorum_of(after)
         if type(self.quorum) is not Majority or (not after.joint and type(quorum) is not Majority):
-            # D§4.1 goes in one step because any two majorities of it overlap; others need not.
+            # A single step (D§4.1) relies on overlapping majorities. Other quorums go joint.
             after = self.membership.changed(change, False)
             self._quorum_of(after)
         if after.joint:
@@ -1052,7 +1049,7 @@ class Raft(CoreBase):
 
     @property
     def is_changing(self) -> bool:
-        """Whether a change of membership is not done yet."""
+        """Whether a membership change is in progress."""
         return bool(self.membership_index > self.commit or self.membership.joint)
 
     def _append_membership(self, membership: Membership) -> int:
@@ -1070,19 +1067,18 @@ class Raft(CoreBase):
                 # §6: once C_old,new is committed, the leader may go on to C_new.
                 self._append_membership(self.membership.left())
         elif not self.membership.is_voter(self.id):
-            # §6: a leader that is not in C_new steps down once that is committed; first, one more
-            # message to each, so that they know.
+            # §6: a leader outside C_new steps down once C_new commits. Announce the commit first.
             for peer in self._peers:
                 if peer.state != SNAPSHOT and peer.next > self._base:
                     self._append_to(peer, None)
-            # Nobody has to wait for an election timeout: the next leader campaigns now.
+            # Name a successor, to save an election timeout.
             heir = self._successor(-NEVER, True)
             if heir is not None:
                 self._early.append(TimeoutNow(self.id, heir.id, self.term))
             self._become_follower(self.term, None)
 
     def _meet(self, node: NodeId) -> None:
-        """Leader: a node that is no member asks for votes, as if it were one."""
+        """Leader: start informing a non-member that requests votes; see `_inform`."""
         if node not in self._strangers and len(self._strangers) < MEMBERS_MAX:
             peer = Progress(node, self._last + 1, node in self.membership.retired)
             peer.heard = self.now
@@ -1091,9 +1087,9 @@ class Raft(CoreBase):
             self._send_wanted = True
 
     def _inform(self) -> None:
-        """Leader: those who were removed get the log up to `goal`, and hear that it is committed,
-        as if they were members still: otherwise they would ask for votes for ever.  Nobody waits
-        for them; who is silent, or takes too long, is forgotten until it asks."""
+        """Leader: replicate to removed nodes until they know that `goal` is committed. Otherwise
+        they would request votes forever. They count toward no quorum. A silent or slow one is
+        dropped until it requests a vote again."""
         patience = self.config.election_ticks + self.slack_ticks
         if not self._has_witnesses:
             self._for_witnesses = self.commit
@@ -1127,10 +1123,7 @@ class Raft(CoreBase):
                 self._end_transfer()
 
     def _quorum_of(self, membership: Membership) -> QuorumSystem:
-        """
-        Raises:
-            MembershipError: `Config.quorum` makes no system of these voters that is safe here.
-        """
+        """Build the quorum system. Raise `MembershipError` if it is unsafe for Raft."""
         if not membership.voters:
             return Nobody()
         if not membership.joint:
@@ -1141,12 +1134,12 @@ class Raft(CoreBase):
         system = self._system_of(voters)
         if not system.elections_intersect:
             raise MembershipError(
-                f"Config.quorum gave {system!r}: two leaders of one term could be elected by it"
+                f"Config.quorum gave {system!r}: it could elect two leaders of one term"
             )
         return system
 
     def _adopt_progress(self) -> None:
-        """One `Progress` for each other member; those that stay keep theirs."""
+        """Keep one `Progress` per other member, reusing the existing ones."""
         before = self.progress
         self.progress = {}
         for node in self.membership.members:
@@ -1155,7 +1148,7 @@ class Raft(CoreBase):
                 if peer is None:
                     peer = Progress(node, self._last + 1, False)
                     peer.heard = self.now
-                    peer.late = NEVER  # it has yet to show that it keeps step
+                    peer.late = NEVER  # not in step until it has caught up
                 peer.witness = self.membership.is_witness(node)
                 peer.full = self._may_lead(node)
                 self.progress[node] = peer
@@ -1166,12 +1159,12 @@ class Raft(CoreBase):
                 peer.goal = self._last
                 self._strangers[node] = peer
         self._peers = list(self.progress.values())
-        # Counted under the quorums that are in force now: a lease of the old ones is none.
+        # A lease granted by the old quorums is void. Count again under the new ones.
         self._lease_from = -NEVER
         self._count_rounds()
 
     def _adopt_memberships(self, first: int) -> None:
-        """Take up the configurations among the entries from `first` on."""
+        """Load the configuration entries from index `first` on."""
         index = self.log.find_control(first)
         while index:
             payload = bytes(self.log[index])
@@ -1182,7 +1175,7 @@ class Raft(CoreBase):
         self._use_membership(since, membership)
 
     def _drop_memberships(self, first: int) -> None:
-        """Entries from `first` on are gone: the configuration before is in force again (§6)."""
+        """After truncation at `first`, fall back to the previous configuration (§6)."""
         if self.membership_index < first:
             return
         while len(self.memberships) > 1 and self.memberships[-1][0] >= first:
@@ -1196,8 +1189,8 @@ class Raft(CoreBase):
         assert self.transferee is not None
         peer = self.progress[self.transferee]
         if peer.match == self._last:
-            # From here on it may campaign at any time, however slow the message is, and voters will
-            # not protect us: no lease in this term any more.
+            # From here on the transferee may campaign at any time, and voters will not protect this
+            # leader. So it holds no lease for the rest of the term.
             self._lease_lost = True
             self._early.append(TimeoutNow(self.id, peer.id, self.term))
         else:
@@ -1213,11 +1206,11 @@ class Raft(CoreBase):
     # --- 6  quiescence, for processes with very many groups ----------------------------------
 
     def quiesce(self, absent: Collection[NodeId] = ()) -> bool:
-        """Rest the timers of this group on all members, if there is nothing left to do; whether it
-        did.  Whatever happens to the group wakes it; someone else has to notice dead peers
-        meanwhile, and when they come back (`ringleader.consensus.raft.groups` does).
+        """If the group is idle, stop its timers on all members and return True. Any activity wakes
+        it. Meanwhile the caller must detect peers that fail or return, as
+        `ringleader.consensus.raft.groups` does.
 
-        Members that are `absent` are not waited for; the others must be a quorum.
+        Members in `absent` are ignored. The others must be a quorum.
         """
         last = self._last
         if (
@@ -1248,7 +1241,7 @@ class Raft(CoreBase):
         self.deadline = NEVER
 
     def wake(self) -> None:
-        """End the rest of `quiesce()`; a follower begins to wait for its leader anew."""
+        """Undo `quiesce()`. A follower restarts its election timer."""
         if not self.quiesced:
             return
         self.quiesced = False
@@ -1276,9 +1269,8 @@ class Raft(CoreBase):
             self._set_election_deadline()
 
     def take_messages(self) -> list[Message] | None:
-        """The messages of a `Ready` that would hold nothing else and wait for nothing, or None when
-        there is more to do than to send them: take `ready()` then.  For heartbeats by the thousand;
-        there is nothing to report afterwards."""
+        """Fast path of `ready()` for heartbeats. If the only work is to send messages at once,
+        return them; no `advance()` follows. Otherwise return None: call `ready()`."""
         if (
             self._handed < self._last
             or (self.applying < self.commit and self.applying < self.stable)

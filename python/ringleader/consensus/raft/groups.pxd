@@ -1,4 +1,4 @@
-# The types under which groups.py is compiled; its text says what each field means.
+# C types for groups.py, which documents the fields.
 cimport cython
 from libc.stdint cimport int64_t, uint64_t
 
@@ -14,7 +14,7 @@ from ringleader.consensus.raft.messages cimport (
 )
 from ringleader.consensus.ready cimport Ready
 
-# Numbers in C; for Python they are in groups.py alone.
+# Once compiled, these constants are C variables and not module attributes.
 cdef int LEADER
 cdef int64_t NEVER, RANDOM_MODULUS
 

@@ -1,72 +1,63 @@
 # cython: auto_pickle=False
-"""Many Raft groups in one process: 10^4 ... 10^5 of them on each node.
+"""Multi-Raft: 10^4 ... 10^5 groups in one process.
 
-A group of its own pays for a timer, heartbeats and an object.  `RaftGroups` runs all groups of one
-node side by side so that an idle one pays for its row only:
+A standalone group costs a timer, heartbeats and an object. `RaftGroups` runs all groups of a node
+together, so that an idle group costs only its row in an array:
 
-    time        one `tick()` for all.  The timers of all groups are one array; a tick calls into the
-                groups that are due, and no other.  A core's clock lags until somebody touches it.
-    messages    what all groups have for one peer leaves as one `Envelope`.  In it, heartbeats and
-                their answers, most of what idle groups say, are rows of numbers.
-    work        `ready()` visits the groups that were touched, so that one write and one fsync
-                cover all that has to be durable.
-    quiescence  a leader with nothing to do rests its group: no timer, no heartbeat (`Quiesce`).
-                Nodes are watched instead of groups: one `NodeHeartbeat` for each peer and interval.
+    time        One `tick()` serves all groups. Their timers are one array, and a tick visits only
+                the groups that are due. A core's clock catches up when the core is next used.
+    messages    All messages for one peer leave in one `Envelope`. Heartbeats and their replies are
+                coalesced into rows of numbers.
+    work        `ready()` visits only touched groups. One write and one fsync cover them all.
+    quiescence  An idle leader stops its group's timers and heartbeats (`Quiesce`). Liveness is
+                tracked per node instead, with one `NodeHeartbeat` per peer and interval.
 
-How it is driven.  `tick()` as time passes; `receive(envelope)`; `groups[group]` for everything else
-that a `Raft` does.  Then, as long as it gives any: `work = groups.ready()`, persist and apply it,
-`groups.advance(work)`; and `take_messages()`, for one envelope to each peer.  Messages are never
-sent out of a `Ready`: they leave by `take_messages()` as soon as what they speak of is durable.
+Usage. Feed in `tick()` and `receive(envelope)`, and use `groups[group]` for other `Raft` methods.
+Then repeat until no work is left: `work = groups.ready()`, persist and apply it, and call
+`groups.advance(work)`. Send the envelopes of `take_messages()`, never the messages of a `Ready`.
+`take_messages()` releases each message once the state behind it is durable.
 
-Timers are armed lazily.  Invariant: a row fires at its core's deadline or before it.  Each append
-moves the deadline of a follower further away; nothing is written then.  The row fires at the
-deadline of old, finds the core not due, and is armed anew: once for each election timeout, not for
-each message.  Only a deadline that comes nearer (an election won, a group that wakes) is written at
-once.  So a core that is not due is never late either: its clock is brought up to this tick before
-anything else touches it, and no timer of it can fire on the way.
+Timers are armed lazily. Invariant: a row fires at or before its core's deadline. An append
+postpones a follower's deadline without touching the row. The row fires at the old deadline, finds
+the core not due, and is rearmed: once per election timeout, not once per message. Only an earlier
+deadline (an election won, a group woken) is written at once. So no timer can fire while a core's
+clock catches up, which it does before any other call.
 
-Rest.  A group rests from the moment that its leader calls `quiesce()` until something wakes it:
+A group is quiesced from its leader's `quiesce()` until something wakes it. The cases:
 
- 1. Something to do.  A proposal or read wakes the leader, in the core; what it then sends wakes
-    the followers.  A group that was woken is idle anew only `quiesce_ticks` later.
- 2. A dead node.  A peer from which no envelope came for `election_ticks` is taken for dead.  The
-    groups that it led campaign, each at a random tick of the next `election_ticks`: as soon as if
-    their timers had been running all the while, and never all of them at once.  The groups that
-    this node leads and the dead peer belongs to wake too, to count their quorum (D§6.2): on the
-    small side of a partition they step down.  They may rest again without the dead one as long
-    as a quorum of nodes is heard.
- 3. A dead node comes back: whoever leads a group that it belongs to wakes, and brings it up to
-    date.
- 4. A restart that nobody was slow enough to notice.  The peer's `incarnation` has changed: it is
-    taken for dead and back at once (2 and 3).  A leader of old that is a follower now is not
-    waited for, and a follower that lost its timers' rest hears its leader again.  What its earlier
-    life sent and arrives late is dropped.
- 5. A `Quiesce` that is lost, or comes to a follower that lacks something: that follower's timer
-    still runs.  Its request for votes wakes the leader (6), whose heartbeat makes peace; the group
-    rests again later.
- 6. A request for votes wakes whoever rests, for it shows that somebody hears no leader.  A follower
-    whose leader's node is alive does not answer it: it protects its leader as one that is awake
-    would (D§4.2.3), though it heard nothing from it for long; and it pokes the leader
-    (`Envelope.pokes`), which the candidate may not reach.  Should the leader keep silent, the next
-    request finds a follower awake, and is judged as ever.
- 7. A link that works one way only.  Every envelope says whether its sender hears the receiver
-    (`NodeHeartbeat.hears`).  A leader does not rest a group while a member is heard that does not
-    hear this node: the member could not be told, and would ask for votes for ever.
- 8. A leader of old that rests on, deposed by nodes that it does not reach.  It serves nothing: a
-    proposal or read needs a quorum, whose members answer with their higher term; a lease (D§6.4.1)
-    has run out since.  The new leader in turn does not rest before all members that are heard
-    follow it, so that no reachable follower rests under a leader of the past.
- 9. A candidate for leadership with a higher priority keeps its group awake until it leads.
-10. A group that is removed here while it leads hands over nothing: transfer leadership before, or
-    let the others find out by their next proposal that this node is silent.
+ 1. New work. A proposal or read wakes the leader, whose messages wake the followers. The group may
+    quiesce again after `quiesce_ticks`.
+ 2. A node dies: it sends no envelope for `election_ticks`. Each group that it led campaigns at a
+    random tick of the next `election_ticks`, as if its timer had been running. The groups that it
+    followed wake too, to check their quorum (D§6.2), so a leader in a minority partition steps
+    down. They may quiesce again without the dead node while a quorum is alive.
+ 3. A dead node returns. The leaders of its groups wake and bring it up to date.
+ 4. A node restarts before it is declared dead. Its new `incarnation` counts as a death and a return
+    (2 and 3). So its former followers stop waiting for it, and its leaders contact it again. Late
+    envelopes of the old incarnation are dropped.
+ 5. A `Quiesce` is lost, or reaches a lagging follower. That follower's timer keeps running. Its
+    RequestVote wakes the leader (6), whose heartbeat ends the campaign. The group quiesces later.
+ 6. A RequestVote wakes its receiver, because some node hears no leader. If the leader's node is
+    alive, a follower ignores the request (leader stickiness, D§4.2.3). It also pokes the leader
+    (`Envelope.pokes`), which the candidate may not reach. If the leader stays silent, the next
+    request finds the follower awake and is handled normally.
+ 7. A one-way link. Each envelope says whether its sender hears the receiver
+    (`NodeHeartbeat.hears`). A leader does not quiesce while a live member cannot hear it: that
+    member would request votes forever.
+ 8. A quiesced leader is deposed without knowing it. It can serve nothing: its lease has expired
+    (D§6.4.1), and any quorum answers with a higher term. The new leader quiesces only when all live
+    members follow it, so no reachable follower stays quiesced under the old one.
+ 9. A voter of higher priority keeps its group awake until it leads.
+10. Removing a group from its leader's node does not transfer leadership. Transfer it first, or the
+    others notice only at their next proposal.
 
-A follower rests only under a leader whose node is watched, since `Quiesce` comes in an envelope of
-it.  All that rest does is to stop timers; no vote, no commit and no read depends on it, so an error
-here costs time and never an answer.
+A follower quiesces only under a leader whose node it monitors, since `Quiesce` arrives in that
+node's envelope. Quiescence only stops timers. No vote, commit or read depends on it, so a bug here
+can cost liveness but not safety.
 
-Envelopes come from outside.  One that is malformed, of an unknown peer, of an earlier life, or not
-addressed to this node is counted in `rejected` and changes nothing; so is each row or message for a
-group that is not here.  What is inside is judged by each core, as any message is.
+An envelope that is malformed, misaddressed, or from an unknown peer or an old incarnation is
+counted in `rejected` and changes nothing. So is each row or message for an unknown group. Each core
+validates its own messages as usual.
 """
 
 from __future__ import annotations
@@ -119,23 +110,23 @@ BEAT_COLUMNS = ("group", "term", "prev_index", "prev_term", "commit", "round")
 REPLY_COLUMNS = ("group", "term", "match", "round")
 QUIESCE_COLUMNS = ("group", "term", "index")
 
-#: The tables without rows, by their number of columns.
+#: Empty tables, by number of columns.
 EMPTY: dict[int, Table] = {
     columns: np.empty((0, columns), np.uint64)
     for columns in (len(BEAT_COLUMNS), len(REPLY_COLUMNS), len(QUIESCE_COLUMNS), 1)
 }
 COMPILED = not __file__.endswith(".py")
-#: Quorum systems kept for groups that share their voters.
+#: Size of the cache of quorum systems, which groups with the same voters share.
 SHARED_QUORUMS = 1024
-#: The deadline of a group that rests, or a later one; no tick reaches it.
+#: No tick reaches this. The deadline of a quiesced group is at least this late.
 NEVER = 2**61
 
 
 class NodeHeartbeat:
-    """A node is alive; in every envelope, and alone in one that has nothing else to bring.
+    """Shows that a node is alive. Every envelope has one, even if otherwise empty.
 
-    incarnation     the sender's life: higher after each restart.
-    hears           the receiver's life that the sender hears at present; 0: none.
+    incarnation     the sender's incarnation, which grows with each restart.
+    hears           the receiver's incarnation that the sender currently hears, or 0.
     """
 
     __slots__ = ("hears", "incarnation")
@@ -149,14 +140,14 @@ class NodeHeartbeat:
 
 
 class Envelope:
-    """All that the groups of one node have for another, in the order in which it is taken in:
+    """All messages from one node's groups to another node, in processing order:
 
     heartbeat   see `NodeHeartbeat`.
     messages    (group, message).
     beats       heartbeats, AppendEntries without a block: a row of `BEAT_COLUMNS` each.
-    replies     AppendReply of requests that were accepted: rows of `REPLY_COLUMNS`.
+    replies     successful AppendReply: rows of `REPLY_COLUMNS`.
     quiesces    Quiesce: rows of `QUIESCE_COLUMNS`.
-    pokes       groups whose leader should not rest: one column.
+    pokes       groups whose leader should wake: one column.
 
     The tables are C-contiguous uint64.
     """
@@ -184,7 +175,7 @@ class Envelope:
         self.pokes = pokes
 
     def __len__(self) -> int:
-        """How many messages are in it, the node's heartbeat not counted."""
+        """The number of messages, without the node heartbeat."""
         return (
             len(self.messages)
             + len(self.beats)
@@ -203,8 +194,8 @@ class Envelope:
 
 @dataclass(frozen=True, slots=True)
 class NodeStatus:
-    """A peer as this node sees it.  `hears_us`: it said so in its last envelope.  `groups`: that it
-    shares with this node.  `silent_ticks`: since its last envelope."""
+    """This node's view of a peer. `hears_us` comes from its last envelope, and `silent_ticks` is
+    that envelope's age. `groups` counts the shared groups."""
 
     id: NodeId
     alive: bool
@@ -216,8 +207,8 @@ class NodeStatus:
 
 @dataclass(frozen=True, slots=True)
 class GroupsStatus:
-    """All groups of one node, in numbers.  `waking`: rest, and will wake within a few ticks.
-    `touched`: wait for the next `ready()`."""
+    """Counts of one node's groups. `waking` groups are quiesced but scheduled to wake. `touched`
+    groups wait for the next `ready()`."""
 
     id: NodeId
     incarnation: int
@@ -233,7 +224,7 @@ class GroupsStatus:
 
 
 class _Rows:
-    """A table under way: rows of `columns` numbers, the first `count` of them filled."""
+    """A growing table of `columns` numbers per row. The first `count` rows are filled."""
 
     __slots__ = ("count", "numbers", "room", "table")
 
@@ -243,7 +234,7 @@ class _Rows:
         self.table = self.numbers = np.empty((0, columns), np.uint64)
 
     def next(self) -> int:
-        """The row to fill now."""
+        """Add a row and return its index."""
         at = self.count
         if at == self.room:
             self.room = max(2 * at, 16)
@@ -254,7 +245,7 @@ class _Rows:
         return at
 
     def take(self) -> Table:
-        """What was filled; the table is empty then."""
+        """Return the filled rows and empty the table."""
         if not self.count:
             return EMPTY[self.table.shape[1]]
         taken: Table = self.table[: self.count].copy()
@@ -266,15 +257,15 @@ class _Slot:
     """One group and its row.
 
     raft        its core.  Invariant: not due between two ticks.
-    origin      the tick of the process at which the core's clock stood at 0.
-    armed       when the row fires, by the core's clock; NEVER: it does not.  Invariant: <= the
-                core's deadline, but for a group that rests.
-    membership  whose members count in `_Peer.groups`.
-    resting     the core was quiesced when it was last looked at.
+    origin      the process's tick at which the core's clock was 0.
+    armed       when the row fires, by the core's clock, or NEVER. Invariant: <= the core's
+                deadline, unless the group is quiesced.
+    membership  the membership counted in `_Peer.groups`.
+    resting     the core was quiesced when last checked.
     waking      the row fires to wake it.
     touched     it is in the list that `ready()` visits.
-    idle_last   leader: the last index of its log at the last heartbeat ...
-    idle_from   ... and since when, by the core's clock, nothing has happened.
+    idle_last   leader: the log's last index at the last heartbeat.
+    idle_from   leader: since when the group is idle, by the core's clock.
     """
 
     __slots__ = (
@@ -306,13 +297,13 @@ class _Slot:
 
 
 class _Peer:
-    """Another node, and what waits to be sent to it.
+    """Another node, and the messages queued for it.
 
-    groups      how many groups of this node it is a member of.
-    kept        it was named by `add_peer`, and stays without any.
-    heard       the tick of its last envelope, or of the moment that it became a peer.
+    groups      the number of shared groups.
+    kept        added by `add_peer`, so it stays even without a shared group.
+    heard       the tick of its last envelope, or initially of its creation.
     alive       it was heard within `election_ticks`.
-    due         an envelope leaves even if there is nothing in it.
+    due         send an envelope even if it is empty.
     """
 
     __slots__ = (
@@ -362,18 +353,17 @@ class RaftGroups:
 
     Args:
         node_id: this node, in all of its groups.
-        incarnation: this life of the process, 1 or more: higher than that of every earlier one (a
-            counter kept on disk, or the time of the start).
-        config: of the groups that `create` makes; its `election_ticks` and `heartbeat_ticks` are
-            also the nodes' own.  Should be the same on all nodes.
-        rows_hint: groups to make room for.
-        peers: nodes to listen to before a group says that they are members.
-        quiesce_ticks: a group that was idle for so many ticks rests; None: twice `election_ticks`;
-            0: none ever does.
-        seed: spreads what would happen at once, and is part of the seed of each group's core.
+        incarnation: 1 or more, and higher at every process start. Use a counter on disk, or the
+            start time.
+        config: settings for `create`. Node heartbeats use its `election_ticks` and
+            `heartbeat_ticks` too. Use the same on all nodes.
+        rows_hint: the number of groups to preallocate.
+        peers: nodes to accept envelopes from, even before they are members of a group.
+        quiesce_ticks: idle time before a group quiesces. Default: 2 * `election_ticks`. 0: never.
+        seed: seeds the wake-up jitter and each group's core.
 
     Raises:
-        ConfigError, MembershipError: an argument cannot be used.
+        ConfigError, MembershipError: an argument is invalid.
     """
 
     def __init__(
@@ -389,13 +379,13 @@ class RaftGroups:
     ) -> None:
         self.id = check_id(node_id)
         if isinstance(incarnation, bool) or not isinstance(incarnation, int):
-            raise ConfigError(f"incarnation={incarnation!r} is no int")
+            raise ConfigError(f"incarnation={incarnation!r} is not an int")
         if not 1 <= incarnation <= INCARNATION_MAX:
             raise ConfigError(f"incarnation={incarnation} is not in 1 ... {INCARNATION_MAX}")
         if config is None:
             config = Config()
         elif not isinstance(config, Config):
-            raise ConfigError(f"config={config!r} is no Config")
+            raise ConfigError(f"config={config!r} is not a Config")
         if not 0 <= rows_hint <= GROUPS_MAX:
             raise ConfigError(f"rows_hint={rows_hint} is not in 0 ... {GROUPS_MAX}")
         if quiesce_ticks is None:
@@ -422,17 +412,17 @@ class RaftGroups:
         for peer in peers:
             self.add_peer(peer)
 
-    # --- which groups there are --------------------------------------------------------------
+    # --- adding and removing groups ----------------------------------------------------------
 
     def create(
         self, group: int, voters: Iterable[NodeId] | Membership = (), **recovered: Any
     ) -> Raft:
-        """Make a group's core, and run it: `Raft(id, voters, config=config, **recovered)`.
+        """Create and run a group's core: `Raft(id, voters, config=config, **recovered)`.
 
-        Groups of the same voters share what they know of them.
+        Groups with the same voters share their membership and quorum objects.
 
         Raises:
-            GroupError: there is such a group, or `group` is no number for one.
+            GroupError: the group exists, or `group` is not a valid number.
             MembershipError, LogError: see `Raft`.
         """
         self._check_group(group)
@@ -449,20 +439,19 @@ class RaftGroups:
         return raft
 
     def add(self, group: int, raft: Raft) -> None:
-        """Run a core that was made elsewhere; only by way of this object from now on.
+        """Run an existing core. From now on, use it only through this object.
 
         Raises:
-            GroupError: there is such a group, `group` is no number for one, or the core is another
-                node's.
+            GroupError: the group exists, its number is invalid, or the core is another node's.
         """
         self._check_group(group)
         if raft.id != self.id:
-            raise GroupError(f"the core is of node {raft.id!r}, these groups are of {self.id!r}")
+            raise GroupError(f"the core belongs to node {raft.id!r}, not to {self.id!r}")
         if not self._free:
             before = len(self._slots)
             after = min(max(2 * before, 64), GROUPS_MAX)
             if before == after:
-                raise GroupError(f"there are {before} groups, and may be no more")
+                raise GroupError(f"there are {before} groups, which is the limit")
             self._timers.grow(after)
             self._slots.extend([None] * (after - before))
             self._free.extend(range(after - 1, before - 1, -1))
@@ -473,10 +462,10 @@ class RaftGroups:
         self._touch(slot)
 
     def remove(self, group: int) -> Raft:
-        """Run it no longer; its core.  What it has already said still leaves.
+        """Stop running a group, and return its core. Its queued messages are still sent.
 
-        Nobody is told: a group that this node leads stands still until the others hear of it by a
-        proposal.  Transfer leadership, or change the membership, before.
+        Peers are not told. If this node leads the group, it stalls until another node proposes. So
+        first transfer leadership, or change the membership.
 
         Raises:
             GroupNotFound: there is no such group.
@@ -493,14 +482,14 @@ class RaftGroups:
 
     def _check_group(self, group: int) -> None:
         if isinstance(group, bool) or not isinstance(group, int) or not 0 <= group <= GROUP_ID_MAX:
-            raise GroupError(f"group {group!r} is no int in 0 ... {GROUP_ID_MAX}")
+            raise GroupError(f"group {group!r} is not an int in 0 ... {GROUP_ID_MAX}")
         if group in self._by_group:
             raise GroupError(f"group {group} exists already")
 
     def __getitem__(self, group: int) -> Raft:
-        """The core of a group, with its clock at this tick; `ready()` will look at it.
+        """Return a group's core with its clock up to date, and mark it for `ready()`.
 
-        Whoever keeps the core asks for it again after each tick: its clock stands still meanwhile.
+        Look the core up again after each tick, or its clock falls behind.
 
         Raises:
             GroupNotFound: there is no such group.
@@ -528,8 +517,7 @@ class RaftGroups:
         return slot
 
     def add_peer(self, node: NodeId) -> None:
-        """Listen to `node`, whether a group has it as a member or not: a node that joins knows
-        nobody else."""
+        """Accept envelopes from `node` even if it is in no group. A joining node needs this."""
         if node != self.id:
             self._peer(check_id(node)).kept = True
 
@@ -549,7 +537,7 @@ class RaftGroups:
     # --- time --------------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """One tick has passed, for all groups."""
+        """Advance all groups by one tick."""
         self.now += 1
         fired = self._timers.tick()
         if len(fired):
@@ -576,7 +564,7 @@ class RaftGroups:
                 self._wake(slot)
                 return
         if now < raft.deadline:
-            # Moved away since the row was armed; or the group rests, and the row with it.
+            # The deadline was postponed since the row was armed, or the group is quiesced.
             if raft.deadline < NEVER:
                 self._arm(slot)
             return
@@ -608,28 +596,28 @@ class RaftGroups:
         return raft.quiesce(absent)
 
     def _sync(self, slot: _Slot) -> None:
-        """Bring the core's clock up to this tick; nothing of it is due meanwhile."""
+        """Bring the core's clock up to this tick. No timer fires on the way."""
         raft = slot.raft
         behind = self.now - slot.origin - raft.now
         if behind:
             raft.tick(behind)
 
     def _arm(self, slot: _Slot) -> None:
-        """Let the row fire at the core's deadline."""
+        """Arm the row for the core's deadline."""
         now = self.now - slot.origin
         ticks = min(max(slot.raft.deadline - now, 1), TIMER_TICKS_MAX)
         self._timers.set(slot.row, ticks)
         slot.armed = now + ticks
 
     def _touch(self, slot: _Slot) -> None:
-        """The core was called: let `ready()` look at it, and the row follow it."""
+        """After a call into the core, mark it for `ready()` and update its row."""
         if not slot.touched:
             slot.touched = True
             self._touched.append(slot)
         self._settle(slot)
 
     def _settle(self, slot: _Slot) -> None:
-        """Let the row follow what the core has done."""
+        """Update the slot from the core's deadline, quiescence and membership."""
         raft = slot.raft
         if raft.deadline < slot.armed:
             self._arm(slot)
@@ -646,12 +634,12 @@ class RaftGroups:
         self._random = self._random * 48271 % RANDOM_MODULUS
         return self._random
 
-    # --- rest: nodes are watched instead of groups -------------------------------------------
+    # --- quiescence: liveness is tracked per node --------------------------------------------
 
     def _wake_groups_of(self, peer: _Peer, died: bool) -> None:
-        """The node died or came back: what rests, and it belongs to, shall wake soon.
+        """Schedule the quiesced groups of a node that died or returned to wake.
 
-        This looks at every group; it happens once for each death, not for each tick.
+        O(groups), but once per such event, not per tick.
         """
         node = peer.id
         # Followers campaign when their timers might have fired; leaders wake before a follower's
@@ -675,19 +663,19 @@ class RaftGroups:
         self._timers.set(slot.row, ticks)
 
     def _wake(self, slot: _Slot) -> None:
-        """The time that `_wake_later` drew has come."""
+        """Wake a group at the tick that `_wake_later` drew."""
         raft = slot.raft
         self._sync(slot)
         raft.wake()
         if raft.role_number != LEADER and not self._outranked(raft):
-            # Its leader's node died; the random part of the timeout has passed already.
-            # Unless it cannot lead, or still protects a lease: then its timer runs.
+            # The leader's node died, and the random delay has passed, so campaign now. A node that
+            # cannot lead, or must respect a lease, waits for its timer.
             with suppress(MembershipError, ProposalRefused):
                 raft.campaign()
         self._touch(slot)
 
     def _outranked(self, raft: Raft) -> bool:
-        """Whether a voter that is alive should rather lead."""
+        """Whether a live voter has a higher priority."""
         priorities = raft.config.priorities
         if not priorities:
             return False
@@ -699,11 +687,11 @@ class RaftGroups:
         return False
 
     def _wakes(self, slot: _Slot, message: Message) -> bool:
-        """Wake a group that rests if `message` asks for it; whether the core may see it."""
+        """Wake a quiesced group if `message` requires it. Return whether to deliver it."""
         raft = slot.raft
         if isinstance(message, AppendReply):
             if raft.role_number == LEADER and (message.refused or message.match < raft.log.last):
-                raft.wake()  # it lost what it had
+                raft.wake()  # the follower lost entries
         elif isinstance(message, RequestVote):
             raft.wake()
             if raft.role_number == LEADER:
@@ -722,7 +710,7 @@ class RaftGroups:
                     return False
         return True
 
-    # --- what comes in -----------------------------------------------------------------------
+    # --- input -------------------------------------------------------------------------------
 
     def propose(self, group: int, payloads: Sequence[bytes]) -> int:
         """See `Raft.propose`.
@@ -749,7 +737,7 @@ class RaftGroups:
         self._touch(slot)
 
     def step(self, group: int, message: Message) -> None:
-        """Take in one message that came outside of an envelope; see `Raft.step`.
+        """Process one message that arrived outside an envelope; see `Raft.step`.
 
         Raises:
             GroupNotFound: there is no such group.
@@ -763,11 +751,10 @@ class RaftGroups:
         self._touch(slot)
 
     def receive(self, envelope: Envelope) -> None:
-        """Take in what another node's groups say.  One that no honest peer can have sent is counted
-        in `rejected`, and changes nothing.
+        """Process an envelope. An invalid one is counted in `rejected` and changes nothing.
 
         Raises:
-            SettingTypeError: it is no envelope at all.
+            SettingTypeError: the argument is not an `Envelope`.
         """
         if not isinstance(envelope, Envelope):
             raise SettingTypeError(f"receive() takes an Envelope, not {envelope!r}")
@@ -853,11 +840,11 @@ class RaftGroups:
         peer.replies.numbers[at, 3] = round
 
     def _hear(self, peer: _Peer, heartbeat: NodeHeartbeat) -> None:
-        """An envelope came: `peer` is alive."""
+        """Record an envelope from `peer`, which is therefore alive."""
         peer.heard = self.now
         peer.hears = heartbeat.hears
         if peer.incarnation != heartbeat.incarnation:
-            # The first one that is heard may be its second life, too.
+            # Even the first envelope may follow a restart.
             peer.incarnation = heartbeat.incarnation
             peer.alive = True
             peer.due = True
@@ -868,7 +855,7 @@ class RaftGroups:
             self._wake_groups_of(peer, False)
 
     def _implausible(self, envelope: Envelope) -> str | None:
-        """Why no honest peer can have sent it, or None."""
+        """Why no correct peer can have sent `envelope`, or None."""
         if envelope.to != self.id:
             return "not addressed to this node"
         try:
@@ -913,14 +900,14 @@ class RaftGroups:
     def _reject(self, reason: str, count: int) -> None:
         self.rejected[reason] = self.rejected.get(reason, 0) + count
 
-    # --- what goes out -----------------------------------------------------------------------
+    # --- output ------------------------------------------------------------------------------
 
     def ready(self) -> list[tuple[int, Ready]]:
-        """The groups that have something to persist, apply or answer, each with what that is.
+        """Return (group, `Ready`) for each group with something to persist, apply or answer.
 
-        Looks only at groups that were touched since the last call.  Their messages are not for the
-        caller: see `take_messages()`.  A group may be there again before its last `Ready` was
-        reported; see `ringleader.consensus.ready` for what that demands.
+        Only groups touched since the last call are visited. Do not send their messages: use
+        `take_messages()`. A group may appear again before its last `Ready` is reported;
+        `ringleader.consensus.ready` has the rules for that.
         """
         work: list[tuple[int, Ready]] = []
         touched = self._touched
@@ -952,7 +939,7 @@ class RaftGroups:
         return work
 
     def advance(self, work: Iterable[tuple[int, Ready]]) -> None:
-        """All of it is persisted and applied.
+        """Report that `work` is persisted and applied.
 
         Raises:
             MisuseError: see `Raft.advance`.
@@ -965,7 +952,7 @@ class RaftGroups:
                 self._release(slot, ready)
 
     def persisted(self, work: Iterable[tuple[int, Ready]]) -> None:
-        """What it persists is durable.
+        """Report that the writes of `work` are durable.
 
         Raises:
             MisuseError: see `Raft.persisted`.
@@ -978,7 +965,7 @@ class RaftGroups:
                 self._release(slot, ready)
 
     def applied(self, group: int, index: int) -> None:
-        """The group's state machine has applied everything up to `index`.
+        """Report that the group's state machine has applied all entries up to `index`.
 
         Raises:
             MisuseError: see `Raft.applied`.
@@ -994,7 +981,7 @@ class RaftGroups:
         self._touch(slot)
 
     def _post(self, slot: _Slot, messages: list[Any]) -> None:
-        """Put messages where they wait for `take_messages()`."""
+        """Queue messages for `take_messages()`."""
         group = slot.group
         for message in messages:
             peer = self._peer(message.to)
@@ -1021,12 +1008,12 @@ class RaftGroups:
                 peer.messages.append((group, message))
 
     def take_messages(self) -> dict[NodeId, Envelope]:
-        """One envelope for each peer to which there is anything to say."""
+        """Return one envelope for each peer with queued messages or a heartbeat due."""
         envelopes: dict[NodeId, Envelope] = {}
         gone: list[NodeId] = []
         for node, peer in self._peers.items():
             if peer.groups <= 0 and not peer.kept:
-                gone.append(node)  # it left the last group; what it is owed still leaves
+                gone.append(node)  # it left its last group: send what is queued, then drop it
                 peer.due = False
             if not peer.has_any():
                 continue
@@ -1046,10 +1033,10 @@ class RaftGroups:
             del self._peers[node]
         return envelopes
 
-    # --- what an operator wants to see -------------------------------------------------------
+    # --- monitoring --------------------------------------------------------------------------
 
     def status(self) -> GroupsStatus:
-        """All groups in numbers.  Looks at each of them."""
+        """Count the groups by state. O(groups)."""
         leaders = leaderless = quiesced = waking = 0
         for slot in self._by_group.values():
             raft = slot.raft
@@ -1088,14 +1075,14 @@ class RaftGroups:
 
 
 def _numbers(table: Table) -> Any:
-    """A table whose cells are read one by one, as numbers of the language that reads them."""
+    """Prepare a table for reading cell by cell: C integers if compiled, else Python ints."""
     if not COMPILED:
         return table.astype(object)
     return table if table.flags.writeable else table.copy()
 
 
 def _is_table(table: object, columns: int) -> bool:
-    """Whether `table` holds rows of so many numbers that may be terms and indices."""
+    """Whether `table` has `columns` columns of valid terms and indices."""
     return table is EMPTY[columns] or (
         type(table) is np.ndarray
         and table.dtype == np.uint64

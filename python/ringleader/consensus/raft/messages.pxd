@@ -1,4 +1,4 @@
-# The types under which messages.py is compiled; the module itself runs without them.
+# C types for messages.py.
 cimport cython
 from libc.stdint cimport int64_t
 

@@ -1,5 +1,5 @@
 # cython: auto_pickle=False
-"""What Raft's servers say to each other: figure 2 of the paper and the extensions that we use.
+"""Raft's messages: the RPCs of figure 2, and their extensions.
 
     RequestVote, VoteReply              §5.2; `pre` marks the pre-vote of the dissertation's §9.6
     AppendEntries, AppendReply          §5.3; without a block it is the heartbeat
@@ -8,9 +8,9 @@
     ReadRequest, ReadReply              dissertation §6.4, a follower asks for a read index
     Propose, ProposeReply               a follower forwards its clients' commands
 
-`term` is the sender's current term, but for a pre-vote: there it is the term that the sender
-would campaign in.  `round` numbers a leader's broadcasts: the reply carries it back, so that a
-quorum of replies proves that the leader was one when it sent that round (reads, leases).
+`term` is the sender's current term. In a pre-vote it is the term in which the sender would
+campaign. `round` numbers a leader's broadcasts, and replies echo it. A quorum of replies proves
+that the sender still led when it sent that round. Reads and leases rely on this.
 """
 
 from __future__ import annotations
@@ -47,8 +47,8 @@ __all__ = [
 
 
 class RequestVote(Message):
-    """`last_index`, `last_term`: the candidate's last entry.  `transfer`: the leader asked for this
-    election, so voters do not protect the leader that they hear from (§4.2.3)."""
+    """`last_index` and `last_term` describe the candidate's last entry. `transfer` means that the
+    leader asked for this election, so leader stickiness does not apply (§4.2.3)."""
 
     __slots__ = ("last_index", "last_term", "pre", "transfer")
     FIELDS = ("sender", "to", "term", "last_index", "last_term", "pre", "transfer")
@@ -94,7 +94,7 @@ class VoteReply(Message):
 
 
 class AppendEntries(Message):
-    """`block` follows the entry (`prev_index`, `prev_term`); None: nothing to append."""
+    """`block` follows the entry (`prev_index`, `prev_term`). It is None in a heartbeat."""
 
     __slots__ = ("block", "commit", "prev_index", "prev_term", "round")
     FIELDS = ("sender", "to", "term", "prev_index", "prev_term", "commit", "round", "block")
@@ -139,9 +139,9 @@ class AppendEntries(Message):
 
 
 class AppendReply(Message):
-    """Accepted: the log equals the leader's up to `match`.  Refused: it does not hold the entry
-    `match` (the request's `prev_index`) in that term; (`hint_index`, `hint_term`) is its last
-    entry up to there whose term is not above the request's `prev_term` (§5.3, end)."""
+    """On success, the follower's log matches the leader's up to `match`. If `refused`, the
+    consistency check failed at `match`, the request's `prev_index`. The hint is then the follower's
+    last entry up to there with a term of at most `prev_term` (end of §5.3)."""
 
     __slots__ = ("hint_index", "hint_term", "match", "refused", "round")
     FIELDS = ("sender", "to", "term", "match", "round", "refused", "hint_index", "hint_term")
@@ -175,7 +175,7 @@ class AppendReply(Message):
 
 
 class InstallSnapshot(SnapshotChunk):
-    """The entry at `index` is of `index_term`."""
+    """`index` and `index_term` are lastIncludedIndex and lastIncludedTerm."""
 
     __slots__ = ("index_term", "round")
     FIELDS = (
@@ -227,8 +227,8 @@ class InstallSnapshot(SnapshotChunk):
 
 
 class SnapshotReply(Message):
-    """The follower holds the first `offset` bytes of the snapshot at `index`, and wants the rest;
-    `installed`: it needs none of it (any more), its log matches the leader's up to `index`."""
+    """The follower has the first `offset` bytes of the snapshot at `index`. If `installed`, it
+    needs no more: its log matches the leader's up to `index`."""
 
     __slots__ = ("index", "installed", "offset", "round")
     FIELDS = ("sender", "to", "term", "index", "offset", "installed", "round")
@@ -258,10 +258,8 @@ class SnapshotReply(Message):
 
 
 class Quiesce(Message):
-    """All members hold and have committed everything up to `index`; the timers may rest until there
-    is something to do.  (For processes with very many groups; see
-    `ringleader.consensus.raft.groups`.)
-    """
+    """All members have committed the log up to `index`, so timers may stop until there is work. See
+    `ringleader.consensus.raft.groups`."""
 
     __slots__ = ("index",)
     FIELDS = ("sender", "to", "term", "index")
@@ -288,7 +286,7 @@ def append_entries(
     round: int,
     block: Block | None,
 ) -> AppendEntries:
-    """`AppendEntries(...)`, made without the cost of a Python call when compiled."""
+    """Build an `AppendEntries`. Compiled, this is a C call."""
     message = AppendEntries.__new__(AppendEntries)
     message.sender = sender
     message.to = to
@@ -302,7 +300,7 @@ def append_entries(
 
 
 def accepted(sender: NodeId, to: NodeId, term: int, match: int, round: int) -> AppendReply:
-    """`AppendReply(...)` of a request that was accepted; see `append_entries`."""
+    """Build a successful `AppendReply`. Compiled, this is a C call."""
     message = AppendReply.__new__(AppendReply)
     message.sender = sender
     message.to = to

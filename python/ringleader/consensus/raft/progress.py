@@ -1,10 +1,9 @@
-"""What a leader knows of one other member, and how it sends to it.
+"""The leader's replication state for one other member.
 
-probe       the leader does not know where the logs agree: one message at a time, until it is
-            accepted (§5.3: nextIndex is decremented after a refusal)
-replicate   the logs agree: messages follow one another without waiting, as many as the window has
-            room for
-snapshot    the entries it needs are compacted: it is being sent a snapshot instead (§7)
+probe       The point where the logs match is unknown. Send one message at a time, and decrement
+            nextIndex after each refusal (§5.3).
+replicate   The logs match. Pipeline messages up to the flow-control window.
+snapshot    The member needs compacted entries. Send it a snapshot (§7).
 
 probe ──accepted──► replicate ──refused──► probe ──entry compacted──► snapshot ──installed──►
 replicate
@@ -27,25 +26,23 @@ STATES = ("probe", "replicate", "snapshot")
 
 
 class Progress(CoreProgress):
-    """One member as its leader sees it: what `CoreProgress` has, and
+    """One member as its leader sees it. Extends `CoreProgress`.
 
-    match       its log equals the leader's up to here.  Advanced by accepted replies of this term
-                only.
-    next        probe: the entry whose predecessor is being tried; what lies between match and next
-                is in flight, and the window bounds it.
+    match       matchIndex. Only successful replies of this term advance it.
+    next        nextIndex. A probe tests the entry before it. Entries between match and next are in
+                flight, bounded by the window.
     state       see above.
-    paused      probe: a message is under way; released by its reply, or by the next heartbeat.
+    paused      a probe is in flight. Its reply, or the next heartbeat, allows another.
     witness     it gets entries without payloads.
     full        it is a voter that stores payloads, so it can lead.
     in_step     it stores what the leader appends within an election timeout; see `keep_step`.
-    goal        what it has to store next to stay in step (of one that was removed: to know that):
-                the leader's last index ...
-    goal_round  ... and to answer: the leader's round, when the goal was set.
-    late        ticks since then, as the leader counts them by its heartbeats.
-    snapshot    the one being sent, held so that it stays readable while newer ones are taken.
-    catch_up    from then on, until the log need not stay for it: see `CatchUp`.
-    offset      bytes of it that the member has acknowledged, in answer to round `offset_round`.
-    sent        bytes of it that were sent.  Invariant: offset <= sent.
+    goal        the index it must store to stay in step, or to learn of its removal.
+    goal_round  the round it must answer to stay in step.
+    late        ticks since the goal was set, counted at heartbeats.
+    snapshot    the snapshot being sent. This reference keeps it readable.
+    catch_up    retains the log after that snapshot; see `CatchUp`.
+    offset      snapshot bytes acknowledged, as of round `offset_round`.
+    sent        snapshot bytes sent. Invariant: offset <= sent.
     stalled     ticks since `offset` moved.
     """
 
@@ -104,7 +101,7 @@ class Progress(CoreProgress):
         self.offset_round = 0
 
     def acknowledged(self, match: int) -> bool:
-        """Take note of an accepted message; whether `match` moved."""
+        """Record a successful reply. Return whether `match` advanced."""
         if match <= self.match:
             return False
         self.match = match
@@ -113,11 +110,11 @@ class Progress(CoreProgress):
         return True
 
     def keep_step(self, last: int, round: int, ticks: int, patience: int) -> None:
-        """`ticks` have passed; the leader's log ends at `last`, and `round` is about to begin.
+        """Update `in_step` after `ticks`. The log ends at `last`, and `round` is about to start.
 
-        As a new server catches up (D§4.2.1), in rounds: each ends when the member has stored what
-        the log held when it began.  A member whose last round took less than `patience` is in step;
-        one that does not end its round in this time no longer is.
+        Progress is measured in catch-up rounds (D§4.2.1). Each ends when the member has stored all
+        entries that existed at its start. The member is in step while its rounds take less than
+        `patience`.
         """
         if self.match >= self.goal and self.round >= self.goal_round:
             self.in_step = self.late < patience

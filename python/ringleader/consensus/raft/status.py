@@ -1,4 +1,4 @@
-"""What an operator wants to see of a Raft node: values, not views."""
+"""Immutable status of a Raft node, for monitoring."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from ringleader.consensus.status import CorePeerStatus, CoreStatus
 
 @dataclass(frozen=True, slots=True)
 class PeerStatus(CorePeerStatus):
-    """One other member, as the leader sees it.  `lag` is in entries; `active`: heard lately;
-    `in_step`: stores what the leader appends within an election timeout."""
+    """The leader's view of a member. `lag` is in entries. `active` means that it replied recently,
+    `in_step` that it stores new entries within an election timeout."""
 
     state: str
     paused: bool
@@ -22,7 +22,7 @@ class PeerStatus(CorePeerStatus):
 
 @dataclass(frozen=True, slots=True)
 class Status(CoreStatus):
-    """One node.  `peers` is empty but on the leader."""
+    """One node. `peers` is empty except on the leader."""
 
     vote: NodeId | None
     membership_index: int

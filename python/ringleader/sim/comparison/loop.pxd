@@ -1,4 +1,4 @@
-# The types under which loop.py is compiled.
+# C types for loop.py.
 cimport cython
 
 from ringleader.consensus.core cimport CoreBase

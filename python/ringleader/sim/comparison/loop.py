@@ -1,11 +1,10 @@
-"""A group in one process and one thread, with nothing around the cores: what a core costs by
-itself.
+"""A group in one thread with no I/O, to measure the cost of the cores alone.
 
-A loop takes each `Ready`; the core's own log is the storage, and a message is handed over as it
-is.  The state machine counts what it sees and sums it up as a CRC32C.
+A loop handles each `Ready`. The core's log is the only storage, and messages are not encoded. The
+state machine counts the commands and computes their CRC32C.
 
-The module is compiled like the cores, so that their time is measured and not the interpreter's;
-the loops around libraft and etcd's raft are compiled, too (bench/peer_*).
+The module is compiled, so that the interpreter's time is not measured. The loops around libraft and
+etcd's raft are compiled too (bench/peer_*).
 """
 
 from __future__ import annotations
@@ -23,17 +22,17 @@ from ringleader.hashing import crc32c
 from ringleader.sim.comparison.algorithms import Algorithm
 
 PAYLOAD_BYTES = 64
-#: A turn of a contestant takes about so long.
+#: Target length of one contestant's turn.
 TURN_NS = 30_000_000
 
 
 def payloads(count: int) -> list[bytes]:
-    """What every contestant proposes: the number, eight times."""
+    """The commands to propose. Each is its sequence number, repeated eight times."""
     return [number.to_bytes(8, "little") * (PAYLOAD_BYTES // 8) for number in range(count)]
 
 
 class Machine:
-    """What all state machines here have in common: their sum, and no state."""
+    """Base of the state machines here. It keeps only a count and a checksum."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -50,7 +49,7 @@ class Machine:
 
 
 class Columns(Machine):
-    """Looks at all payloads of a batch at once, where they lie in the log."""
+    """Reads all payloads of a batch at once, in place."""
 
     def apply(self, entries: Entries) -> Sequence[Any]:
         count = len(entries)
@@ -60,7 +59,7 @@ class Columns(Machine):
 
 
 class Commands(Machine):
-    """Takes each command as a `bytes` object of its own."""
+    """Takes each command as a separate `bytes` object."""
 
     def apply(self, entries: Entries) -> Sequence[Any]:
         commands = entries.commands()
@@ -70,8 +69,8 @@ class Commands(Machine):
 
 
 class LoopGroup:
-    """Has a leader; `propose()` returns when every node has applied the commands (with
-    eager_commit=False: when the leader has, and the others after `settle()`)."""
+    """A group with an elected leader. `propose()` returns when every node has applied the commands.
+    With eager_commit=False, followers apply them after `settle()`."""
 
     def __init__(
         self,
@@ -116,12 +115,12 @@ class LoopGroup:
         self.work()
 
     def settle(self) -> None:
-        """A heartbeat: every node hears of the last commit."""
+        """Send a heartbeat, so that every node learns the commit index."""
         self.leader.tick(self.leader.config.heartbeat_ticks)
         self.work()
 
     def forget(self) -> None:
-        """Empties all logs, as a snapshot does."""
+        """Compact all logs, as a snapshot does."""
         for core in self.cores:
             index = core.last_applied
             membership = core.membership_at(index)
@@ -129,8 +128,7 @@ class LoopGroup:
 
 
 class Lap:
-    """`count` proposals in batches, on a group that has applied some before.  The group may be any
-    with the methods of `LoopGroup`."""
+    """`count` proposals in batches, on a warm group with the methods of `LoopGroup`."""
 
     def __init__(self, group: Any, batch: int, count: int) -> None:
         commands = payloads(count)
@@ -153,7 +151,7 @@ class Lap:
         self.group.settle()
 
     def seen(self) -> tuple[int, int]:
-        """(entries, checksum) as every node has seen them."""
+        """Return (entries, checksum), which must be the same on every node."""
         sums = {(machine.count, machine.crc) for machine in self.group.machines}
         assert len(sums) == 1, f"the nodes differ: {sums}"
         return sums.pop()
@@ -168,10 +166,9 @@ def race(
     turn_ns: int = TURN_NS,
     clock_ns: Callable[[], int] = perf_counter_ns,
 ) -> list[list[float]]:
-    """Nanoseconds a proposal took, round by round, for each of the contestants.
+    """Return each contestant's nanoseconds per proposal, for each round.
 
-    They take turns in every round, each time another one first, so that what is divided round by
-    round holds on a machine that is never quiet.
+    The contestants take turns in rotating order, so per-round ratios hold on a noisy machine.
     """
     count = batch * max(1, 1000 // batch)
     wanted = (count, crc32c(b"".join(payloads(count))))

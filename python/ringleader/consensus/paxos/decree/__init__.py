@@ -1,39 +1,38 @@
-"""Single-decree Paxos, without input or output: some processes choose one value.
+"""Single-decree Paxos without I/O: a set of processes chooses one value.
 
 Source: Lamport, "Paxos Made Simple" (2001), cited as §n; quorums as in Howard, Malkhi and
 Spiegelman, "Flexible Paxos" (2016).
 
-What it guarantees (§2.1):
+Guarantees (§2.1):
 
     Validity    only a value that has been proposed may be chosen
     Agreement   only a single value is chosen
     Learning    a process never learns that a value has been chosen unless it actually has been
 
-How it works (§2.2, §2.3).  Three roles, which a process may have all at once:
+There are three roles (§2.2, §2.3). One process may play all of them:
 
     proposer    DecreePrepare(b)        phase 1: promise ballot b, tell what you accepted
     acceptor    DecreePromise(b, ...)       durable before it is sent
-    proposer    DecreeAccept(b, v)      phase 2: v is what was accepted in the highest ballot that
-                                        an election quorum tells of, or else its own value
-    acceptor    DecreeAccepted(b, v)        unless it has promised more; durable before it is sent
+    proposer    DecreeAccept(b, v)      phase 2: v is the highest-numbered proposal that
+                                        an election quorum reports, or else its own value
+    acceptor    DecreeAccepted(b, v)        unless it promised higher; durable before it is sent
     learner                             v is chosen once a replication quorum accepted it in b
     acceptor    DecreeNack(b, promised) refuses either, because of a higher promise
     learner     DecreeAsk               what have you accepted?
 
-Each role takes a message by `step()`, gives what is to be made durable and then sent, and leaves
-the messages of other roles alone: a process gives what it receives to all that it has, messages
-from itself among them.  One group decides once; who decides often has a group for each decision,
-and says beside each message which it is about, or takes Multi-Paxos.
+Each role's `step()` takes a message and returns state to persist and messages to send afterwards.
+Roles ignore messages for other roles, so pass every message to all local roles, including those
+that a process sends to itself. To choose several values, run several instances and tag each message
+with its instance, or use Multi-Paxos.
 
     step = acceptor.step(message)
     if step.state is not None:
         disk.write(step.state.to_bytes())       # and wait for it
-    for answer in step.saved():                 # "it is durable": only now are there messages
+    for answer in step.saved():                 # messages exist only once it is durable
         send(answer)
 
-No clock, no randomness (an injected seed), no thread, no socket.  `messages`, `state` and
-`roles` are plain Python; their .pxd files give them C types when the package is built, and
-RINGLEADER_PURE=1 runs them as they stand.
+The roles have no clock, thread or socket, and their randomness comes from a seed. The files are
+plain Python. The build adds the C types of their .pxd files; RINGLEADER_PURE=1 runs the source.
 """
 
 from ringleader.consensus.paxos.decree import messages, roles, state

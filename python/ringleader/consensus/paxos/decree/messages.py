@@ -1,5 +1,5 @@
 # cython: auto_pickle=False
-"""What the roles of a single decree say to each other; the package's text says how it works."""
+"""The messages of single-decree Paxos. The package docstring explains the protocol."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _VALUE_BYTES_MAX = PAYLOAD_BYTES_MAX
 
 
 class DecreeMessage(MessageBase):
-    """What every message has besides: the ballot that it is about."""
+    """A message about one ballot."""
 
     __slots__ = ("ballot",)
 
@@ -31,7 +31,7 @@ class DecreeMessage(MessageBase):
         self.ballot = ballot
 
     def problem(self) -> str | None:
-        """Why no honest sender can have sent this, or None."""
+        """Why this message is malformed, or None."""
         if not _OWNER < self.ballot <= _BALLOT_MAX:
             return "impossible ballot"
         return None
@@ -44,8 +44,8 @@ class DecreePrepare(DecreeMessage):
 
 
 class DecreePromise(DecreeMessage):
-    """§2.2, phase 1(b): the sender accepts nothing below `ballot` any more; the highest-numbered
-    proposal that it has accepted is `value` in ballot `accepted` (0, None: none)."""
+    """§2.2, phase 1(b): the sender will accept nothing below `ballot`. Its highest-numbered
+    accepted proposal is `value` in ballot `accepted`, or None and 0."""
 
     __slots__ = ("accepted", "value")
     FIELDS = ("sender", "to", "ballot", "accepted", "value")
@@ -65,7 +65,7 @@ class DecreePromise(DecreeMessage):
         self.value = value
 
     def problem(self) -> str | None:
-        # It is given before anything is accepted in its own ballot.
+        # A promise precedes any acceptance in its own ballot.
         if self.accepted != 0 and not _OWNER < self.accepted < self.ballot:
             return "impossible ballot"
         if self.accepted == 0:
@@ -77,7 +77,7 @@ class DecreePromise(DecreeMessage):
 
 
 class DecreeProposal(DecreeMessage):
-    """What both messages of phase 2 are about: the proposal `value` numbered `ballot`."""
+    """Base of both phase-2 messages: the proposal `value` numbered `ballot`."""
 
     __slots__ = ("value",)
     FIELDS = ("sender", "to", "ballot", "value")
@@ -142,7 +142,7 @@ def is_value(value: object) -> bool:
 
 
 def new_prepare(sender: NodeId, to: NodeId, ballot: int) -> DecreePrepare:
-    """`DecreePrepare(...)`, made without the cost of a Python call when compiled."""
+    """Build a `DecreePrepare`. Compiled, this is a C call."""
     message = DecreePrepare.__new__(DecreePrepare)
     message.sender = sender
     message.to = to

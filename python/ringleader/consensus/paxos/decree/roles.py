@@ -1,4 +1,4 @@
-"""The roles of a single decree, and who has which; the package's text says how it works."""
+"""Acceptor, learner and proposer of a single decree. The package docstring explains them."""
 
 from __future__ import annotations
 
@@ -50,8 +50,7 @@ _OWNER = (1 << NUMBER_BITS) - 1
 _OWNER_BITS = NUMBER_BITS
 _BALLOT_MAX = (ROUND_MAX + 1 << NUMBER_BITS) - 1
 _VALUE_BYTES_MAX = PAYLOAD_BYTES_MAX
-#: How many rounds beyond those that a process knows a stranger's may lie: one wild ballot must not
-#: use them all up.
+#: How many rounds a ballot may jump ahead. One corrupt ballot must not use up all rounds.
 ROUND_JUMP_MAX = 2**20
 _JUMP_MAX = ROUND_JUMP_MAX
 TICKS_MAX = 2**31
@@ -68,24 +67,24 @@ _NOTHING = AcceptorState()
 _NO_BALLOT = ProposerState()
 
 
-# --- who takes part ------------------------------------------------------------------------------
+# --- participants --------------------------------------------------------------------------------
 
 
 class Group:
-    """Who takes part in one decision; the same on every process.
+    """The participants of one decision. Must be the same on every process.
 
     Args:
-        acceptors: their ids, for majorities; or a quorum system over them.  `owned_ballots` may be
-            waived in it: two election quorums need not meet here.
+        acceptors: their ids, for majority quorums, or a quorum system over them. It may use
+            `owned_ballots`: election quorums need not intersect here.
         proposers: the acceptors, unless given.
-        learners: who hears of every acceptance; the acceptors, unless given.  A proposer hears of
-            its own.
+        learners: the nodes told of every acceptance; by default the acceptors. A proposer is told
+            when its own proposals are accepted.
 
-    Roles take a group or what makes one; making one proves and looks up more than one decision
-    costs, so who decides often makes it once.
+    Building a group costs more than one decision. To decide often, build it once and pass it to the
+    roles instead of the acceptors.
 
     Raises:
-        MembershipError: an id cannot be one; two proposers would use the same ballots.
+        MembershipError: an id is invalid, or two proposers would use the same ballots.
         QuorumError: no acceptors, too many, or one twice.
     """
 
@@ -128,17 +127,17 @@ class Group:
             node: (*self.learners, *((node,) if node not in self.learners else ()))
             for node in self.proposers
         }
-        # How many acceptors make a quorum, whoever they are; 0: the system has to be asked.
+        # The quorum size, if any acceptors will do. If 0, ask the quorum system.
         election, replication = self.quorum.election, self.quorum.replication
         self._election_count = election.count if election.parts == voters else 0
         self._replication_count = replication.count if replication.parts == voters else 0
 
     def owner(self, ballot: int) -> NodeId | None:
-        """The proposer whose ballot this is."""
+        """The proposer that owns `ballot`."""
         return self._numbers.get(ballot & _OWNER)
 
     def can_prepare(self, acceptors: set[NodeId]) -> bool:
-        """Whether promises of these acceptors are a quorum of phase 1."""
+        """Whether `acceptors` are a phase-1 quorum."""
         if self._election_count > 0:
             return len(acceptors) >= self._election_count
         return self.quorum.can_elect(acceptors)
@@ -153,7 +152,7 @@ def group_of(group: Group | Iterable[NodeId] | QuorumSystem) -> Group:
 
 def checked_ticks(name: str, ticks: object) -> int:
     if isinstance(ticks, bool) or not isinstance(ticks, int) or not 1 <= ticks <= TICKS_MAX:
-        raise SettingError(f"{name}={ticks!r} is no integer in 1 ... 2**31")
+        raise SettingError(f"{name}={ticks!r} is not an integer in 1 ... 2**31")
     return ticks
 
 
@@ -171,14 +170,14 @@ class Acceptor:
     Args:
         id: an acceptor of `group`.
         group: a `Group`, or its acceptors, or a quorum system over them.
-        state: what was last durable; None only if this id never stepped before in this group.
+        state: the last durable state. Pass None only on this id's first start in the group.
 
     Attributes:
-        state: promise and acceptance, durable or about to be.  Neither ever goes back.
+        state: promise and acceptance, durable or about to be. Neither ballot ever decreases.
         rejected: reason -> count of messages that were refused and changed nothing.
 
     Raises:
-        MembershipError: `id` is no acceptor of the group.
+        MembershipError: `id` is not an acceptor of the group.
     """
 
     __slots__ = ("_durable", "group", "id", "rejected", "state")
@@ -193,17 +192,17 @@ class Acceptor:
         self.id = id
         self.group = group_of(group)
         if id not in self.group._acceptors:
-            raise MembershipError(f"{id!r} is no acceptor of {self.group!r}")
+            raise MembershipError(f"{id!r} is not an acceptor of {self.group!r}")
         self.state = state if state is not None else _NOTHING
         self._durable = self.state
         self.rejected: dict[str, int] = {}
 
     def step(self, message: DecreeMessage) -> Step:
-        """Take in a message: what to make durable, then to send.  One that is impossible is counted
-        in `rejected` and changes nothing.
+        """Process a message, and return what to persist and then send. An invalid message is
+        counted in `rejected` and changes nothing.
 
         Raises:
-            MisuseError: it is no message at all.
+            MisuseError: the argument is not a message.
         """
         if isinstance(message, DecreePrepare):
             return self._on_prepare(message)
@@ -229,7 +228,7 @@ class Acceptor:
         elif message.ballot < state.promised:
             return self._refuse(message)
         elif message.ballot == state.accepted:
-            return self._step(())  # repeated by the network: phase 1 is over
+            return self._step(())  # a duplicate: phase 1 is over
         return self._step(
             (new_promise(self.id, message.sender, message.ballot, state.accepted, state.value),)
         )
@@ -309,7 +308,7 @@ class Acceptor:
 
     def _saved(self, state: AcceptorState) -> None:
         if state.promised > self._durable.promised or state.accepted > self._durable.accepted:
-            # The very object, so that a step tells by identity whether all is durable.
+            # Keep the same object: `_step` compares by identity.
             self._durable = state
 
     def __repr__(self) -> str:
@@ -322,22 +321,22 @@ class Acceptor:
 class Learner:
     """§2.3: learns that a proposal "has been accepted by a majority of acceptors".
 
-    It has nothing to make durable: one that restarts, or comes late, asks.  §2.3: if the answers do
-    not tell, "it can have a proposer issue a proposal".
+    A learner has no durable state. After a restart or a late start, call `ask()`. If the answers
+    are inconclusive, "it can have a proposer issue a proposal" (§2.3).
 
     Args:
         id: a member of `group`.
         group: as for `Acceptor`.
-        retry_ticks: after so many ticks it asks again.
+        retry_ticks: interval between requests.
 
     Attributes:
         chosen: the value, once it is known to be chosen; None before.
-        ballot: the ballot that it was learnt to be chosen in; 0 before.
+        ballot: the ballot in which it was seen to be chosen; 0 before.
         rejected: reason -> count of messages that were refused and changed nothing.
 
     Raises:
-        MembershipError: `id` is no member of the group.
-        SettingError: `retry_ticks` cannot be used.
+        MembershipError: `id` is not a member of the group.
+        SettingError: `retry_ticks` is invalid.
     """
 
     __slots__ = (
@@ -362,7 +361,7 @@ class Learner:
         self.id = id
         self.group = group_of(group)
         if id not in self.group._members:
-            raise MembershipError(f"{id!r} is no member of {self.group!r}")
+            raise MembershipError(f"{id!r} is not a member of {self.group!r}")
         self._retry_ticks = checked_ticks("retry_ticks", retry_ticks)
         # The last acceptance of each acceptor.
         self._accepted: dict[NodeId, DecreeAccepted] = {}
@@ -373,10 +372,10 @@ class Learner:
         self.rejected: dict[str, int] = {}
 
     def step(self, message: DecreeMessage) -> Step:
-        """Take in a message; see `Acceptor.step`.
+        """Process a message; see `Acceptor.step`.
 
         Raises:
-            MisuseError: it is no message at all.
+            MisuseError: the argument is not a message.
         """
         if isinstance(message, DecreeAccepted):
             self._on_accepted(message)
@@ -385,7 +384,7 @@ class Learner:
         return new_step(None, None, ())
 
     def ask(self) -> Step:
-        """Ask all acceptors, now and again, until the choice is known: for who comes late."""
+        """Ask all acceptors, and repeat until the chosen value is known."""
         if self.chosen is not None:
             return new_step(None, None, ())
         self._asked = True
@@ -395,10 +394,10 @@ class Learner:
         )
 
     def tick(self, ticks: int = 1) -> Step:
-        """Time passes.
+        """Advance the clock, and ask again if due.
 
         Raises:
-            SettingError: `ticks` is no positive int.
+            SettingError: `ticks` is not a positive int.
         """
         ticks = checked_ticks("ticks", ticks)
         if self._asked and self.chosen is None:
@@ -416,7 +415,7 @@ class Learner:
             return
         known = self._accepted.get(message.sender)
         if known is not None and message.ballot <= known.ballot:
-            return  # it came late, or twice
+            return  # delayed or duplicate
         self._accepted[message.sender] = message
         if self._is_chosen(message):
             self.ballot = message.ballot
@@ -424,7 +423,7 @@ class Learner:
 
     def _is_chosen(self, message: DecreeAccepted) -> bool:
         """§2.1: "a value is chosen when a single proposal with that value has been accepted by a
-        majority": acceptances of one ballot count together, never those of one value."""
+        majority": count acceptances by ballot, never by value."""
         ballot = message.ballot
         count = 0
         for known in self._accepted.values():
@@ -463,32 +462,31 @@ class Learner:
 
 
 class Proposer:
-    """§2.2, phases 1(a) and 2(a), until it learns what was chosen: its value, or another.
+    """§2.2, phases 1(a) and 2(a). Runs until it learns the chosen value, its own or another.
 
-    Two that outbid each other could go on for ever (§2.4).  So who is refused waits, up to
-    `backoff_ticks`, up to twice as long after the next refusal, and so on, before it begins a
-    higher ballot: some day one has the time for both phases.
+    Dueling proposers could preempt each other forever (§2.4). So a refused proposer backs off for a
+    random time of up to `backoff_ticks`, doubling with each refusal. Eventually one proposer has
+    time for both phases.
 
     Args:
         id: a proposer of `group`.
         group: as for `Acceptor`.
-        state: what was last durable; None only if this id never proposed before in this group.
-        seed: makes waiting times differ; give every life another one.
-        retry_ticks: after so many ticks it asks those that have not answered again.
-        backoff_ticks, backoff_ticks_max: bounds of its wait after the first refusal, and after
-            many.
+        state: the last durable state. Pass None only if this id never proposed in the group.
+        seed: randomizes the backoff. Use a new one at every process start.
+        retry_ticks: interval for resending to acceptors that have not answered.
+        backoff_ticks, backoff_ticks_max: initial and final upper bound of the backoff.
 
     Attributes:
-        value: what `propose` was given.
-        ballot: the last one used; 0: none.
+        value: the argument of `propose`.
+        ballot: the last ballot used, or 0.
         phase: "idle"; "prepare" and "accept" for phases 1 and 2; "wait" after a refusal; "done".
         chosen: the value, once it is known to be chosen; None before.
-        nacks: refusals that it heeded.
+        nacks: the number of refusals that made it back off.
         rejected: reason -> count of messages that were refused and changed nothing.
 
     Raises:
-        MembershipError: `id` is no proposer of the group.
-        SettingError: a number of ticks cannot be used; the state has another proposer's ballot.
+        MembershipError: `id` is not a proposer of the group.
+        SettingError: a number of ticks is invalid, or the state has another proposer's ballot.
     """
 
     __slots__ = (
@@ -531,13 +529,13 @@ class Proposer:
         self.id = id
         self.group = group_of(group)
         if id not in self.group._told:
-            raise MembershipError(f"{id!r} is no proposer of {self.group!r}")
+            raise MembershipError(f"{id!r} is not a proposer of {self.group!r}")
         self._state = state if state is not None else _NO_BALLOT
         self._durable = self._state
         self.ballot = self._state.ballot
         self._number = self.group._number_of[id]
         if self.ballot != 0 and self.ballot & _OWNER != self._number:
-            raise SettingError(f"ballot {describe(self.ballot)} is not one of {id!r}")
+            raise SettingError(f"ballot {describe(self.ballot)} does not belong to {id!r}")
         self.seed = seed
         self._retry_ticks = checked_ticks("retry_ticks", retry_ticks)
         self._backoff_ticks = checked_ticks("backoff_ticks", backoff_ticks)
@@ -547,11 +545,11 @@ class Proposer:
         self.value: bytes | None = None
         self.nacks = 0
         self._phase = _IDLE
-        # Who promised the ballot, and the highest proposal that they had accepted.
+        # The acceptors that promised, and the highest-numbered proposal they reported.
         self._promises: set[NodeId] = set()
         self._best = 0
         self._best_value: bytes | None = None
-        # What phase 2 proposes.
+        # The value for phase 2.
         self._pick: bytes | None = None
         # The highest ballot that it has heard of.
         self._seen = self.ballot
@@ -569,20 +567,19 @@ class Proposer:
 
     @property
     def state(self) -> ProposerState:
-        """Durable, or about to be."""
+        """The state that is durable, or about to be."""
         return self._state
 
     def propose(self, value: bytes) -> Step:
-        """Begin phase 1 of a proposal.  What comes of it, `chosen` will say: this value, or another
-        one that was there before.
+        """Start phase 1. `chosen` will eventually hold this value, or a competing one.
 
         Raises:
             SettingTypeError: the value is not bytes.
             LimitError: it is longer than `limits.PAYLOAD_BYTES_MAX`, or there is no ballot left.
-            MisuseError: this proposer is at it already.
+            MisuseError: a proposal is already in progress.
         """
         if type(value) is not bytes:
-            raise SettingTypeError(f"a value is bytes, not {type(value).__name__}")
+            raise SettingTypeError(f"a value must be bytes, not {type(value).__name__}")
         if len(value) > _VALUE_BYTES_MAX:
             raise LimitError(f"a value of {len(value):,} bytes; at most {_VALUE_BYTES_MAX:,}")
         if self._phase == _DONE:
@@ -594,10 +591,10 @@ class Proposer:
         return step
 
     def tick(self, ticks: int = 1) -> Step:
-        """Time passes: repeats what was not answered, begins anew after a refusal.
+        """Advance the clock. Resend unanswered requests, or start a new ballot after a backoff.
 
         Raises:
-            SettingError: `ticks` is no positive int.
+            SettingError: `ticks` is not a positive int.
             LimitError: there is no ballot left.
         """
         ticks = checked_ticks("ticks", ticks)
@@ -614,10 +611,10 @@ class Proposer:
         return self._accept()
 
     def step(self, message: DecreeMessage) -> Step:
-        """Take in a message; see `Acceptor.step`.
+        """Process a message; see `Acceptor.step`.
 
         Raises:
-            MisuseError: it is no message at all.
+            MisuseError: the argument is not a message.
         """
         if isinstance(message, DecreePromise):
             return self._on_promise(message)
@@ -673,7 +670,7 @@ class Proposer:
             self._reject(problem)
             return self._step(())
         if self._phase != _PREPARE or message.ballot != self.ballot:
-            return self._step(())  # it came late
+            return self._step(())  # stale
         if message.sender in self._promises:
             return self._step(())
         self._promises.add(message.sender)
@@ -696,7 +693,7 @@ class Proposer:
 
     def _accept(self) -> Step:
         """§2.2, phase 2(a): it "sends an accept request to each of those acceptors for a proposal
-        numbered n with a value v"; here to all, which it need not be "the same set"."""
+        numbered n with a value v". It need not be "the same set", so this sends to all."""
         known = self._learner._accepted
         messages = []
         for acceptor in self.group.acceptors:
@@ -731,15 +728,15 @@ class Proposer:
         self._due = 1 + self._draw() % span
 
     def _draw(self) -> int:
-        """Lehmer's generator (Park and Miller 1988): 31 bits, with no state but the last number."""
+        """Return 31 random bits from Lehmer's generator (Park and Miller 1988)."""
         if self._random == 0:
-            # The id too: proposers that were given the same seed must not duel in step.
+            # Mix in the id, so that proposers with the same seed do not duel in lockstep.
             mixed = hashing.crc32c(f"{self.id!r} {self.seed} {self.ballot}".encode())
             self._random = mixed % (_RANDOM_MODULUS - 1) + 1
         self._random = self._random * 48271 % _RANDOM_MODULUS
         return self._random
 
-    # --- what both phases need -------------------------------------------------------------------
+    # --- shared by both phases -------------------------------------------------------------------
 
     def _objection(self, message: DecreeMessage) -> str | None:
         if message.to != self.id:

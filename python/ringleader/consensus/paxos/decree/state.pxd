@@ -1,4 +1,4 @@
-# The types under which state.py is compiled.
+# C types for state.py.
 cimport cython
 from libc.stdint cimport int64_t
 

@@ -1,4 +1,4 @@
-"""What the roles of a single decree must never forget, and what they may say once it is durable."""
+"""Durable state of the single-decree roles, and `Step`, which holds messages until it is saved."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ringleader.kernels import hashing
 _OWNER = (1 << NUMBER_BITS) - 1
 _BALLOT_MAX = (ROUND_MAX + 1 << NUMBER_BITS) - 1
 
-_ACCEPTOR = struct.Struct("<4sQQQ")  # magic, promised, accepted, bytes of the value and 1, or 0
+_ACCEPTOR = struct.Struct("<4sQQQ")  # magic, promised, accepted, len(value) + 1 or 0 for None
 _PROPOSER = struct.Struct("<4sQ")  # magic, ballot
 _CRC = struct.Struct("<I")
 _ACCEPTOR_MAGIC = b"RDA1"
@@ -22,7 +22,7 @@ _PROPOSER_MAGIC = b"RDP1"
 
 
 class AcceptorState:
-    """All that an acceptor must never forget (§2.5).  Immutable.
+    """An acceptor's stable storage (§2.5). Immutable.
 
     Attributes:
         promised: it accepts nothing below this ballot (0: it has promised nothing).
@@ -39,40 +39,37 @@ class AcceptorState:
     def __init__(self, promised: int = 0, accepted: int = 0, value: bytes | None = None) -> None:
         for ballot in (promised, accepted):
             if ballot != 0 and not _OWNER < ballot <= _BALLOT_MAX:
-                raise SettingError(f"{ballot} is no ballot")
+                raise SettingError(f"{ballot} is not a ballot")
         if accepted > promised:
             raise SettingError(
                 f"accepted in ballot {describe(accepted)}, above the promise {describe(promised)}"
             )
         if (accepted == 0) != (value is None) or not (value is None or is_value(value)):
-            raise SettingError("a value stands with the ballot in which it was accepted, as bytes")
+            raise SettingError("value must be bytes if accepted is set, and None otherwise")
         self.promised = promised
         self.accepted = accepted
         self.value = value
 
     def to_bytes(self) -> bytes:
-        """32 bytes and the value."""
+        """Encode the state: 32 bytes plus the value."""
         length = 0 if self.value is None else len(self.value) + 1
         head = _ACCEPTOR.pack(_ACCEPTOR_MAGIC, self.promised, self.accepted, length)
         return _sealed(head + (self.value or b""))
 
     @classmethod
     def from_bytes(cls, data: bytes) -> AcceptorState:
-        """
-        Raises:
-            FormatError: these are not the bytes of a state.
-        """
+        """Decode a state. Raise `FormatError` if the bytes are invalid."""
         body = _unsealed(data, _ACCEPTOR_MAGIC, _ACCEPTOR.size)
         _, promised, accepted, length = _ACCEPTOR.unpack_from(body)
         value = body[_ACCEPTOR.size :] if length else None
         if len(value or b"") != max(length - 1, 0) or (not length and len(body) > _ACCEPTOR.size):
-            raise FormatError("an acceptor's state of another length than it says")
+            raise FormatError("an acceptor's state has the wrong length")
         if max(promised, accepted) > _BALLOT_MAX:
-            raise FormatError("an acceptor's state with an impossible ballot")
+            raise FormatError("an acceptor's state has an impossible ballot")
         try:
             return cls(promised, accepted, value)
         except SettingError as error:
-            raise FormatError(f"an acceptor's state that cannot be: {error}") from error
+            raise FormatError(f"an acceptor's state is invalid: {error}") from error
 
     def _identity(self) -> tuple[int, int, bytes | None]:
         return self.promised, self.accepted, self.value
@@ -94,36 +91,33 @@ class AcceptorState:
 
 
 class ProposerState:
-    """All that a proposer must never forget: the last ballot that it has used.  Immutable.
+    """A proposer's stable storage: the last ballot that it used. Immutable.
 
     §2.5: "Each proposer remembers (in stable storage) the highest-numbered proposal it has tried to
     issue, and begins phase 1 with a higher proposal number than any it has already used."
 
     Raises:
-        SettingError: this is no ballot.
+        SettingError: the ballot is invalid.
     """
 
     __slots__ = ("ballot",)
 
     def __init__(self, ballot: int = 0) -> None:
         if ballot != 0 and not _OWNER < ballot <= _BALLOT_MAX:
-            raise SettingError(f"{ballot} is no ballot")
+            raise SettingError(f"{ballot} is not a ballot")
         self.ballot = ballot
 
     def to_bytes(self) -> bytes:
-        """16 bytes."""
+        """Encode the state: 16 bytes."""
         return _sealed(_PROPOSER.pack(_PROPOSER_MAGIC, self.ballot))
 
     @classmethod
     def from_bytes(cls, data: bytes) -> ProposerState:
-        """
-        Raises:
-            FormatError: these are not the bytes of a state.
-        """
+        """Decode a state. Raise `FormatError` if the bytes are invalid."""
         body = _unsealed(data, _PROPOSER_MAGIC, _PROPOSER.size)
         _, ballot = _PROPOSER.unpack_from(body)
         if len(body) != _PROPOSER.size or (ballot != 0 and not _OWNER < ballot <= _BALLOT_MAX):
-            raise FormatError("a proposer's state that cannot be")
+            raise FormatError("a proposer's state is invalid")
         return cls(ballot)
 
     def __eq__(self, other: object) -> bool:
@@ -145,23 +139,23 @@ def _sealed(body: bytes) -> bytes:
 
 def _unsealed(data: bytes, magic: bytes, least: int) -> bytes:
     if not isinstance(data, bytes | bytearray | memoryview):
-        raise FormatError(f"a state is bytes, not {type(data).__name__}")
+        raise FormatError(f"a state must be bytes, not {type(data).__name__}")
     data = bytes(data)
     body = data[: -_CRC.size]
     if len(body) < least or body[: len(magic)] != magic:
-        raise FormatError(f"no state: it does not begin with {magic!r}, or is cut off")
+        raise FormatError(f"not a state: it does not begin with {magic!r}, or is cut off")
     if data[-_CRC.size :] != _CRC.pack(hashing.crc32c(body)):
-        raise FormatError("a state whose checksum does not fit")
+        raise FormatError("a state has the wrong checksum")
     return body
 
 
 class Step:
-    """What came of a message, a tick or a proposal.
+    """The result of a message, a tick or a proposal.
 
     Attributes:
-        state: what must be durable before anything is sent; None when all is.  It is handed out
-            again by each step until one that had it was `saved()`, and later ones contain earlier
-            ones: who writes for several steps at once writes the last one's.
+        state: the state to persist before sending, or None. Every step returns it until one of them
+            is `saved()`. Later states include earlier ones, so a batch of steps needs only the last
+            one written.
     """
 
     __slots__ = ("_messages", "_owner", "state")
@@ -171,8 +165,7 @@ class Step:
     _messages: tuple[DecreeMessage, ...]
 
     def saved(self) -> tuple[DecreeMessage, ...]:
-        """Say that `state`, if there is one, is durable: the messages that may be sent now.  They
-        are nowhere else to be had."""
+        """Report that `state`, if any, is durable. Only this call returns the messages to send."""
         if self.state is not None:
             self._owner._saved(self.state)
         return self._messages
@@ -192,7 +185,7 @@ def new_step(owner: Any, state: Any, messages: tuple[DecreeMessage, ...]) -> Ste
 
 
 def new_state(promised: int, accepted: int, value: bytes | None) -> AcceptorState:
-    """One that is known to be possible, made without the cost of a Python call when compiled."""
+    """Build a state without checking it. Compiled, this is a C call."""
     state = AcceptorState.__new__(AcceptorState)
     state.promised = promised
     state.accepted = accepted
