@@ -112,17 +112,17 @@ LINES_MAX = 800
 #: Files that were longer before there was a limit, and their length: they may only shrink.
 LONG: dict[str, int] = {
     "csrc/balance.c": 866,
-    "python/ringleader/consensus/core.py": 1353,
-    "python/ringleader/consensus/paxos/core.py": 1590,
-    "python/ringleader/consensus/quorum.py": 821,
-    "python/ringleader/consensus/raft/core.py": 1307,
-    "python/ringleader/consensus/raft/groups.py": 1106,
+    "python/ringleader/consensus/core.py": 1336,
+    "python/ringleader/consensus/paxos/core.py": 1577,
+    "python/ringleader/consensus/quorum.py": 812,
+    "python/ringleader/consensus/raft/core.py": 1301,
+    "python/ringleader/consensus/raft/groups.py": 1093,
     "python/ringleader/node/redis/server.py": 817,
-    "python/ringleader/placement/partitions.py": 912,
+    "python/ringleader/placement/partitions.py": 902,
     "python/ringleader/sim/cluster.py": 1111,
     "python/ringleader/sim/invariants.py": 852,
     "python/ringleader/sim/paxos_invariants.py": 975,
-    "pyx/log.pyx": 1338,
+    "pyx/log.pyx": 1337,
 }
 C_MAY_KNOW_PYTHON = re.compile(r"Python\.h|PyObject|numpy/")
 

@@ -480,7 +480,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "dissertation §10.2.1 (what that optimisation must not do)",
         (
             *_in(CORE, ("acked[self.id] = self.stable", "acked[self.id] = self._last")),
-            *_in(CORE_BASE, ("count = 1 if self.stable >= index else 0", "count = 1")),
+            *_in(CORE_BASE, ("self.commit, self.stable, False", "self.commit, self._last, False")),
         ),
     ),
     _mutant(

@@ -346,8 +346,8 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE_BASE,
             (
-                "        return count > (len(self._peers) + 1) // 2\n",
-                "        return count >= (len(self._peers) + 1) // 2\n",
+                "if count <= (len(self._peers) + 1) // 2:",
+                "if not count or count + (not rounds) <= (len(self._peers) + 1) // 2:",
             ),
         ),
         setting=_MAJORITY,
@@ -393,7 +393,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "a leader counts itself for entries that its own disk does not have yet",
         "Paxos Made Simple §2.5",
         (
-            *_in(CORE_BASE, ("count = 1 if self.stable >= index else 0", "count = 1")),
+            *_in(CORE_BASE, ("self.commit, self.stable, False", "self.commit, self._last, False")),
             *_in(CORE, ("held[self.id] = self.stable", "held[self.id] = self._last")),
         ),
         setting=_ALL,

@@ -579,26 +579,27 @@ class CoreBase:
                 self._count_rounds()
 
     def _majority_match(self) -> int:
-        """The highest index stored on a majority. A fast path for `quorum.committed`."""
-        found = self.stable if self._majority_holds(self.stable) else 0
-        for peer in self._peers:
-            if peer.match > found and self._majority_holds(peer.match):
-                found = peer.match
-        return found
-
-    def _majority_holds(self, index: int) -> bool:
-        count = 1 if self.stable >= index else 0
-        for peer in self._peers:
-            if peer.match >= index:
-                count += 1
-        return count > (len(self._peers) + 1) // 2
+        """The highest index stored on a majority, or `commit` if that is higher."""
+        return self._majority_reached(self.commit, self.stable, False)
 
     def _majority_round(self) -> int:
-        """The highest round that a majority has answered."""
-        rounds = [peer.round for peer in self._peers]
-        rounds.append(self.round)
-        rounds.sort()
-        return rounds[(len(rounds) - 1) // 2]
+        """The highest round that a majority has answered, or `round_acked` if that is higher."""
+        return self._majority_reached(self.round_acked, self.round, True)
+
+    def _majority_reached(self, found: int, own: int, rounds: bool) -> int:
+        """A fast path for `quorum.committed`. While a majority is beyond `found`, raise it to the
+        lowest value beyond it. Most replies complete no majority, and cost one pass."""
+        while True:
+            count = 1 if own > found else 0
+            lowest = own if own > found else NEVER
+            for peer in self._peers:
+                value = peer.round if rounds else peer.match
+                if value > found:
+                    count += 1
+                    lowest = min(lowest, value)
+            if count <= (len(self._peers) + 1) // 2:
+                return found
+            found = lowest
 
     def _has_room(self, peer: CoreProgress) -> bool:
         """Whether the window has room for a message. An empty window takes any size."""

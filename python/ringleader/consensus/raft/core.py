@@ -342,6 +342,8 @@ class Raft(CoreBase):
             return "impossible term"
         if isinstance(message, AppendEntries):
             return self._objection_to_entries(message)
+        if isinstance(message, AppendReply) and message.sender in self.progress:
+            return None  # a member: skip the linear search below
         if isinstance(message, InstallSnapshot):
             if self._second_leader(message):
                 return "a second leader in one term"
