@@ -65,11 +65,11 @@ cdef class CoreBase:
     cdef int64_t _gave_way
     cdef int64_t _election_ticks
     cdef bint _eager_commit
-    cdef int64_t _max_block_bytes
+    cdef object _max_block_bytes  # only passed to the log, which takes Python ints
     cdef int64_t _max_inflight_entries
     cdef int64_t _max_inflight_bytes
     cdef int64_t _max_uncommitted_bytes
-    cdef int64_t _max_apply_bytes
+    cdef object _max_apply_bytes  # likewise
     cdef int64_t _max_proposal_entries
     cdef int64_t _base
     cdef dict _tickets

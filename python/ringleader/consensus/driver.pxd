@@ -58,6 +58,7 @@ cdef class Driver:
     cpdef pump(self)
     @cython.locals(messages=list)
     cdef _handle(self, Ready ready)
+    cpdef _durable(self, Ready ready)
     @cython.locals(last=int64_t, term=int64_t)
     cdef _apply(self, entries)
     @cython.locals(
@@ -67,6 +68,7 @@ cdef class Driver:
         begin=int64_t,
         end=int64_t,
         start=int64_t,
+        term=int64_t,
     )
     cdef _settle(self, entries, results)
     cdef _settle_lost(self, int64_t term)

@@ -359,7 +359,7 @@ class Driver:
                 self.transport.send(messages)
         elif ready.early:
             self.transport.send(messages[: ready.early])
-        if ready.writes or (self._unwritten and ready.early < len(messages)):
+        if ready._writes() or (self._unwritten and ready.early < len(messages)):
             self._unwritten += 1
             self.storage.write(ready, self._durable)
         elif ready.early < len(messages):
@@ -433,12 +433,13 @@ class Driver:
                 proposal.done(Outcome("unknown"))
                 continue
             end = min(proposal.first + proposal.count - 1, last)
-            if entries.term(end) != proposal.term and not self._terms_stay:
+            term = entries.term(end)
+            if term != proposal.term and not self._terms_stay:
                 # A later leader proposed this command again, or another. The term does not tell.
                 heapq.heappop(proposals)
                 proposal.done(Outcome("unknown", leader=self.core.leader))
                 continue
-            if entries.term(end) != proposal.term:
+            if term != proposal.term:
                 # One of its entries was overwritten, but earlier ones may have taken effect.
                 # Checking `end` is enough, because terms never decrease along the log.
                 heapq.heappop(proposals)
