@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable
+from contextlib import nullcontext
 from pathlib import Path
 
 import numpy as np
@@ -13,6 +14,7 @@ from click.testing import Result
 
 from ringleader import HashRing
 from ringleader.cli.cluster import demo, demo_cluster
+from ringleader.node.cluster.local import LocalClusterError
 
 Run = Callable[..., Result]
 Refused = Callable[..., str]
@@ -68,6 +70,14 @@ def test_the_cluster_loses_a_datacenter_and_no_write(
     assert "Stopped cleanly" in text
     assert os.listdir() == ["ringleader-demo.png"]
     assert Path("ringleader-demo.png").read_bytes().startswith(b"\x89PNG")
+
+
+def test_a_lost_write_fails_the_demo(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(demo_cluster, "_clients", lambda _: nullcontext({"us": None}))
+    monkeypatch.setattr(demo_cluster, "_piped", lambda *_: ["1", None])
+    story = demo_cluster.Story([], killed=1.0, healed=9.0)
+    with pytest.raises(LocalClusterError, match="1 are lost"):
+        demo_cluster._verify(None, None, "us", story, {"a": "1", "b": "2"}, "now")
 
 
 def test_pauses_are_those_of_writes_begun_after_the_loss() -> None:

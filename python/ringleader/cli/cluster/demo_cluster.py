@@ -458,6 +458,8 @@ def _verify(
     out: Console, cluster: LocalCluster, dc: str, story: Story, sizes: dict[str, str], when: str
 ) -> None:
     """Check that every acknowledged write can be read."""
+    from ringleader.node.cluster.local import LocalClusterError
+
     wanted = {w.key: f"written in {w.dc}" for w in story.acknowledged()} | sizes
     missing = 0
     items = list(wanted.items())
@@ -468,12 +470,10 @@ def _verify(
             missing += sum(
                 value != expected for (_, expected), value in zip(some, got, strict=True)
             )
-    style = "bold green" if not missing else "bold red"
-    out.print(
-        f"{len(wanted):,} acknowledged writes looked for {when}: "
-        f"{'all are there' if not missing else f'{missing:,} ARE LOST'}.",
-        style=style,
-    )
+    looked = f"{len(wanted):,} acknowledged writes looked for {when}"
+    if missing:
+        raise LocalClusterError(f"{looked}: {missing:,} are lost")
+    out.print(f"{looked}: all are there.", style="bold green")
 
 
 # --- the picture --------------------------------------------------------------------------------
