@@ -181,7 +181,6 @@ _FAULTS = (
     "restarts",
     "restarts with writes under way",
     "restarts that lost unsynced writes",
-    "torn tails recovered",
     "durable bits flipped",
     "damaged disks refused",
     "disks lost",
