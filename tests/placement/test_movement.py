@@ -358,6 +358,14 @@ def test_due_shares() -> None:
     assert due_shares(more, Replicas({"x": 2}))["e"] == 0
 
 
+@pytest.mark.parametrize("policy", [None, Replicas(2)])
+def test_shares_that_are_summed_in_parts(monkeypatch: pytest.MonkeyPatch, policy: Any) -> None:
+    a, b = fleet("abc"), fleet("abcd")
+    arcs = tuple(b.stats(policy).arcs)
+    monkeypatch.setattr("ringleader.placement.movement._EXACT_ROWS", 7)
+    assert a.diff(b, policy).after == arcs
+
+
 def test_policies_that_cannot_be() -> None:
     a, b = fleet("abc"), fleet("ab")
     with pytest.raises(errors.TooFewNodes):

@@ -234,6 +234,15 @@ def test_few_policies_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     assert [ring.get_nodes("key", policy) for policy in policies] == rows
 
 
+def test_the_last_policy_follows_changes() -> None:
+    ring, policies = HashRing(fleet(), vnodes=8), [Replicas(2, "zone"), Replicas(3, "dc")]
+    for policy in (policies[0], *policies, *policies):
+        found = ring.get_nodes("key", policy)
+        assert found == [ring.names[at] for at in ring.lookup_replicas(["key"], policy)[0]]
+        ring.remove_node(found[0])
+        assert found[0] not in ring.get_nodes("key", policy)
+
+
 def test_equal_policies_are_one() -> None:
     one = Replicas({"eu": 2, "us": 1}, "zone")
     two = Replicas({"us": 1, "eu": 2}, "zone")
