@@ -25,7 +25,7 @@ ROOT = Path(__file__).resolve().parent.parent
 #: In the order of the tables.
 SUITES = (
     *("bulk_u64", "strings", "scalar", "replicas", "change"),
-    *("policy", "movement", "balance", "partitions", "bounded"),
+    *("policy", "movement", "balance", "growth", "partitions", "bounded"),
     *("tables", "placers", "formats"),
     *("threads", "churn", "hashing", "curve"),
     *("quorum", "log", "raft", "paxos", "groups", "decree", "sim", "wal"),

@@ -23,6 +23,7 @@ TITLES = {
     "policy": "Replicas across datacenters",
     "movement": "What moves between two rings",
     "balance": "Balanced rings",
+    "growth": "Ten times the nodes",
     "partitions": "Tables of partitions",
     "bounded": "Bounded loads",
     "tables": "Maglev, jump hash, multi-probe hashing",
