@@ -102,6 +102,7 @@ if sys.platform == "linux" and not is_checked:
     c_args += ["-ffunction-sections", "-fdata-sections"]
     link_args += ["-s", "-Wl,--gc-sections"]
     glue_args += ["-fno-function-sections", "-fno-data-sections"]
+    glue_args += ["-fno-plt"]  # one jump less in each call of the interpreter
 
 
 # --- compiling what changed ----------------------------------------------------------------------
