@@ -171,7 +171,7 @@ def test_the_rules_of_figure_2_are_where_the_core_says() -> None:
 
 def test_what_is_compared_line_by_line_is_there() -> None:
     consensus = ROOT / "python" / "ringleader" / "consensus"
-    rows = listed(consensus / "paxos" / "core.py", "Its rules beside those of")[1:]
+    rows = listed(consensus / "paxos" / "core.py", "Counterparts in")[1:]
     assert len(rows) >= 15
     for column, package in ((slice(26, 56), "raft"), (slice(56, None), "paxos")):
         known = set[str]().union(

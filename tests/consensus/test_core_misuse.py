@@ -386,8 +386,8 @@ def compactable(family: Family) -> Any:
     [
         (5, 2, None, VOTERS, "outside the applied part"),  # in the log, not applied
         (9, 2, None, VOTERS, "outside the applied part"),
-        (4, 1, None, VOTERS, "of term 2"),
-        (2, 2, None, VOTERS, "of term 1"),
+        (4, 1, None, VOTERS, "has term 2"),
+        (2, 2, None, VOTERS, "has term 1"),
         (3, 2, 5, VOTERS, "would drop entries"),
         (3, 2, 100, VOTERS, "would drop entries"),
         (3, 2, None, [], "unusable"),

@@ -860,7 +860,7 @@ def test_misuse() -> None:
     for group in (1, -1, 2**32, True, "a", 1.0):
         with pytest.raises(GroupError):
             groups.create(group, NODES)  # type: ignore[arg-type]
-    with pytest.raises(GroupError, match="of node 2"):
+    with pytest.raises(GroupError, match="belongs to node 2"):
         groups.add(2, Raft(2, NODES))
     with pytest.raises(GroupNotFound):
         groups.remove(9)
