@@ -14,7 +14,7 @@ from click.testing import Result
 
 from ringleader import HashRing
 from ringleader.cli.cluster import demo, demo_cluster
-from ringleader.node.cluster.local import LocalClusterError
+from ringleader.errors import LocalClusterError
 
 Run = Callable[..., Result]
 Refused = Callable[..., str]

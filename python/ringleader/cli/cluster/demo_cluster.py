@@ -458,7 +458,7 @@ def _verify(
     out: Console, cluster: LocalCluster, dc: str, story: Story, sizes: dict[str, str], when: str
 ) -> None:
     """Check that every acknowledged write can be read."""
-    from ringleader.node.cluster.local import LocalClusterError
+    from ringleader.errors import LocalClusterError
 
     wanted = {w.key: f"written in {w.dc}" for w in story.acknowledged()} | sizes
     missing = 0
