@@ -1,6 +1,6 @@
 /* AnchorHash (Mendelson, Vargaftik, Barabash, Lorenz, Keslassy, Orda: "AnchorHash: A Scalable
  * Consistent Hash", IEEE/ACM Transactions on Networking 2021): a fixed number of buckets, the
- * anchor, of which some are removed; any may be removed, and what comes back is the last. */
+ * anchor. Any bucket may be removed. The last one removed is the first to come back. */
 #ifndef RL_ANCHOR_H
 #define RL_ANCHOR_H
 

@@ -1,6 +1,6 @@
-/* One region of memory that grows at its end.  Small regions are the allocator's; large ones are
- * pages of their own where the system can move pages (Linux), so that growth copies nothing and
- * what was never written takes no memory.
+/* A memory region that grows at its end. Small regions come from the allocator. Large ones are
+ * mapped pages if the system can remap them (Linux), so growth copies nothing and unwritten
+ * pages take no memory.
  *
  * The owner knows how much of a region is in use; nothing here is thread-safe. */
 #ifndef RL_ARENA_H

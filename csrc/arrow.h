@@ -1,9 +1,8 @@
 /* Columns of keys in the layouts of the Arrow C Data Interface, read in place.
  * https://arrow.apache.org/docs/format/CDataInterface.html
  *
- * The interface says nothing of how long a buffer is, so the memory itself is taken on trust;
- * all that can be checked (lengths, offsets, views, indices, nulls) is checked before a key that
- * depends on it is handed out. */
+ * The interface does not give buffer lengths, so the memory itself is trusted. Lengths, offsets,
+ * views, indices and nulls are checked before a key that depends on them is returned. */
 #ifndef RL_ARROW_H
 #define RL_ARROW_H
 

@@ -1,23 +1,21 @@
-/* Points that share a circle out evenly: which ranges a node gets when it comes or grows, and who
- * gets them when it goes or shrinks.
+/* Points that divide a circle evenly as nodes join, grow, shrink and leave.
  *
- * A node's due is its weight's part of the circle.  Only the node that changes gains or loses:
+ * A node's *due* is its share of the circle by weight, and its *level* is its load over its due.
+ * Ranges move only to or from the node that changes:
  *
- * grow    It takes exactly what it lacks, at as many boundaries between two ranges as it is to
- *         have new points: each such site cuts the range before and the range after, so that a
- *         point relieves two nodes.  Sites are chosen one by one: the fullest node's larger
- *         ranges, and of these the one beside the fullest neighbour.  What is taken where is
- *         then worked out at once: the fullest of the nodes concerned are brought down to one
- *         level.  A node with points takes the rest on both sides of its own ranges.
+ * grow    The node takes exactly the amount it lacks. Each new point goes to a *site*, a boundary
+ *         between two ranges, and cuts both, so it relieves two nodes. Sites are chosen one by
+ *         one: among the fullest node's larger ranges, the one with the fullest neighbour. Then
+ *         all amounts are computed together, bringing the fullest of these nodes down to one
+ *         level. A node that has points takes the rest on both sides of its own ranges.
  *
- * shrink  What it had goes to the neighbours of its ranges, of which each has two: it is split
- *         between them until their levels are as equal as they get (a relaxation).  What would
- *         lift a node above its due by more than a quarter of a range goes to the emptiest nodes
- *         instead, as a point more, as long as the ring has no more than RL_BALANCE_ROOM times
- *         the points that the weights ask for.
+ * shrink  Each freed range is split between its two neighbours, to make their levels as equal as
+ *         possible (a relaxation). If that would lift a node above its due by more than a quarter
+ *         of a range, the excess goes to the emptiest nodes as an extra point. The ring may grow
+ *         this way to RL_BALANCE_ROOM times the points that the weights ask for.
  *
- * The circle has 2**62 numbers here, so that a whole one fits a word; levels are in units of
- * 2**-32.  All is integer arithmetic and every order is total: the same history gives the same
+ * The circle has size 2**62 here, so that its length fits in a word. Levels are in units of
+ * 2**-32. All arithmetic is on integers and every order is total: the same history gives the same
  * points on every machine. */
 #ifndef RL_BALANCE_H
 #define RL_BALANCE_H

@@ -1,14 +1,14 @@
 /* Consistent hashing with bounded loads (Mirrokni, Thorup and Zadimoghaddam, SODA 2018), for a
- * whole column of keys, and the test for room that serves one key at a time.
+ * whole column of keys, and the capacity check for single keys.
  *
  * A column is assigned in two rounds:
  *
- *   1  Every node keeps of the keys it owns as many as it has room for: those of the least rank,
- *      a mix of the key's hash.  The rest are its surplus.
- *   2  All surplus keys, by rank, each walk the circle to the first node that still has room.
+ *   1  Every node keeps its own keys up to its capacity, lowest rank first. The rank is a mix of
+ *      the key's hash. The other keys are surplus.
+ *   2  In rank order, each surplus key walks the circle to the first node that has room.
  *
- * So a key leaves its owner only if that is full of its own, and the outcome depends on the hashes
- * of the keys and not on their order; keys of one hash take turns by their place in the column.
+ * So a key leaves its owner only if the owner is full of its own keys. The result depends on the
+ * keys' hashes, not their order. Keys with equal hashes go in column order.
  *
  * Nodes are ids here.  The caller owns every buffer. */
 #ifndef RL_BOUNDED_H

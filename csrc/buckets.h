@@ -1,12 +1,12 @@
-/* Buckets of which some were removed: from a hash's first bucket to one that stands.
+/* The walk from a hash's first bucket, past removed buckets, to a live one.
  *
- * AnchorHash and MementoHash differ in how a hash gets its first bucket and in who replaced a
- * removed one; the walk from there on is the same (csrc/anchor.h, csrc/memento.h).
+ * AnchorHash and MementoHash differ in the first bucket and in the replacement of a removed one.
+ * The walk is the same (csrc/anchor.h, csrc/memento.h).
  *
- * An entry tells of one bucket:
+ * An entry describes one bucket:
  *
- *     low half    0 while the bucket stands; else how many stood when it had been removed
- *     high half   the position of its node while it stands; else the bucket that replaced it */
+ *     low half    0 if it is live; else the number of live buckets just after its removal
+ *     high half   the position of its node if it is live; else the bucket that replaced it */
 #ifndef RL_BUCKETS_H
 #define RL_BUCKETS_H
 

@@ -1,9 +1,9 @@
 /* The hash functions a ring may be built on, behind one value: a hasher.
  * All of them map bytes to 64 bits; ring and key kernels use nothing else of hashing.
  *
- * Those from RL_HASH_KETAMA on are other systems' ways to place a key, in the order of their own
- * circles: numbers of fewer bits stand in the top bits of the 64, signed ones with the sign bit
- * flipped.  They have no seed. */
+ * The kinds from RL_HASH_KETAMA on are other systems' hashes, and keep the order of their circles:
+ * narrower values fill the top bits, and signed values have the sign bit flipped. They have no
+ * seed. */
 #ifndef RL_HASH_H
 #define RL_HASH_H
 

@@ -1,12 +1,12 @@
-/* Keys and values in the order in which the keys came, as compact as they can be and still be found
- * by one look-up: an entry is one block of memory, behind two arrays and an index of 32-bit numbers.
+/* A compact hash table of keys and values, in insertion order. An entry is one block of memory,
+ * reached through an index of 32-bit numbers and two arrays.
  *
- *     index[hash & mask] -> number + 1 of an entry, 0: none, RL_KEYSPACE_GONE: none any more
+ *     index[hash & mask] -> entry number + 1; 0: empty; RL_KEYSPACE_GONE: deleted
  *     hashes[number], entries[number]     entries[number] is NULL where a key was removed
  *
  * The layout is that of CPython's dict since 3.6 (Raymond Hettinger, "More compact dictionaries with
  * faster iteration", python-dev, December 2012); keys are hashed by SipHash-1-3 under a secret, since
- * strangers choose them. */
+ * they are untrusted. */
 #ifndef RL_KEYSPACE_H
 #define RL_KEYSPACE_H
 

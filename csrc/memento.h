@@ -1,6 +1,6 @@
 /* MementoHash (Coluzzi, Brocco, Antonucci, Leidi: "MementoHash: A Stateful, Minimal Memory, Best
- * Performing Consistent Hash Algorithm", 2023): jump hash over all buckets that ever were, and for
- * each removed one who replaced it. */
+ * Performing Consistent Hash Algorithm", 2023): jump hash over all buckets, including removed
+ * ones, plus the replacement of each removed bucket. */
 #ifndef RL_MEMENTO_H
 #define RL_MEMENTO_H
 

@@ -1,10 +1,10 @@
-/* A hash and a salt to 64 bits: one draw of the hash's own for every node or bucket.
+/* Mixes a hash and a salt into 64 bits: a separate draw for every node or bucket.
  *
  *     mix(hash, salt):  x = (hash ^ salt) * 0xBF58476D1CE4E5B9;  x ^= x >> 32;
  *                       return x * 0x94D049BB133111EB                              (mod 2**64)
  *
- * Hash and salt are well mixed already; what this adds is that two salts give draws that do not
- * know of one another.  The high bits are the good ones: compare, or take a range of, those. */
+ * Hash and salt are already well mixed. This step makes the draws of two salts independent.
+ * The high bits are the best: use them to compare draws or to reduce one to a range. */
 #ifndef RL_MIX_H
 #define RL_MIX_H
 

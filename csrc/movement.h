@@ -1,11 +1,10 @@
-/* What moves when one cut of the circle of 2**64 numbers into ranges gives way to another, and how
- * the transfers that follow from it are put into steps.
+/* Movement between two cuts of the 64-bit circle into ranges, and the scheduling of transfers.
  *
  * A cut is `count` ranges: range i holds the numbers x with ends[i-1] < x <= ends[i], range 0 also
- * those past the last end; a single range is the whole circle.  Laid over each other, two cuts
- * make pieces, on which neither changes its owners.  Both functions walk the pieces in order and
- * join neighbours that tell the same, across the end of the circle, too: a piece whose start is
- * not below its end goes around, and a single one with start == end is the whole circle.
+ * those past the last end. A single range is the whole circle. Overlaying two cuts gives pieces,
+ * within which neither cut changes owners. Both functions walk the pieces in order and merge equal
+ * neighbours, also across the end of the circle. A piece with start >= end wraps around, and a
+ * single piece with start == end is the whole circle.
  *
  * The caller owns every buffer. */
 #ifndef RL_MOVEMENT_H

@@ -1,17 +1,15 @@
 /* Multi-probe consistent hashing (Appleton & O'Reilly, "Multi-probe consistent hashing",
- * arXiv:1505.00062, 2015): a ring with one point a node, on which a key is looked up several times,
- * at its probes; the point that is closest behind one of them, clockwise, owns it.
+ * arXiv:1505.00062, 2015): a ring with one point per node. A key is looked up at several probes,
+ * and belongs to the point that is closest to any of them, clockwise.
  *
  *   probe i of a key   rl_placer_rehash(its hash, i), i = 0 ... probes - 1
  *   distance           token - probe modulo 2**64
- *   owner              of the smallest distance; of equal ones, the smallest token; of equal
- *                      tokens, the first node by name
- *   replicas           the nodes in the order of their smallest distances to any probe, each tie
- *                      settled in the same way
+ *   owner              the smallest distance; ties go to the smallest token, then the first name
+ *   replicas           the nodes by smallest distance to any probe, with the same tie-breaks
  *
- * Probes are found by a table of the first point at or after each of 2**bits buckets.  Sixteen
- * buckets a point leave one probe in thirty behind the first point of its own bucket; those are
- * set aside, and settled by the ring's exact search.
+ * A table gives the first point at or after each of 2**bits buckets. With 16 buckets per point,
+ * one probe in 30 falls after the first point of its bucket. Those probes are set aside for the
+ * ring's exact search.
  *
  * The caller owns every buffer and keeps all of it unchanged while anyone reads it. */
 #ifndef RL_MULTIPROBE_H

@@ -1,5 +1,5 @@
 /* MurmurHash3 with a seed, x64-128 and x86-32, as Austin Appleby published them, and Cassandra's
- * own: it is x64-128 without a seed but for the last size % 16 bytes, which it extends as signed. */
+ * variant: x64-128 without a seed, which sign-extends the last size % 16 bytes. */
 #ifndef RL_MURMUR3_H
 #define RL_MURMUR3_H
 

@@ -1,5 +1,5 @@
 /* A table of 2^power partitions as a placer: a hash's top bits are its partition, and the table
- * has the partition's nodes.  What the table should be is rebalance.h's to say.
+ * has the partition's nodes. rebalance.h computes the table.
  *
  * The caller owns every buffer. */
 #ifndef RL_PARTITIONS_H

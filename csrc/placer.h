@@ -1,5 +1,5 @@
-/* A placement algorithm, as what every algorithm gives to the line from keys to owners: a hasher
- * for the keys, and functions from blocks of hashes to positions of nodes.
+/* The interface of every placement algorithm: a hasher for the keys, and functions from blocks of
+ * hashes to node positions.
  *
  * An algorithm's state begins with an rl_placer, so that its functions find the rest:
  *

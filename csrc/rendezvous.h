@@ -4,14 +4,14 @@
  *     draw     z = rl_mix(hash, salt of the node), uniform in 0 .. 2**64-1
  *     time     -ln(1 - z / 2**64) / weight: when a clock of that rate rings first
  *              (Schindelhauer & Schomaker, "Weighted Distributed Hash Tables", 2005)
- *     winner   the earliest time; of equal ones the smallest draw; of equal ones the last entry
+ *     winner   the earliest time; ties go to the smallest draw, then the last entry
  *
- * The logarithm is rl_rendezvous_exponential(): correctly rounded operations in a fixed order, the
- * same on every platform, and never falling as the draw rises; so that where weights are equal,
- * draws alone decide, and exactly so.
+ * The logarithm is rl_rendezvous_exponential(). It uses correctly rounded operations in a fixed
+ * order, so it is the same on every platform. It is monotonic, so with equal weights the draws
+ * alone decide.
  *
- * Nodes may stand in groups, and groups in groups (Wang & Ravishankar's skeleton, 2009): a hash
- * chooses an entry of group 0, then of the group that this entry means, down to a node. */
+ * Nodes may form nested groups (Wang & Ravishankar's skeleton, 2009). A hash chooses an entry of
+ * group 0, then an entry of that entry's group, and so on down to a node. */
 #ifndef RL_RENDEZVOUS_H
 #define RL_RENDEZVOUS_H
 

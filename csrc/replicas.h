@@ -1,20 +1,18 @@
-/* Replica policies: which of the nodes that a key meets, in the order of its locator, take its
- * replicas.
+/* Replica policies: choosing a key's replicas from the nodes that its locator's walk meets.
  *
- * A rule puts every node into a group, or into none, and wants so many nodes of each group.  Met in
- * order, a node is of
+ * A rule puts each node into at most one group, and sets a replica count for each group. In walk
+ * order, a node is in
  *
  *     tier 0   if it is the first of its datacenter in its group (and the rule spreads over them),
  *     tier 1   else if it is the first of its zone (and the rule spreads over zones),
  *     tier 2   otherwise,
  *
- * and a group's replicas are its first nodes by (tier, order met), in the order met.  As the number
- * of a group's datacenters and zones is known, so is how many nodes of each tier it takes (its
- * quotas), and each node is accepted or refused for good when it is met: no node is kept in mind,
- * and a refused one need not be remembered, as it would be refused again.
+ * A group's replicas are its first nodes by (tier, walk order), listed in walk order. The numbers
+ * of its datacenters and zones fix its quota for each tier. So each node is accepted or refused as
+ * soon as it is met. Refused nodes need no record, because they would be refused again.
  *
- * On a ring of points the rows of all points can be made beforehand: going backwards, the row of a
- * point is its node and the row of the next point without the one that has to go. */
+ * On a ring, the rows of all points can be precomputed backwards. A point's row is its own node,
+ * followed by the next point's row without the displaced node. */
 #ifndef RL_REPLICAS_H
 #define RL_REPLICAS_H
 

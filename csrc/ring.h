@@ -12,10 +12,10 @@
  *                    order: up to seven points of that slice of the circle, each as
  *                        high 16 bits   fraction: the 16 bits of its token after the slice's own
  *                        low 16 bits    owner
- *                    and behind them the owner of the point that comes after.
+ *                    followed by the owner of the next point.
  *                    A key belongs to the first word whose fraction is not below its own: one
- *                    cache line and no branch.  Equal fractions, and what lies behind the seventh
- *                    of more points, are settled by the exact arrays: fewer than one key in 100.
+ *                    cache line and no branch. Equal fractions, and hashes past the seventh point
+ *                    of an overfull slice, use the exact arrays: fewer than one key in 100.
  *
  * The caller owns every buffer and keeps a ring unchanged while anyone reads it. */
 #ifndef RL_RING_H

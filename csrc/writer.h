@@ -1,10 +1,10 @@
-/* Writing and syncing files on threads of its own: the disk's worker.
+/* Writes and syncs files on background threads.
  *
- * Jobs go into lanes; each lane has a thread, which does one job after the other, wholly or until
- * its first error.  What is done can be taken at any time, and a file descriptor is readable when
- * there is something to take, so that an event loop can watch it.
+ * Jobs go into lanes. Each lane's thread runs its jobs in order, each to its end or first error.
+ * Finished jobs can be collected at any time. A file descriptor is readable while there are any,
+ * so an event loop can watch it.
  *
- * Not there on Windows: rl_writer_new() fails with ENOSYS (the twin in Python is used there). */
+ * On Windows, rl_writer_new() fails with ENOSYS, and the Python twin is used. */
 #ifndef RL_WRITER_H
 #define RL_WRITER_H
 

@@ -1,4 +1,4 @@
-"""Points that share a circle out evenly: one change at a time, or a ring from nothing."""
+"""Points that divide a circle evenly: change one node, or build a new ring."""
 
 from libc.stdint cimport uint32_t, uint64_t
 
@@ -53,17 +53,17 @@ cdef class _Circle:
 def change(
     tokens, owners, weights, counts, Py_ssize_t node, uint64_t offset, uint64_t points_max
 ):
-    """Give `node` its due: points to grow, or to shrink, until its share is that of its weight.
+    """Grow or shrink `node` until its share matches its weight.
 
     Args:
         tokens, owners: the points, ascending; owners are positions in `weights`.
-        weights, counts: of each node, after the change: what it weighs, and the points that such a
-            weight is to have; both 0 for a node that goes.
-        offset: where the first node's first point stands.
-        points_max: the ring stays within it, or gets no more points than `counts` ask for.
+        weights, counts: each node's weight after the change, and the number of points for that
+            weight. Both are 0 for a removed node.
+        offset: the first token of the first node.
+        points_max: the limit on points. Beyond it, the ring gets only those in `counts`.
 
     Returns:
-        The tokens by node, each node's ascending, and how many each node has.
+        The tokens grouped by node, ascending within a node, and the count of each node.
     """
     cdef _Circle circle = _Circle(weights, counts, points_max)
     cdef const uint64_t[::1] token_cells = np.ascontiguousarray(tokens, dtype=np.uint64)
@@ -103,9 +103,9 @@ def change(
 
 
 def build(weights, counts, uint64_t offset, uint64_t points_max):
-    """The nodes added one after the other, in the order of their positions.
+    """Add the nodes one by one, in order of position.
 
-    Arguments and result as of `change`.
+    Arguments and result as in `change`.
     """
     cdef _Circle circle = _Circle(weights, counts, points_max)
     cdef Py_ssize_t i

@@ -48,7 +48,7 @@ cdef extern from "Python.h":
 
 rl_pykey_init(numpy.integer, KeyTypeError, KeyRangeError, KeyEncodingError)
 
-# Work on more bytes than this takes longer than giving the GIL away and taking it back.
+# Above this many bytes, hashing takes longer than releasing and reacquiring the GIL.
 cdef enum:
     NOGIL_BYTES = 65536
 
@@ -220,7 +220,7 @@ cdef int digest_one(
 def xxh3_64(object data, object seed=0):
     """XXH3 with 64 bits (Yann Collet, xxHash 0.8); seed 0 ... 2**64-1.
 
-    The fastest of all here on any length, and what rings are built on unless told otherwise.
+    The fastest hash here at any length, and the default for rings.
     """
     cdef rl_hasher setting
     cdef uint64_t digest
@@ -230,7 +230,7 @@ def xxh3_64(object data, object seed=0):
 
 
 def xxh64(object data, object seed=0):
-    """XXH64 (Yann Collet); seed 0 ... 2**64-1.  What Envoy hashes with."""
+    """XXH64 (Yann Collet); seed 0 ... 2**64-1. Used by Envoy."""
     cdef rl_hasher setting
     cdef uint64_t digest
     setting.kind = RL_HASH_XXH64
@@ -242,8 +242,8 @@ def xxh64(object data, object seed=0):
 def murmur3_x64_128(object data, object seed=0):
     """MurmurHash3_x64_128 (Austin Appleby); seed 0 ... 2**32-1.
 
-    An int of 128 bits, whose low 64 are the first half of the digest and the high 64 the second.
-    Cassandra's partitioner is not this function: it sign-extends the last bytes.
+    Returns a 128-bit int. Its low 64 bits are the first half of the digest.
+    Cassandra's partitioner differs: it sign-extends the last bytes.
     """
     cdef rl_hasher setting
     cdef rl_murmur3_128 digest
@@ -264,7 +264,7 @@ def murmur3_x86_32(object data, object seed=0):
 def siphash13(object data, object key):
     """SipHash-1-3 (Aumasson & Bernstein 2012) under a secret key of 16 bytes.
 
-    For data that others choose: without the key they cannot aim at one node.
+    For untrusted data: without the key, an attacker cannot target one node.
     """
     cdef rl_hasher setting
     cdef uint64_t digest
@@ -275,14 +275,14 @@ def siphash13(object data, object key):
 
 
 def md5(object data):
-    """MD5 (RFC 1321): the 16 bytes of the digest.  What ketama rings hash with."""
+    """MD5 (RFC 1321): the 16-byte digest. Used by ketama rings."""
     cdef uint8_t digest[RL_MD5_BYTES]
     digest_one(data, md5_spans, NULL, digest)
     return PyBytes_FromStringAndSize(<const char *>digest, RL_MD5_BYTES)
 
 
 def crc16_xmodem(object data):
-    """CRC-16/XMODEM: polynomial 0x1021, high bit first, from 0.  What Redis Cluster hashes with."""
+    """CRC-16/XMODEM: polynomial 0x1021, high bit first, from 0. Used by Redis Cluster."""
     cdef uint16_t digest
     digest_one(data, crc16_spans, NULL, &digest)
     return digest
@@ -291,8 +291,8 @@ def crc16_xmodem(object data):
 def redis_slot(object data):
     """The slot of Redis Cluster, 0 ... 16383: CRC-16/XMODEM of the key's hash tag, modulo 16384.
 
-    The hash tag is what stands between the first `{` and the next `}`, unless that is nothing;
-    a key without one is hashed whole.
+    The hash tag is the text between the first `{` and the next `}`. If it is missing or empty,
+    the whole key is hashed.
     """
     cdef uint32_t slot
     digest_one(data, slot_spans, NULL, &slot)
@@ -302,8 +302,8 @@ def redis_slot(object data):
 def cassandra_token(object data):
     """The token of Cassandra's Murmur3Partitioner for a serialized partition key, signed.
 
-    MurmurHash3_x64_128's first half, but for the last `len % 16` bytes, which Cassandra extends as
-    signed numbers; -2**63 becomes 2**63 - 1.
+    It is the first half of MurmurHash3_x64_128, except that Cassandra sign-extends the last
+    `len % 16` bytes. -2**63 becomes 2**63 - 1.
     """
     cdef uint64_t digest
     digest_one(data, token_spans, NULL, &digest)
@@ -313,7 +313,7 @@ def cassandra_token(object data):
 def crc32(object data, object value=0):
     """CRC-32 (ISO 3309, as in zlib); continues from `value`, the CRC of the bytes before.
 
-    What nginx and memcached clients hash with.
+    Used by nginx and memcached clients.
     """
     cdef rl_hasher setting
     cdef uint32_t digest
@@ -325,7 +325,7 @@ def crc32(object data, object value=0):
 def crc32c(object data, object value=0):
     """CRC-32C (Castagnoli, RFC 3720); continues from `value`, the CRC of the bytes before.
 
-    The checksum of what ringleader stores and sends.
+    ringleader uses it for stored and sent data.
     """
     cdef rl_hasher setting
     cdef uint32_t digest

@@ -1,8 +1,8 @@
 """Any container of keys, as blocks of 64-bit words or of byte spans.
 
-A `Column` looks at its container once, when it is made: what it is, where its memory lies, how
-the keys are laid out.  Whoever consumes it (hashing, rings) takes the C view out of `capsule`
-and decodes blocks without asking again; integers and Arrow or NumPy text without the GIL.
+A `Column` inspects its container's type, memory and layout once, when it is created. Consumers
+(hashing, rings) take the C view from `capsule` and decode blocks directly. Integers, and Arrow or
+NumPy text, are decoded without the GIL.
 """
 
 import numpy
@@ -80,7 +80,7 @@ cdef dict ARROW_SCALARS = {
 
 
 cdef str arrow_family(bytes format):
-    """What people call the type of this format."""
+    """The common name of this format's type."""
     text = format.decode("utf-8", "replace")
     for prefix, name in ARROW_FAMILIES:
         if text.startswith(prefix):
@@ -230,7 +230,7 @@ cdef class Column:
         )
         self._keys = &self._objects.keys
 
-    # The storage is what counts, whatever methods a subclass of list or tuple may have.
+    # Read the storage directly, ignoring the methods of a list or tuple subclass.
     cdef int _from_list(self, object keys) except -1:
         if RL_FREE_THREADED:
             # Another thread may write to the list at any moment: keep what is in it now.
@@ -277,7 +277,7 @@ cdef class Column:
             self._walk(NULL, data, count, stride)
             return 0
         elif kind == cnp.NPY_VSTRING:
-            # The array may be given another dtype later; what is in it now needs this one.
+            # The array's dtype may be replaced later. Its current contents need this one.
             dtype = (<object>keys).dtype
             self._owner = (keys, dtype)
             rl_strings_init(&self._strings, dtype, data, count, stride)

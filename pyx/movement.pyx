@@ -1,4 +1,4 @@
-"""What moves between two cuts of a circle into ranges, and the steps of the transfers."""
+"""Movement between two cuts of a circle into ranges, and the scheduling of transfers."""
 
 from libc.stdint cimport UINT32_MAX, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
@@ -36,7 +36,7 @@ cdef int _cut(
 
 
 cdef object _cut_off(object column, size_t count):
-    """The first `count` values; in memory of their own if much would be kept for nothing."""
+    """The first `count` values. Copied if a view would waste much memory."""
     values = np.asarray(column)[:count]
     return values if 2 * count >= <size_t>len(column) else values.copy()
 
@@ -73,8 +73,8 @@ def replicas(
     const uint32_t[::1] b_ids not None,
     const uint32_t[::1] zones not None, const uint32_t[::1] dcs not None,
 ):
-    """The pieces whose replicas change: starts, ends; of each added replica the piece, the source
-    and the replica; of each dropped one the piece and the replica."""
+    """The pieces whose replicas change: starts, ends; piece, source and node of each added
+    replica; piece and node of each dropped one."""
     cdef rl_cut a, b
     cdef rl_replica_moves moves
     _cut(&a, a_ends, a_owners, a_ids)

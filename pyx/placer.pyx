@@ -1,7 +1,7 @@
-"""The line from keys to owners for every algorithm that is not a ring of points.
+"""Lookups for every algorithm that is not a ring of points.
 
-An algorithm's own module makes a state with a `capsule` (csrc/placer.h); a `Placer` puts nodes
-and state together and looks up; `PlacerBase` holds the cell that readers take a placer from.
+An algorithm's module builds a state with a `capsule` (csrc/placer.h). A `Placer` combines nodes
+and state, and looks up keys. `PlacerBase` holds the cell that readers take a placer from.
 """
 
 cimport cython
@@ -55,10 +55,10 @@ def simd_force(int level):
 
 @cython.final
 cdef class Placer:
-    """Nodes and an algorithm's state over them: never changed once a reader can see it.
+    """Nodes and an algorithm's state for them. Immutable once a reader can see it.
 
     `state` is None when no node has a positive weight.  `nodes` is a tuple, or another sequence
-    that makes its items when they are asked for and has `names`.
+    that creates its items on demand and has `names`.
     """
 
     cdef const rl_placer *_placer
@@ -66,7 +66,7 @@ cdef class Placer:
     cdef readonly object nodes
     cdef readonly object names
     cdef readonly Py_ssize_t live_count
-    # Policy -> what places by it on this placer (placement/located.py).
+    # Policy -> its replica kernel on this placer (placement/located.py).
     cdef readonly dict policies
 
     def __cinit__(self, *args, **kwargs):
@@ -112,7 +112,7 @@ cdef class Placer:
             self._run(column, <size_t>out.shape[1], &out[0, 0], <size_t>lo, <size_t>hi, True)
 
     def check_wanted(self, wanted):
-        """A number of distinct nodes as an int; refuses what no key can be given."""
+        """Return a number of distinct nodes as an int. Raises if it cannot be met."""
         return self._check_wanted(wanted)
 
     cdef int _check(self, column, Py_ssize_t size, Py_ssize_t lo, Py_ssize_t hi) except -1:
@@ -210,7 +210,7 @@ cdef class Placer:
         self, const rl_keys *keys, size_t width, uint32_t *out, size_t lo, size_t hi,
         bint replicas, rl_scratch *scratch, uint64_t *seen,
     ) noexcept nogil:
-        """The line from keys to owners, a block at a time; False when a key cannot be decoded."""
+        """Look up owners, a block at a time. False if a key cannot be decoded."""
         cdef const rl_placer *placer = self._placer
         cdef uint64_t buffer[RL_BLOCK_KEYS]
         cdef rl_span spans[RL_BLOCK_KEYS]
@@ -271,12 +271,12 @@ cdef Py_ssize_t _check_count(Py_ssize_t wanted, Py_ssize_t live) except -1:
     )
 
 
-# What a locator holds before it is built.
+# The placer of a locator that is not built yet.
 cdef Placer _NO_NODES = Placer(None, ())
 
 
 cdef class PlacerBase:
-    """What locators inherit: the cell, and the scalar lookups.
+    """The base class of locators: the cell, and the scalar lookups.
 
     Readers take the placer once and use nothing else.  Writers are serialised by the caller; each
     makes a new placer and publishes it.
@@ -292,7 +292,7 @@ cdef class PlacerBase:
 
     @property
     def table(self):
-        """The placer in force: a snapshot that later changes leave alone."""
+        """The current placer: a snapshot that later changes do not affect."""
         return <Placer>rl_cell_take(self._cell)
 
     def __getitem__(self, key):

@@ -12,7 +12,7 @@
  * Guarantee: a span never outlives the key that it points into.  Between two keys of one block
  * no Python code runs, so nothing can drop a key that was already handed out: a key whose type
  * might run some (its methods are Python's, not C's) is copied out in a block of its own, and
- * each block looks anew at where the list keeps its items and how many they are. */
+ * each block rereads the list's item pointer and length. */
 typedef struct rl_objects {
     rl_keys keys;
     PyObject *list;       /* the list that is walked; NULL when cells are a tuple's or array's */
@@ -24,7 +24,7 @@ typedef struct rl_objects {
                            * is raised: it would keep this column alive through its traceback */
 } rl_objects;
 
-/* Put `raised` (or NULL) in the place of the pending exception; what was there is the caller's. */
+/* Replace the pending exception with `raised` (or NULL). The caller owns the old one. */
 static PyObject *rl_objects_pending(const rl_objects *column, PyObject *raised) {
     PyObject **pending = &((rl_objects *)column)->pending;
 #if defined(Py_GIL_DISABLED)
@@ -39,7 +39,7 @@ static PyObject *rl_objects_pending(const rl_objects *column, PyObject *raised) 
     return before;
 }
 
-/* Set the exception that is raised aside, so that none is set while callers clean up. */
+/* Stash the current exception, so that callers clean up with no exception set. */
 static void rl_objects_fail(const rl_objects *column, rl_scratch *scratch, size_t index) {
     PyObject *raised;
 #if PY_VERSION_HEX >= 0x030C0000
@@ -115,7 +115,7 @@ static RL_NOINLINE int rl_objects_take(const rl_objects *column, PyObject *key, 
             *used += out->size;
             return RL_TAKEN;
         }
-        /* The general way below refuses it in words. */
+        /* The general path below raises the error. */
     }
     int may_run_python = (Py_TYPE(key)->tp_flags & Py_TPFLAGS_HEAPTYPE) != 0 &&
                          !PyUnicode_Check(key) && !PyBytes_Check(key) && !PyLong_Check(key);
@@ -234,8 +234,8 @@ static const void *rl_tuple_cells(PyObject *tuple) { return ((PyTupleObject *)tu
 
 /* An array of NumPy's variable-width StringDType.
  *
- * Other threads may write to it meanwhile, also without the GIL, under the lock of the dtype's
- * allocator; so does this, and copies the text out before it lets go of the lock. */
+ * Other threads may write to it, even without the GIL, under the lock of the dtype's allocator.
+ * This reader takes the same lock, and copies the text before releasing it. */
 typedef struct rl_strings {
     rl_keys keys;
     const PyArray_StringDTypeObject *dtype;
@@ -262,8 +262,8 @@ RL_INLINE void rl_strings_copy_one(uint8_t *to, const npy_static_string *text,
     }
 }
 
-/* As far as `count` goes, the keys that fit into scratch; fewer, with *error, before one that is
- * null or damaged.  Holds the lock. */
+/* Read up to `count` keys, as many as fit into scratch. Stops before a null or damaged key, and
+ * sets *error. Holds the lock. */
 static size_t rl_strings_copy(const rl_strings *column, npy_string_allocator *allocator, size_t lo,
                               size_t count, rl_span *out, rl_scratch *scratch, int *error) {
     const uint8_t *cell = column->cells + (ptrdiff_t)lo * column->stride;

@@ -1,4 +1,4 @@
-/* One Python object as one key's bytes: the rule of keys, at the border between Python and C.
+/* Encodes one Python object as a key's bytes, at the border between Python and C.
  * Included by the .pyx files; csrc/ never sees a Python object. */
 #ifndef RL_PYKEY_H
 #define RL_PYKEY_H
@@ -169,7 +169,7 @@ static RL_NOINLINE int rl_key_span_slow(PyObject *key, Py_ssize_t position, rl_s
     PyObject *number = PyNumber_Index(key);
     if (number == NULL) {
         if (!PyErr_ExceptionMatches(PyExc_TypeError)) return -1;
-        PyErr_Clear(); /* numpy.timedelta64 counts as an integer, but is none */
+        PyErr_Clear(); /* numpy.timedelta64 is an integer only by inheritance */
         return rl_key_fail_type(key, position);
     }
     uint64_t word;

@@ -1,7 +1,7 @@
 """Replica policies on rings of points and on placers: rules, walks, and tables of successors.
 
-What a table (of a ring or a placer) keeps here must not keep the table: its buffers are recycled
-when nobody holds it any more.  So every call takes the table.
+A ring's or placer's table caches these objects. They must not keep it alive, because its buffers
+are recycled once nothing holds it. So every call takes the table as an argument.
 """
 
 cimport cython
@@ -121,7 +121,7 @@ cdef class Rule:
         return self._rule.total
 
     def select(self, uint32_t[::1] candidates not None):
-        """The positions that the rule takes of these distinct ones, in their order, as a list.
+        """The positions that the rule selects from these distinct ones, as a list, in order.
 
         Fewer than `total` when it needs more candidates.
         """
@@ -141,7 +141,7 @@ cdef inline size_t _rows_bytes(const rl_successors *planned) noexcept:
 
 @cython.final
 cdef class _Successors:
-    """The rows of all points: never changed once a reader can see them."""
+    """The rows of all points. Immutable once a reader can see them."""
 
     cdef rl_successors _successors
     cdef object _buffers
@@ -177,8 +177,8 @@ cdef const rl_ring_view *_ring_view(object table, Rule rule) except NULL:
 cdef class RingReplicas:
     """A rule on the ring of one table.
 
-    Keys are walked one by one until so many have been asked for that the rows of all points would
-    have cost no more; then these are made, if they take at most `bytes_max`.
+    Keys are walked one by one until the walks have cost as much as building the rows of all points.
+    Then the rows are built, if they fit in `bytes_max`.
     """
 
     cdef readonly Rule rule
@@ -186,7 +186,7 @@ cdef class RingReplicas:
     cdef object _building
     cdef list _cell
     cdef size_t _walked
-    # Of the table that this is for. The view is valid only while that table lives.
+    # These belong to the table. The view is valid only while the table lives.
     cdef object _capsule
     cdef const rl_ring_view *_table_view
     cdef tuple _names
@@ -216,7 +216,7 @@ cdef class RingReplicas:
         return sum([buffer.nbytes for buffer in successors._buffers])
 
     cdef _Successors _successors(self, const rl_ring_view *view, size_t more):
-        """The rows, if they are worth it with so many keys `more`."""
+        """The rows, if `more` further keys make them worth building."""
         cdef _Successors successors = self._cell[0]
         cdef rl_successors plan
         if successors is not None:
@@ -316,7 +316,7 @@ cdef int _ring_blocks(
     const rl_keys *keys, const rl_ring_view *view, const rl_rule *rule, const rl_successors *rows,
     uint32_t *out, size_t lo, size_t hi, rl_scratch *scratch,
 ) noexcept nogil:
-    """The line from keys to replicas; 0 when a key cannot be decoded, -1 when the rule fails."""
+    """Look up replicas by block. 0 if a key cannot be decoded, -1 if the rule fails."""
     cdef uint64_t buffer[RL_BLOCK_KEYS]
     cdef rl_span spans[RL_BLOCK_KEYS]
     cdef const uint64_t *words
@@ -349,9 +349,9 @@ cdef int _ring_blocks(
 
 @cython.final
 cdef class PlacerReplicas:
-    """A rule on the nodes of one placer, met in the placer's own order of distinct nodes.
+    """A rule on one placer, applied in the placer's order of distinct nodes.
 
-    A key is given more of them, twice as many each time, until the rule is satisfied.
+    The number of candidates for a key doubles until the rule is satisfied.
     """
 
     cdef readonly Rule rule
@@ -364,7 +364,7 @@ cdef class PlacerReplicas:
 
     @property
     def nbytes(self):
-        """Nothing is made beforehand."""
+        """Nothing is precomputed."""
         return 0
 
     def walk(self, table, key):
@@ -467,7 +467,7 @@ cdef const rl_placer *_placer(object table, Rule rule) except NULL:
 
 
 cdef size_t _met_max(table, const rl_placer *placer) except 0:
-    """How many distinct positions a key can meet: in a table of partitions not live ones, too."""
+    """The most distinct positions a key can meet. Partition tables include non-live ones."""
     most = getattr(table.state, "met_max", None)
     return placer.live_count if most is None else <size_t>most
 
@@ -488,7 +488,7 @@ cdef bint _more(
     const rl_placer *placer, const rl_rule *rule, uint64_t value, const rl_span *span,
     size_t width, size_t most, uint32_t *candidates, uint64_t *seen, uint32_t *row,
 ) noexcept nogil:
-    """One key's replicas, out of `width` candidates or as many more as it takes, up to `most`."""
+    """One key's replicas, from `width` candidates, or up to `most` if needed."""
     while True:
         width = min(width, most)
         if placer.span_replicas != NULL:
@@ -507,7 +507,7 @@ cdef int _placer_blocks(
     size_t hi, rl_scratch *scratch, uint32_t *few, size_t width_max, size_t most, uint32_t *many,
     uint64_t *seen,
 ) noexcept nogil:
-    """The line from keys to replicas; 0 when a key cannot be decoded, -1 when the rule fails."""
+    """Look up replicas by block. 0 if a key cannot be decoded, -1 if the rule fails."""
     cdef uint64_t buffer[RL_BLOCK_KEYS]
     cdef rl_span spans[RL_BLOCK_KEYS]
     cdef const uint64_t *words
@@ -542,14 +542,14 @@ cdef int _placer_blocks(
                     placer, rule, buffer[i], &spans[i], 2 * width, most, many, seen, to
                 ):
                     return -1
-        if short > size // 8:  # wider at once is cheaper than twice
+        if short > size // 8:  # starting wider is cheaper than retrying
             width = min(2 * width, width_max)
         at += size
     return 1
 
 
 def by_rank(uint32_t[:, ::1] rows not None, const uint8_t[::1] ranks not None):
-    """Each row of positions in the order of their ranks 0, 1, 2, equal ones as they stood."""
+    """Sort each row of positions by rank (0, 1, 2). The sort is stable."""
     cdef size_t count = <size_t>rows.shape[0], width = <size_t>rows.shape[1], i
     cdef uint32_t[:, ::1] out = np.empty((count, width), np.uint32)
     cdef const uint32_t *cells

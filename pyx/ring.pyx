@@ -78,12 +78,11 @@ cdef inline bint _bits_suit(uint32_t bits, uint32_t if_fewer, uint32_t if_more) 
 
 @cython.final
 cdef class Table:
-    """The points of one state of a ring: never changed once a reader can see it.
+    """The points of one state of a ring. Immutable once a reader can see it.
 
-    Nodes have a *position* (their place in the order of names, what callers see) and an *id*
-    (what the points hold).  A fresh table has ids equal to positions; a table made from another
-    by adding or removing a node keeps the other's ids, so that only the points concerned are
-    touched, and `_ranks` translates.
+    A node has a *position* (its index in name order, which callers see) and an *id* (which points
+    store). In a fresh table they are equal. A table derived by adding or removing a node keeps the
+    old ids, so only that node's points change. `_ranks` maps ids to positions.
     """
 
     cdef rl_ring _ring
@@ -100,17 +99,17 @@ cdef class Table:
     cdef tuple _names_by_id
     cdef tuple _names  # by position; None until somebody asks
     cdef bint _ids_are_positions
-    # What distinguishes this table from the one it was made of: lets a retired table's buffers
-    # be brought up to date by patching instead of copying.
+    # The difference from the previous table. With it, a retired table's buffers are updated by
+    # patching instead of copying.
     cdef uint64_t _serial
     cdef uint64_t _parent_serial
     cdef uint64_t[::1] _changes
     cdef readonly tuple nodes
     cdef readonly Py_ssize_t live_count
-    # Whether the tokens were given, and so cannot be made of the names.
+    # Whether the tokens were given, and so cannot be derived from the names.
     cdef readonly bint has_given_tokens
-    # Policy -> what places by it on this table (placement/located.py); refers to no table, so that
-    # who holds the table decides how long it lives.
+    # Policy -> its replica kernel on this table (placement/located.py). The kernels do not refer
+    # to the table, so they do not keep it alive.
     cdef readonly dict policies
     # A cell with the last policy of `get_nodes` and its `names`: a policy hashes in Python.
     cdef list _recent
@@ -143,7 +142,7 @@ cdef class Table:
             self._build(given)
 
     cdef int _build(self, uint64_t[::1] given=None) except -1:
-        """Everything from nodes and counts, and from tokens where they are given."""
+        """Build from nodes and counts, and from tokens if given."""
         cdef Py_ssize_t node_count = len(self.nodes), position
         cdef size_t total = 0, at = 0
         cdef uint64_t[::1] tokens
@@ -168,7 +167,7 @@ cdef class Table:
             with nogil:
                 rl_ring_build(&self._ring, &given[0], &self._counts[0])
             return 0
-        # The slices are filled last. Until then their memory serves: new pages are expensive.
+        # The slices are filled last and serve as scratch until then: new pages are expensive.
         if self._ring.slice_bits and <size_t>self._slices.shape[0] >= total:
             tokens = self._slices
         else:
@@ -192,7 +191,7 @@ cdef class Table:
         self._owners = np.empty(room, dtype=np.uint32)
         self._starts = np.empty((<size_t>1 << start_bits) + 1, dtype=np.uint32)
         if slice_bits:
-            # One more, as they begin at a multiple of their size.
+            # One extra, to align them to their size.
             self._slices = np.empty(
                 ((<size_t>1 << slice_bits) + 1) * (sizeof(rl_slice) // sizeof(uint64_t)),
                 dtype=np.uint64,
@@ -217,7 +216,7 @@ cdef class Table:
         uint32_t[::1] ranks, uint32_t[::1] counts, uint32_t changed_id, str name,
         uint32_t first, uint32_t change_count, bint insert,
     ):
-        """A table with virtual nodes [first, first + change_count) of one node more or less.
+        """A table with one node's virtual nodes [first, first + change_count) added or removed.
 
         Cost: O(points) of plain copying and O(change_count) of work; a rebuild when the number
         of points has outgrown the index tables.
@@ -246,7 +245,7 @@ cdef class Table:
                 rl_ring_slice_bits(more, id_bound),
             )
             or change_count > count // 4
-            # Ids stay as large as they once were; with fewer nodes they fit slices again.
+            # Old ids stay large. With fewer nodes, new ids fit into slices again.
             or (
                 self._ring.slice_bits == 0
                 and rl_ring_slice_bits(count, <size_t>ids.shape[0]) != 0
@@ -459,7 +458,7 @@ cdef class Table:
         return 0
 
     def check_wanted(self, wanted):
-        """A number of distinct nodes as an int; refuses what no key can be given."""
+        """Return a number of distinct nodes as an int. Raises if it cannot be met."""
         return self._check_wanted(wanted)
 
     cdef Py_ssize_t _check_wanted(self, object wanted) except -1:
@@ -485,7 +484,7 @@ cdef class Table:
             seen = <uint64_t *>calloc(<size_t>self._ranks.shape[0] // 64 + 1, sizeof(uint64_t))
             if seen == NULL:
                 raise MemoryError()
-        # For a few keys, letting the GIL go would cost more than finding their owners.
+        # For a few keys, releasing the GIL would cost more than the lookups.
         if keys.needs_gil or (keys.is_words and hi - lo <= RL_BLOCK_KEYS):
             done = self._blocks(keys, width, out, lo, hi, replicas, &scratch, seen)
         else:
@@ -501,7 +500,7 @@ cdef class Table:
         self, const rl_keys *keys, size_t width, uint32_t *out, size_t lo, size_t hi,
         bint replicas, rl_scratch *scratch, uint64_t *seen,
     ) noexcept nogil:
-        """The line from keys to owners, a block at a time; False when a key cannot be decoded."""
+        """Look up owners, a block at a time. False if a key cannot be decoded."""
         cdef uint64_t buffer[RL_BLOCK_KEYS]
         cdef rl_span spans[RL_BLOCK_KEYS]
         cdef const uint64_t *words
@@ -600,17 +599,16 @@ cdef Py_ssize_t _check_count(Py_ssize_t wanted, Py_ssize_t live) except -1:
     )
 
 
-# What a ring holds before it is built.
+# The table of a ring that is not built yet.
 cdef Table _NO_NODES = Table(0, 0, 0, (), [])
 
 
 cdef class RingBase:
-    """What `HashRing` inherits: the table's cell, the scalar lookups, the three changes.
+    """The base class of `HashRing`: the table's cell, scalar lookups, and the three changes.
 
-    Readers take the table once and use nothing else.  Writers are serialised by the caller; each
-    makes a new table, puts it into the cell, and keeps the old one as the spare whose buffers the
-    next table takes over, if by then no reader holds it.  Arguments of the underscored methods are
-    not checked: `HashRing` does that.
+    Readers take the table once and use nothing else. The caller serialises writers. A writer puts
+    a new table into the cell and keeps the old one as a spare. The next table reuses the spare's
+    buffers if no reader holds it. `HashRing` checks the arguments of the underscored methods.
     """
 
     cdef list _cell
@@ -622,16 +620,15 @@ cdef class RingBase:
     def _build(
         self, uint32_t kind, uint64_t seed, uint64_t seed_hi, tuple nodes, counts, tokens=None
     ):
-        """Start from these nodes, in the order of their names, with so many points each.
+        """Build from these nodes, sorted by name, and their point counts.
 
-        `tokens`, where they are not made of the names: those of the first node, then those of the
-        second, and so on.
+        `tokens`, if given, replace the tokens derived from the names. They are grouped by node.
         """
         self._cell[0] = Table(kind, seed, seed_hi, nodes, counts, tokens)
         self._spare = None
 
     def _share(self, RingBase other not None):
-        """Start from another ring's table, which both then leave as it is."""
+        """Share another ring's table. Neither ring modifies it afterwards."""
         self._cell[0] = rl_cell_take(other._cell)
         self._spare = None
 
@@ -664,7 +661,7 @@ cdef class RingBase:
 
     @property
     def table(self):
-        """The table in force: a snapshot that later changes leave alone."""
+        """The current table: a snapshot that later changes do not affect."""
         return self._table()
 
     cdef inline object _owner_name(self, key):
@@ -688,14 +685,14 @@ cdef class RingBase:
         return self._owner_name(key)
 
     def _replicas(self, Table table, n):
-        """What places by a policy on `table`: a subclass's, which knows policies."""
+        """The replica kernel for a policy on `table`. A subclass implements it."""
         table._check_wanted(n)
         raise NotImplementedError
 
     def get_nodes(self, key, n):
-        """The names of the first `n` distinct nodes from `key` on, clockwise, owner first.
+        """The names of the first `n` distinct nodes clockwise from `key`, owner first.
 
-        `n` may be a policy (`Replicas`): then of the first that satisfy it.
+        If `n` is a policy (`Replicas`), returns the first nodes that satisfy it.
 
         Raises:
             TooFewNodes: fewer than `n` nodes have a positive weight, or n < 1.
@@ -704,8 +701,8 @@ cdef class RingBase:
             KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key.
             EmptyRingError: no node has a positive weight.
 
-        Cost: O(n) where the nodes' weights are alike; the walk passes over points of nodes it has
-        met, up to all of them where a few nodes have nearly all the weight.
+        Cost: O(n) with similar weights. The walk skips points of nodes that it has already met,
+        so it may visit all points if a few nodes have nearly all the weight.
         """
         cdef Table table = self._table()
         if PyIndex_Check(n):
@@ -714,7 +711,7 @@ cdef class RingBase:
         if recent is None or recent[0] is not n:
             try:
                 replicas = table.policies.get(n)
-            except TypeError:  # not hashable, and so no policy
+            except TypeError:  # not hashable, so not a policy
                 replicas = None
             if replicas is None:
                 replicas = self._replicas(table, n)

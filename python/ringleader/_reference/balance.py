@@ -1,7 +1,7 @@
-"""Points that share a circle out evenly, in plain Python: a list of points, sorted anew each time.
+"""Points that divide a circle evenly, in plain Python: a list that is sorted after each change.
 
-The rules are told in csrc/balance.h.  All of it is integer arithmetic: the twin in C follows the
-same rules with other data structures and has to come to the same points, bit for bit.
+csrc/balance.h has the rules. All arithmetic is on integers. The C twin uses other data structures
+and must produce the same points, bit for bit.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def change(
     offset: int,
     points_max: int,
 ) -> tuple[NDArray[np.uint64], NDArray[np.uint32]]:
-    """Give `node` its due: points to grow, or to shrink, until its share is that of its weight."""
+    """Grow or shrink `node` until its share matches its weight."""
     if len(tokens) != len(owners) or len(weights) != len(counts):
         raise ValueError("tokens and owners, weights and counts have to be of the same lengths")
     if not 0 <= node < len(weights):
@@ -52,7 +52,7 @@ def change(
 def build(
     weights: NDArray[np.uint64], counts: NDArray[np.uint32], offset: int, points_max: int
 ) -> tuple[NDArray[np.uint64], NDArray[np.uint32]]:
-    """The nodes added one after the other, in the order of their positions."""
+    """Add the nodes one by one, in order of position."""
     if len(weights) != len(counts):
         raise ValueError("weights and counts have to be of the same length")
     size = len(weights)
@@ -64,12 +64,12 @@ def build(
 
 
 def level(load: int, due: int) -> int:
-    """How full a node is for its due, in units of 2**-32."""
+    """A node's load divided by its due, in units of 2**-32."""
     return min((load << 32) // due, LEVEL_MAX)
 
 
 class Circle:
-    """The points, and what each node is due."""
+    """The points, and each node's due (its target share)."""
 
     def __init__(
         self, points: list[tuple[int, int]], weights: list[int], counts: list[int], points_max: int
@@ -96,7 +96,7 @@ class Circle:
             self.load[owner] += size
             self.have[owner] += 1
         self.after = dict(points)
-        if self.have[node] == len(points):  # nobody else is there: all of it, in equal ranges
+        if self.have[node] == len(points):  # the only node: the whole circle, in equal ranges
             count = self.counts[node] if self.weights[node] else 0
             self.after = {(offset + i * CIRCLE // count) % CIRCLE: node for i in range(count)}
         elif self.due[node] > self.load[node]:
@@ -112,7 +112,7 @@ class Circle:
         extra = self.counts[node] - self.have[node]
         self.used = [False] * len(self.points)
         if extra > 0:
-            # Where it has points already, no more than these new ones are for.
+            # If it already has points, take only the share of the new ones.
             most = 2 * (self.due[node] * extra // self.counts[node])
             now = left if self.have[node] == 0 else min(left, most)
             left -= self.cut(node, now, self.choose(node, now, extra))
@@ -180,7 +180,7 @@ class Circle:
         return sites
 
     def beside(self, node: int) -> list[tuple[int, int, bool, bool]]:
-        """The ranges on both sides of what the node has."""
+        """The ranges on both sides of the node's own."""
         points, n = self.points, len(self.points)
         sites = []
         for before in range(n):
@@ -199,7 +199,7 @@ class Circle:
         return sites
 
     def cut(self, node: int, amount: int, sites: list[tuple[int, int, bool, bool]]) -> int:
-        """Take `amount` at these sites, from the fullest first; returns what could be taken."""
+        """Take `amount` at these sites, from the fullest first. Returns the amount taken."""
         points, due = self.points, self.due
         uses: dict[int, list[tuple[int, int, int]]] = {}
         for s, (before, after, cut_before, cut_after) in enumerate(sites):
@@ -334,7 +334,7 @@ class Circle:
         xs: list[int],
         ys: list[int],
     ) -> list[list[tuple[int, int]]]:
-        """What is too much for a range's neighbours goes to the emptiest nodes, as new points."""
+        """Give the excess that neighbours cannot take to the emptiest nodes, as new points."""
         due, load, counts = self.due, self.load, self.counts
         limit = min(
             ROOM * sum(c for c, w in zip(counts, self.weights, strict=True) if w), self.points_max

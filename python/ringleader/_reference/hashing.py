@@ -209,14 +209,14 @@ def _xxh3_long(data: bytes, seed: int) -> int:
 def xxh3_64(data: Any, seed: int = 0) -> int:
     """XXH3 with 64 bits (Yann Collet, xxHash 0.8); seed 0 ... 2**64-1.
 
-    The fastest of all here on any length, and what rings are built on unless told otherwise.
+    The fastest hash here at any length, and the default for rings.
     """
     seed = _setting("seed", seed, 64)
     return _xxh3(key_bytes(data), seed)
 
 
 def xxh64(data: Any, seed: int = 0) -> int:
-    """XXH64 (Yann Collet); seed 0 ... 2**64-1.  What Envoy hashes with."""
+    """XXH64 (Yann Collet); seed 0 ... 2**64-1. Used by Envoy."""
     seed = _setting("seed", seed, 64)
     return _xxh64(key_bytes(data), seed)
 
@@ -265,8 +265,8 @@ def _murmur3_x86_32(data: bytes, seed: int) -> int:
 def murmur3_x64_128(data: Any, seed: int = 0) -> int:
     """MurmurHash3_x64_128 (Austin Appleby); seed 0 ... 2**32-1.
 
-    An int of 128 bits, whose low 64 are the first half of the digest and the high 64 the second.
-    Cassandra's partitioner is not this function: it sign-extends the last bytes.
+    Returns a 128-bit int. Its low 64 bits are the first half of the digest.
+    Cassandra's partitioner differs: it sign-extends the last bytes.
     """
     seed = _setting("seed", seed, 32)
     h1, h2 = _murmur3_x64_128(key_bytes(data), seed)
@@ -306,8 +306,8 @@ def _cassandra(data: bytes) -> int:
 def cassandra_token(data: Any) -> int:
     """The token of Cassandra's Murmur3Partitioner for a serialized partition key, signed.
 
-    MurmurHash3_x64_128's first half, but for the last `len % 16` bytes, which Cassandra extends as
-    signed numbers; -2**63 becomes 2**63 - 1.
+    It is the first half of MurmurHash3_x64_128, except that Cassandra sign-extends the last
+    `len % 16` bytes. -2**63 becomes 2**63 - 1.
     """
     return _cassandra(key_bytes(data))
 
@@ -346,7 +346,7 @@ def _siphash13(data: bytes, k0: int, k1: int) -> int:
 def siphash13(data: Any, key: bytes | bytearray | memoryview) -> int:
     """SipHash-1-3 (Aumasson & Bernstein 2012) under a secret key of 16 bytes.
 
-    For data that others choose: without the key they cannot aim at one node.
+    For untrusted data: without the key, an attacker cannot target one node.
     """
     words = _siphash_key(key)
     return _siphash13(key_bytes(data), _word(words, 0), _word(words, 8))
@@ -382,7 +382,7 @@ def _md5(data: bytes) -> bytes:
 
 
 def md5(data: Any) -> bytes:
-    """MD5 (RFC 1321): the 16 bytes of the digest.  What ketama rings hash with."""
+    """MD5 (RFC 1321): the 16-byte digest. Used by ketama rings."""
     return _md5(key_bytes(data))
 
 
@@ -418,15 +418,15 @@ def _crc16_xmodem(data: bytes) -> int:
 
 
 def crc16_xmodem(data: Any) -> int:
-    """CRC-16/XMODEM: polynomial 0x1021, high bit first, from 0.  What Redis Cluster hashes with."""
+    """CRC-16/XMODEM: polynomial 0x1021, high bit first, from 0. Used by Redis Cluster."""
     return _crc16_xmodem(key_bytes(data))
 
 
 def redis_slot(data: Any) -> int:
     """The slot of Redis Cluster, 0 ... 16383: CRC-16/XMODEM of the key's hash tag, modulo 16384.
 
-    The hash tag is what stands between the first `{` and the next `}`, unless that is nothing;
-    a key without one is hashed whole.
+    The hash tag is the text between the first `{` and the next `}`. If it is missing or empty,
+    the whole key is hashed.
     """
     key = key_bytes(data)
     _, opened, rest = key.partition(b"{")
@@ -437,7 +437,7 @@ def redis_slot(data: Any) -> int:
 def crc32(data: Any, value: int = 0) -> int:
     """CRC-32 (ISO 3309, as in zlib); continues from `value`, the CRC of the bytes before.
 
-    What nginx and memcached clients hash with.
+    Used by nginx and memcached clients.
     """
     value = _setting("value", value, 32)
     return _crc32(key_bytes(data), value)
@@ -446,7 +446,7 @@ def crc32(data: Any, value: int = 0) -> int:
 def crc32c(data: Any, value: int = 0) -> int:
     """CRC-32C (Castagnoli, RFC 3720); continues from `value`, the CRC of the bytes before.
 
-    The checksum of what ringleader stores and sends.
+    ringleader uses it for stored and sent data.
     """
     value = _setting("value", value, 32)
     return _crc32c(key_bytes(data), value)

@@ -30,7 +30,7 @@ PYTHON_ERROR, NULL, SURROGATE, NO_MEMORY, CORRUPT = 1, 2, 3, 4, 5
 
 
 def key_bytes(key: Any, position: int = -1) -> bytes:
-    """The bytes that stand for `key`; errors name its `position` unless that is negative."""
+    """Encode `key` as bytes. Errors name its `position` unless that is negative."""
     who = f"key at position {position}" if position >= 0 else "the key"
     if isinstance(key, str):
         try:
@@ -48,7 +48,7 @@ def key_bytes(key: Any, position: int = -1) -> bytes:
     if isinstance(key, int) and not isinstance(key, bool):
         return _int_bytes(int.__index__(key), who)
     if isinstance(key, np.integer):
-        with suppress(TypeError):  # numpy.timedelta64 counts as an integer, but is none
+        with suppress(TypeError):  # numpy.timedelta64 is an integer only by inheritance
             return _int_bytes(operator.index(key), who)
     name = "None" if key is None else type(key).__name__[:100]
     advice = ""
@@ -72,13 +72,13 @@ def _int_bytes(number: int, who: str) -> bytes:
 class Column:
     """The keys of a container, in order.
 
-    `first` is the position of key 0 in a larger column that this one is a part of: errors
-    name positions there.
+    If this column is part of a larger one, `first` is the position of key 0 there. Errors name
+    positions in the larger column.
 
     Attributes:
         is_words: every key is an integer.
         needs_gil: decoding touches Python objects, so threads cannot share the work.
-        can_fail: decoding may meet a key that is no key (null, of a wrong type, damaged).
+        can_fail: decoding may meet an invalid key (null, wrong type, damaged).
     """
 
     def __init__(self, keys: Any, first: int = 0) -> None:
@@ -112,7 +112,7 @@ class Column:
         return [self._read(index) for index in range(lo, hi)]
 
     def raise_error(self, code: int, index: int) -> NoReturn:
-        """Raise what stands behind the error `code` that decoding the key at `index` gave."""
+        """Raise the exception for the error `code` from decoding the key at `index`."""
         position = self._first + index
         if code == NULL:
             raise KeyTypeError(f"key at position {position} is null; drop or fill nulls first")
@@ -131,7 +131,7 @@ class Column:
         raise ValueError(f"{code} is no error of a column")
 
     def overlaps(self, address: int, nbytes: int) -> bool:
-        """Whether the keys' memory, where its extent is known, meets these `nbytes`."""
+        """Whether the keys' memory, if its extent is known, overlaps these `nbytes`."""
         return any(
             nbytes > 0 and low < high and address < high and low < address + nbytes
             for low, high in self._extents()
@@ -185,7 +185,7 @@ class Column:
         return key_bytes(self._keys[index], self._first + index)
 
     def _read_ucs4(self, index: int) -> bytes:
-        # Not through NumPy's str, which refuses damaged cells in words of its own.
+        # Avoid NumPy's str, which raises its own errors for damaged cells.
         cell = self._keys[index : index + 1]
         big = cell.dtype.newbyteorder("S").isnative == (np.dtype("<i4").isnative)
         try:
@@ -270,7 +270,7 @@ class Column:
 
 
 def _refused_arrow_type(kind: pyarrow.DataType) -> str | None:
-    """The family of a type that keys cannot have, or None for one that they can."""
+    """The family name of a type that keys cannot have. None for a valid type."""
     from pyarrow import types
 
     if types.is_integer(kind) or types.is_fixed_size_binary(kind):

@@ -1,4 +1,4 @@
-"""What moves between two cuts of a circle, in plain Python: the owners of every piece, compared.
+"""Movement between two cuts of a circle, in plain Python: compares the owners of every piece.
 
 A cut is ends (ascending) and rows of owners: range i is (ends[i-1], ends[i]], cyclic.
 """
@@ -13,7 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 CIRCLE = 1 << 64
-#: The zone of a node that is down, and the source of what only such nodes have.
+#: The zone of a down node, and the source of a piece that only down nodes hold.
 NOWHERE = 2**32 - 1
 
 Row = tuple[int, ...]
@@ -92,7 +92,7 @@ def replicas(
     if max(a_ids.max(), b_ids.max()) >= len(zones):
         raise ValueError(f"an id is not below {len(zones)}")
     pieces = _pieces(a, b)
-    if len(pieces) > 1:  # the piece at the circle's begin comes last: it may begin at its end
+    if len(pieces) > 1:  # the first piece goes last, because it may wrap around
         pieces.append(pieces.pop(0))
     sent = [0] * len(zones)
     kept: list[Row] = []

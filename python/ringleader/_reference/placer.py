@@ -1,7 +1,7 @@
-"""The line from keys to owners, for every algorithm that is not a ring of points.
+"""Lookups for every algorithm that is not a ring of points.
 
-A state here has `owners(hash) -> position` and `replicas(hash, wanted) -> positions` as plain
-methods, besides the hash function of keys, `hash`, and its nodes' `live` positions.
+A state here has the methods `owners(hash) -> position` and `replicas(hash, wanted) -> positions`,
+the key hash function `hash`, and the `live` positions of its nodes.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def simd_force(level: int) -> None:
 
 
 class State(Protocol):
-    """What an algorithm gives: its key hash, its live positions, and where a hash belongs."""
+    """An algorithm's interface: its key hash, its live positions, and the owners of a hash."""
 
     hash: Callable[[bytes], int]
     live: Sequence[int]
@@ -149,7 +149,7 @@ class Placer:
 
 
 class PlacerBase:
-    """What locators inherit; a change replaces `_placer` in one assignment."""
+    """The base class of locators. A change replaces `_placer` in one assignment."""
 
     _placer = Placer(None, ())
 

@@ -1,8 +1,8 @@
 """Replica policies in plain Python, from their definition (docs/formats/placement.md).
 
-A group's replicas are its first nodes by (tier, order met), in the order met.  The native twin
-decides about each node when it is met, and makes the rows of all points of a ring backwards, each
-out of the next one's; here all nodes are met, and sorted.
+A group's replicas are its first nodes by (tier, walk order), listed in walk order. The native twin
+decides on each node as the walk meets it, and derives each point's row from the next point's.
+This twin walks all nodes and sorts them.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class Rule:
         return sum(self.wanted)
 
     def choose(self, order: Iterable[int]) -> list[int]:
-        """The replicas among distinct positions, all that there are, in the order met."""
+        """Choose the replicas from all distinct positions, given in walk order."""
         met: dict[int, list[tuple[int, int, int]]] = {}
         dcs: set[tuple[int, int]] = set()
         zones: set[tuple[int, int]] = set()
@@ -98,13 +98,13 @@ class Rule:
         return [position for _, position in sorted(taken)]
 
     def select(self, candidates: NDArray[np.uint32]) -> list[int]:
-        """The same for some of them; fewer than `total` where only more would decide."""
+        """As `choose`, for a prefix. Returns fewer than `total` if it needs more candidates."""
         some = candidates.tolist()
         for position in some:
             if position >= len(self.groups):
                 raise ValueError(f"there is no position {position}")
         everybody = set(range(len(self.groups)))
-        # What is taken whoever comes next: in every order that begins with these.
+        # The nodes that are chosen in every order with this prefix.
         rest = sorted(everybody.difference(some))
         chosen = self.choose([*some, *rest])
         return [position for position in chosen if position in some]
@@ -118,7 +118,7 @@ def _checked(rule: Rule, column: Column, out: NDArray[np.uint32], lo: int, hi: i
 
 
 class _Replicas:
-    """What the two below have in common: `order(table, data)` is theirs."""
+    """The base of the two classes below. Each defines `order(table, data)`."""
 
     rule: Rule
     nbytes = 0
@@ -177,7 +177,7 @@ class RingReplicas(_Replicas):
 
 @final
 class PlacerReplicas(_Replicas):
-    """A rule on the nodes of one placer, met in the placer's own order of distinct nodes."""
+    """A rule on one placer, applied in the placer's order of distinct nodes."""
 
     def __init__(self, placer: Any, rule: Rule) -> None:
         self.rule = rule
@@ -196,7 +196,7 @@ def live(placer: Any) -> list[int]:
 
 
 def by_rank(rows: NDArray[np.uint32], ranks: NDArray[np.uint8]) -> NDArray[np.uint32]:
-    """Each row of positions in the order of their ranks 0, 1, 2, equal ones as they stood."""
+    """Sort each row of positions by rank (0, 1, 2). The sort is stable."""
     if rows.size:
         if ranks.max(initial=0) > 2:
             raise ValueError(f"rank {ranks.max()} is not 0, 1 or 2")

@@ -1,6 +1,6 @@
 """A ring's table of points in plain Python: a sorted list, and bisect.
 
-Every change builds the whole table anew, which is what the native twin's patches must equal.
+Every change rebuilds the whole table. The native twin's patches must give the same result.
 """
 
 from __future__ import annotations
@@ -124,7 +124,7 @@ class Table:
         return arcs
 
     def owner(self, data: bytes) -> int:
-        """The position of the node that owns the key of these bytes."""
+        """The position of the node that owns this encoded key."""
         if not self._tokens:
             raise_empty(self.nodes)
         index = bisect_left(self._tokens, self._hash(data))
@@ -191,7 +191,7 @@ def raise_empty(nodes: tuple[Any, ...]) -> None:
 
 
 class RingBase:
-    """What `HashRing` inherits; a change replaces `_table` in one assignment."""
+    """The base class of `HashRing`. A change replaces `_table` in one assignment."""
 
     _table = Table(0, 0, 0, (), ())
 

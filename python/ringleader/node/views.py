@@ -1,4 +1,4 @@
-"""What a node reports about itself and its cluster: CLUSTER, INFO, and `ringleader status`."""
+"""A node's reports on itself and its cluster: CLUSTER, INFO, and `ringleader status`."""
 
 from __future__ import annotations
 

@@ -1,11 +1,11 @@
-"""Where a balanced ring's points stand: a ring from nothing, and the change of one node.
+"""The points of a balanced ring: building a new ring, and changing one node.
 
-csrc/balance.h tells how points are chosen on one circle.  A policy can make several circles of
-a ring: where every zone (or datacenter) holds exactly one replica of a key, the replica in a zone
-is the first of the zone's own points from the key on, whatever points of others stand between.
-So each such zone is a circle of its own, shared out among its own nodes.  Where several
-replicas of a key stand on one circle, spreading.py takes over.  When the number of zones changes,
-the circles may change, too; points that stand then stay where they are.
+csrc/balance.h explains how points are chosen on one circle. A policy can split a ring into several
+circles. If every zone (or datacenter) holds exactly one replica of a key, that replica is at the
+zone's first point clockwise from the key, and the points of other zones do not matter. So each such
+zone is a separate circle, divided among its own nodes. spreading.py handles circles that hold
+several replicas of a key. If the number of zones changes, the circles may change too, but existing
+points do not move.
 """
 
 from __future__ import annotations
@@ -28,19 +28,19 @@ CIRCLE = 1 << 64
 
 
 class Points(NamedTuple):
-    """Tokens by node, each node's ascending, and how many each node has."""
+    """Tokens grouped by node, ascending within a node, and the count of each node."""
 
     tokens: NDArray[np.uint64]
     counts: NDArray[np.uint32]
 
 
 def units_of(node: Node) -> int:
-    """A weight as the kernels take it: in units of 2**-32, at least one if it is positive."""
+    """A weight in the kernel's units of 2**-32. A positive weight is at least 1."""
     return max(1, int(node.weight * WEIGHT_UNIT + 0.5)) if node.weight > 0 else 0
 
 
 def circles(nodes: Sequence[Node], policy: Replicas | None) -> list[tuple[str, ...]]:
-    """For each node, which circle it shares out with others that have the same."""
+    """A key for each node. Nodes with equal keys share a circle."""
     if policy is None:
         return [()] * len(nodes)
     spread_zones = policy.spread == "zone"
@@ -61,10 +61,10 @@ def circles(nodes: Sequence[Node], policy: Replicas | None) -> list[tuple[str, .
 
 
 def scattered(node: Node, count: int) -> NDArray[np.uint64]:
-    """Points of a first node: one anywhere in each of `count` equal parts.
+    """The first node's points: one somewhere in each of `count` equal parts.
 
-    At equal distances they would make all of a circle alike, and later nodes with several replicas
-    of a key on it could not be told apart by where a point is put.
+    Equal spacing would make the circle look the same everywhere. With several replicas of a key on
+    it, a new point could then not single out one of the later nodes.
     """
     part = CIRCLE // count
     return np.array(
@@ -78,10 +78,10 @@ def scattered(node: Node, count: int) -> NDArray[np.uint64]:
 
 
 def feasible(nodes: Sequence[Node], policy: Replicas) -> list[int]:
-    """What each node should hold of all replicas, as near to its weight as the policy allows.
+    """Each node's target share of all replicas, as close to its weight as the policy allows.
 
     Returns:
-        For each node, of `spreading.CIRCLE` for each key; 0 where the policy names others.
+        One share per node. `spreading.CIRCLE` means every key. 0 if the policy excludes the node.
     """
     units = [units_of(node) for node in nodes]
     if policy.by_dc is None:
@@ -95,12 +95,12 @@ def feasible(nodes: Sequence[Node], policy: Replicas) -> list[int]:
 
 
 def _offset(node: Node) -> int:
-    """Where the first node of a circle has its first point."""
+    """The first token of a circle's first node."""
     return xxh3_64(node.name)
 
 
 def built(nodes: Sequence[Node], asked: Sequence[int], policy: Replicas | None) -> Points:
-    """The points of nodes that were added one after the other, in the order of their names.
+    """The points that result from adding the nodes one by one, in name order.
 
     Args:
         nodes: in that order.
@@ -139,11 +139,11 @@ def changed(
     policy: Replicas | None,
     position: int,
 ) -> Points:
-    """The points after a change of one node, which gets or gives back what its weight asks for.
+    """The points after one node changes. It gains or loses ranges to match its weight.
 
     Args:
         tokens, owners: the points before, ascending; owners are positions in `nodes`.
-        nodes, asked: after the change; a node that goes is still there, with weight 0.
+        nodes, asked: after the change. A removed node is still listed, with weight 0.
         position: of the node that changes.
     """
     if policy is None and (tokens[1:] != tokens[:-1]).all():  # one circle: nothing to select
@@ -157,7 +157,7 @@ def changed(
     others = np.zeros(len(tokens), dtype=bool)
     if not mine.all():
         others = ~mine[owners]
-    # Circles that became one can have points in the same place: the first owns the range.
+    # Merged circles can have equal tokens. The first owns the range.
     ours = ~others
     inside = tokens[ours]
     twice = np.zeros(len(inside), dtype=bool)
@@ -202,7 +202,7 @@ def changed(
 
 
 def by_node(tokens: NDArray[np.uint64], owners: NDArray[np.uint32], node_count: int) -> Points:
-    """Points in any order, by node."""
+    """Group unordered points by node."""
     order = np.lexsort((tokens, owners))
     return Points(tokens[order], np.bincount(owners, minlength=node_count).astype(np.uint32))
 
@@ -210,7 +210,7 @@ def by_node(tokens: NDArray[np.uint64], owners: NDArray[np.uint32], node_count: 
 def several(
     nodes: Sequence[Node], keys: Sequence[tuple[str, ...]], policy: Replicas, position: int
 ) -> Replicas | None:
-    """The policy on the circle of this node, where a key has several replicas on it."""
+    """The policy on this node's circle, if that holds several replicas of a key."""
     if len(keys[position]) == 3:  # one zone's, or one datacenter's
         return None
     if policy.by_dc is None:

@@ -1,12 +1,12 @@
-"""What moves when one locator gives way to another: exact ranges, from whom and to whom.
+"""The exact ranges that move when one locator replaces another, with sources and targets.
 
-Two cuts of one hash space into ranges, laid over each other, make pieces; a piece whose owner
-differs moves.  With a replica policy a piece has several owners: those that are new to it are
-streamed from one of the old ones, those that are gone are dropped.
+Overlaying the ranges of both locators gives pieces. A piece moves if its owner changes. With a
+replica policy a piece has several owners: new owners stream it from an old one, and former owners
+drop it.
 
-Lengths are exact integers; `share`s are lengths / 2**64 as floats.  Half the L1 distance between
-two distributions of shares is the least that must move to get from one to the other: nothing less
-fills the nodes that gain.
+A length is an exact number of hashes. A `share` is length / 2**64, as a float. The minimum that
+must move is half the L1 distance between the old and new shares, because the growing nodes gain
+that much.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ if TYPE_CHECKING:
     from ringleader.placement.plan import Plan
 
 CIRCLE = 1 << 64
-#: For the kernel: the zone of a node that is down, and the source of what only such nodes have.
+#: For the kernel: the zone of a down node, and the source of a piece that only down nodes hold.
 _NOWHERE = 2**32 - 1
-#: Sums of 32-bit halves stay exact in a float64 for so many rows.
+#: Sums of 32-bit halves stay exact in a float64 up to this many rows.
 _EXACT_ROWS = 2**20
 
 
@@ -63,7 +63,7 @@ def exact_sums(
 
 
 def held_by(ranges: Ranges, ids: NDArray[np.uint32], size: int) -> list[int]:
-    """How much of the circle each node holds, all its replicas together."""
+    """The length that each node holds, counting all replicas."""
     ends, held = ranges.ends, [0] * size
     for at in range(0, len(ends), _EXACT_ROWS):  # in parts: a ring can have 2**26 ranges
         lengths = np.diff(ends[at : at + _EXACT_ROWS], prepend=ends[at - 1])
@@ -73,10 +73,10 @@ def held_by(ranges: Ranges, ids: NDArray[np.uint32], size: int) -> list[int]:
 
 
 def due_shares(nodes: Sequence[Node], policy: Replicas | None) -> dict[str, float]:
-    """The share of the circle that each node is due for its weight, all replicas together.
+    """Each node's ideal share of the circle by weight, counting all replicas.
 
-    A datacenter with a number of its own shares that among its nodes.  No node can hold more than
-    one replica of a key, so none is due more than 1; what it would have beyond goes to the others.
+    A datacenter with its own replica count divides it among its nodes. A node holds at most one
+    replica of a key, so its share is capped at 1. The excess goes to the other nodes.
     """
     if policy is None or policy.by_dc is None:
         groups = [(list(nodes), 1 if policy is None else policy.total)]
@@ -88,7 +88,7 @@ def due_shares(nodes: Sequence[Node], policy: Replicas | None) -> dict[str, floa
     for members, count in groups:
         left = float(count)
         open_ = sorted((node for node in members if node.weight > 0), key=lambda n: -n.weight)
-        # The heaviest first: those due a whole circle are done, the rest share what is left.
+        # Heaviest first: nodes at the cap get a whole circle, and the others share the rest.
         largest = open_[0].weight if open_ else 1.0
         total = sum(node.weight / largest for node in open_)
         for node in open_:
@@ -109,7 +109,7 @@ class KeyMovement:
 
     Attributes:
         names: the nodes of both locators, sorted by name; columns hold positions in it.
-        moved: bool, shape (keys,): the owner changes; with a policy: the set of replicas does.
+        moved: bool, shape (keys,). True if the owner, or with a policy the replica set, changes.
         before: uint32 positions in `names`, shape (keys,), or (keys, replicas) with a policy.
         after: likewise.
     """
@@ -126,7 +126,7 @@ class KeyMovement:
 
     @property
     def share(self) -> float:
-        """The part of the keys that move, 0 ... 1; NaN of no keys."""
+        """The fraction of keys that move, 0 ... 1. NaN if there are no keys."""
         return self.count / len(self.moved) if len(self.moved) else float("nan")
 
     def __len__(self) -> int:
@@ -144,17 +144,17 @@ def moved(
     *,
     threads: int = 1,
 ) -> KeyMovement:
-    """Which of these keys another node owns in `b` than in `a`: for any two locators.
+    """Find the keys whose owner differs between any two locators.
 
     Args:
-        a, b: locators of any algorithms; nodes are the same where their names are.
+        a, b: locators of any algorithm. Nodes are matched by name.
         keys: any column of keys; an iterator is read to its end.
         policy: compare sets of replicas: a policy, or a number of distinct nodes.
         threads: as in `lookup`.
 
     Raises:
-        NodeTypeError: `a` or `b` is no locator.
-        What `lookup`, or with a policy `lookup_replicas`, raises.
+        NodeTypeError: `a` or `b` is not a locator.
+        The errors of `lookup`, or with a policy of `lookup_replicas`.
 
     Cost: two lookups for each key.
     """
@@ -179,15 +179,15 @@ def moved(
 
 
 def _still(locator: Any) -> Any:
-    """The locator as it is now, whatever others do to it: copies share their tables."""
+    """A snapshot of the locator. It is cheap, because copies share their tables."""
     return locator.copy() if hasattr(locator, "copy") else locator
 
 
 def _united(
     a: Sequence[Node], b: Sequence[Node]
 ) -> tuple[tuple[Node, ...], NDArray[np.uint32], NDArray[np.uint32]]:
-    """The nodes of both, sorted by name, as `b` describes them where both have one; and where
-    each node of `a`, and of `b`, stands among them."""
+    """The nodes of both locators by name, and the positions of `a`'s and `b`'s nodes among them.
+    A node that is in both is taken from `b`."""
     every = {node.name: node for node in a} | {node.name: node for node in b}
     nodes = tuple(every[name] for name in sorted(every))
     positions = {node.name: position for position, node in enumerate(nodes)}
@@ -232,7 +232,7 @@ def _check_spaces(a: Space, b: Space) -> None:
 def diff(
     a: Any, b: Any, policy: Replicas | int | None = None, down: Iterable[str] = ()
 ) -> Movement:
-    """What moves when `a` gives way to `b`; `Located.diff` is the same."""
+    """The movement from `a` to `b`. Same as `Located.diff`."""
     checked: Replicas | None = None
     if isinstance(policy, Replicas):
         checked = policy
@@ -262,27 +262,26 @@ def diff(
 
 
 class Movement:
-    """What moves from one locator to another, range by range.
+    """The ranges that move between two locators.
 
-    Row i of the columns says: the numbers x with starts[i] < x <= ends[i] are copied from node
-    `sources[i]` to node `targets[i]`.  A row with starts[i] >= ends[i] goes around the end of the
-    circle; starts[i] == ends[i] is the whole of it.  Neighbouring ranges with the same source and
-    target are one row; rows are sorted by (end, target).  Without a policy, the source loses what
-    it gives; with one, several replicas of one number are rows of their own, and `dropped` tells
-    who loses what.
+    Row i means: hashes x with starts[i] < x <= ends[i] are copied from node `sources[i]` to node
+    `targets[i]`. If starts[i] >= ends[i], the range wraps around. If they are equal, it is the
+    whole circle. Adjacent ranges with the same source and target are merged. Rows are sorted by
+    (end, target). Without a policy, the source drops the range. With a policy, each new replica
+    has its own row, and `dropped` lists the ranges that each node drops.
 
-    Made by `a.diff(b)` or `a.diff(b, policy)`; never changes, whatever becomes of `a` and `b`.
+    Returned by `a.diff(b)` or `a.diff(b, policy)`. Later changes of `a` or `b` do not affect it.
 
     Attributes:
-        nodes: the nodes of both locators, sorted by name, as `b` describes them where it has them.
+        nodes: the nodes of both locators, sorted by name. A node in both is taken from `b`.
         names: their names; columns hold positions in it.
         policy: the replica policy, or None.
         space: the hash space.
-        old, new: who owns which range (`Ranges`) before and after.
-        down: the names of nodes that nothing can be copied from.
+        old, new: the `Ranges` before and after.
+        down: the names of nodes that cannot be sources.
         piece_starts, piece_ends: the pieces whose owner, or set of replicas, changes.
-        add_pieces, add_sources, add_targets: of each copy its piece, and from and to whom.
-        drop_pieces, drop_nodes: of each copy that is dropped its piece, and by whom.
+        add_pieces, add_sources, add_targets: the piece, source and target of each new copy.
+        drop_pieces, drop_nodes: the piece and node of each dropped copy.
     """
 
     def __init__(
@@ -332,7 +331,7 @@ class Movement:
             column.flags.writeable = False
 
     def _set_lost_apart(self) -> None:
-        """What nobody has who could give it is neither copied nor dropped."""
+        """A piece without a live source is neither copied nor dropped."""
         lost = self.add_sources == _NOWHERE
         self._lost = np.unique(self.add_pieces[lost])
         self.add_pieces, self.add_sources, self.add_targets = (
@@ -354,12 +353,12 @@ class Movement:
 
     @property
     def starts(self) -> NDArray[np.uint64]:
-        """Where each range begins; itself outside."""
+        """The start of each range, exclusive."""
         return self._rows[0]
 
     @property
     def ends(self) -> NDArray[np.uint64]:
-        """Where each range ends; itself inside."""
+        """The end of each range, inclusive."""
         return self._rows[1]
 
     @property
@@ -374,22 +373,22 @@ class Movement:
 
     @cached_property
     def dropped(self) -> tuple[NDArray[np.uint64], NDArray[np.uint64], NDArray[np.uint32]]:
-        """What each node gives up, once the others have theirs: starts, ends, nodes."""
+        """The ranges that nodes drop after the copying: starts, ends, nodes."""
         starts, ends = self.piece_starts[self.drop_pieces], self.piece_ends[self.drop_pieces]
         rows = joined(starts, ends, self.drop_nodes, self.drop_nodes)
         return rows[0], rows[1], rows[2]
 
     @cached_property
     def lost(self) -> tuple[NDArray[np.uint64], NDArray[np.uint64]]:
-        """Ranges to be copied that only nodes have that are `down`: starts, ends.  They are not
-        among the rows, and nobody drops them; bring one of those nodes back, or a backup."""
+        """Ranges that must move but are only on `down` nodes: starts, ends. They have no rows, and
+        are not dropped. Bring one of those nodes back, or restore a backup."""
         none = np.zeros(len(self._lost), dtype=np.uint32)
         rows = joined(self.piece_starts[self._lost], self.piece_ends[self._lost], none, none)
         return rows[0], rows[1]
 
     @cached_property
     def lost_length(self) -> int:
-        """How many of the 2**64 numbers `lost` holds; exact."""
+        """The exact number of hashes in `lost`, out of 2**64."""
         return self._sums(np.zeros(len(self._lost), dtype=np.int64), self._lost, 1)[0]
 
     def __len__(self) -> int:
@@ -407,32 +406,32 @@ class Movement:
 
     @cached_property
     def incoming(self) -> tuple[int, ...]:
-        """How many of the 2**64 numbers are copied to each node; exact, by position."""
+        """The exact number of hashes copied to each node, by position."""
         return tuple(self._sums(self.add_targets, self.add_pieces, len(self.nodes)))
 
     @cached_property
     def outgoing(self) -> tuple[int, ...]:
-        """How many of the 2**64 numbers are copied from each node; exact, by position."""
+        """The exact number of hashes copied from each node, by position."""
         return tuple(self._sums(self.add_sources, self.add_pieces, len(self.nodes)))
 
     @cached_property
     def given_up(self) -> tuple[int, ...]:
-        """How many of the 2**64 numbers each node drops; exact, by position."""
+        """The exact number of hashes that each node drops, by position."""
         return tuple(self._sums(self.drop_nodes, self.drop_pieces, len(self.nodes)))
 
     @cached_property
     def before(self) -> tuple[int, ...]:
-        """How many of the 2**64 numbers each node holds in the old locator; exact."""
+        """The exact number of hashes that each node holds in the old locator."""
         return tuple(held_by(self.old, self._a_ids, len(self.nodes)))
 
     @cached_property
     def after(self) -> tuple[int, ...]:
-        """How many of the 2**64 numbers each node holds in the new locator; exact."""
+        """The exact number of hashes that each node holds in the new locator."""
         return tuple(held_by(self.new, self._b_ids, len(self.nodes)))
 
     @property
     def length(self) -> int:
-        """How many of the 2**64 numbers are copied, those of several replicas as often; exact."""
+        """The exact number of hashes copied, out of 2**64. Each new replica counts."""
         return sum(self.incoming)
 
     @property
@@ -442,8 +441,8 @@ class Movement:
 
     @cached_property
     def needed(self) -> int:
-        """The least `length` that leads from the shares before to those after: half their L1
-        distance; exact.  For unequal numbers of replicas, what the nodes that gain must gain."""
+        """The exact minimum `length` to get from the old shares to the new: half their L1
+        distance. If the replica counts differ, the total gain of the growing nodes."""
         return sum(max(0, new - old) for old, new in zip(self.before, self.after, strict=True))
 
     @property
@@ -453,20 +452,20 @@ class Movement:
 
     @cached_property
     def ideal_share(self) -> float:
-        """The least share that would move if both locators gave every node exactly its due: half
-        the L1 distance between the shares by weight.
+        """The minimum share that would move if both locators were perfectly balanced: half the L1
+        distance between the shares by weight.
 
-        With a policy a node's due is its part by weight of its datacenter's replicas (of all, if
-        the policy names no datacenters), at most one of each key; zones are not considered.
+        With a policy, weights divide each datacenter's replicas (or all replicas, if it names no
+        datacenters). A node gets at most one replica of a key. Zones are ignored.
         """
         old, new = due_shares(self.old.nodes, self.policy), due_shares(self.new.nodes, self.policy)
         return sum(max(0.0, share - old.get(name, 0.0)) for name, share in new.items())
 
     @cached_property
     def between_kept(self) -> int:
-        """How much is copied from a node that stays to another that was there before; exact.
+        """The exact length copied from nodes that stay to nodes that were already there.
 
-        When nodes only come or only go, at unchanged weights, all of that is unneeded.
+        If nodes only join or only leave, and weights do not change, all of it is unnecessary.
         """
         kept = np.zeros(len(self.nodes), dtype=np.int64)
         for ids, weights in ((self._a_ids, self.old.nodes), (self._b_ids, self.new.nodes)):
@@ -476,7 +475,7 @@ class Movement:
 
     @cached_property
     def pairs(self) -> dict[tuple[str, str], int]:
-        """How much is copied from each node to each other, by their names; exact."""
+        """The exact length copied between nodes, by (source, target) name."""
         keys, sums = self._pair_sums
         names, size = self.names, len(self.nodes)
         return {
@@ -493,7 +492,7 @@ class Movement:
 
     @cached_property
     def datacenters(self) -> dict[tuple[str, str], int]:
-        """How much is copied from each datacenter to each, by their names; exact."""
+        """The exact length copied between datacenters, by (source, target) name."""
         dcs = {node.name: node.dc for node in self.nodes}
         sums: dict[tuple[str, str], int] = {}
         for (source, target), length in self.pairs.items():
@@ -521,7 +520,7 @@ class Movement:
         link_bytes_per_s: Mapping[tuple[str, str], float] | None = None,
         max_bytes_per_transfer: int | None = None,
     ) -> Plan:
-        """The movement in steps that never leave fewer replicas than there were.
+        """Split the movement into steps that never reduce the number of replicas.
 
         See `ringleader.placement.Plan`, and `make_plan` there, for arguments and errors.
         """
@@ -566,15 +565,15 @@ Rows = tuple[NDArray[np.uint64], NDArray[np.uint64], NDArray[np.uint32], NDArray
 
 
 def joined(starts: Any, ends: Any, sources: Any, targets: Any) -> Rows:
-    """Rows with the same source and target joined where one begins at the other's end, sorted by
-    (end, target).  Rows of one pair must not overlap."""
+    """Merge adjacent rows with the same source and target, and sort by (end, target).
+    Rows of one pair must not overlap."""
     if len(starts) == 0:
         return starts, ends, sources, targets
     order = np.lexsort((ends, targets, sources))
     starts, ends = starts[order], ends[order]
     sources, targets = sources[order], targets[order]
-    # Rows of one pair stand in a run, in the order of their ends: what comes before the run's
-    # first row is its last, around the circle.
+    # The rows of a pair form a run, sorted by end. The circle wraps, so the last row of a run
+    # precedes its first.
     heads = np.ones(len(starts), dtype=bool)
     heads[1:] = (sources[1:] != sources[:-1]) | (targets[1:] != targets[:-1])
     begins = heads.copy()

@@ -125,7 +125,7 @@ class Moves:
 
 @dataclass(frozen=True, eq=False)
 class Rebalance:
-    """What a rebalance did, and what it left for later.
+    """The result of a rebalance, including the work left for later.
 
     Attributes:
         moves: the replicas that moved, with sources and targets.

@@ -1,19 +1,18 @@
-"""A movement in steps: who copies what to whom, when, and how long it takes.
+"""A movement in steps: the transfers, their order, and how long they take.
 
-The order of one range is always: copy it to every node that is to have it, then let those that are
-not to have it any more drop it.  So no step leaves fewer live replicas of anything than there were,
-nor fewer than there will be.
+A range is copied to all its new owners before any former owner drops it. So no step leaves fewer
+live replicas than there were before the movement, or than there will be after it.
 
-A step is a set of transfers that run at the same time, and ends when all have ended; then the
-drops that have become possible are done.  A transfer is all (or with `max_bytes_per_transfer` a
-part) of what one node copies to another.  The estimate takes for granted that each node sends and
-receives at its full rate as long as it has something to send and receive, shared among its
-transfers as they need it: a step lasts as long as its busiest node (or link) is busy.
+A step is a set of concurrent transfers. When all have finished, the drops that are now safe follow.
+A transfer is all the data that one node copies to another, or with `max_bytes_per_transfer` a part
+of it. The estimate assumes that a node sends and receives at its full rate while it has work, and
+divides that rate among its transfers as needed. So a step lasts as long as its busiest node or link
+is busy.
 
-`Plan.bound_s` is what no order can beat: the busiest node's, or link's, bytes at its rate.  The
-planner takes transfers from the longest to the shortest and puts each into the step that it makes
-least longer (`csrc/movement.h`): a greedy colouring of the edges, heaviest first, of the bipartite
-multigraph of senders and receivers.
+`Plan.bound_s` is a lower bound for any order: the bytes of the busiest node or link, divided by its
+rate. The planner takes the longest transfer first, and puts each into the step that it lengthens
+least (`csrc/movement.h`). This is a greedy edge colouring of the bipartite multigraph of senders
+and receivers.
 """
 
 from __future__ import annotations
@@ -40,12 +39,12 @@ VERSION = 1
 
 @dataclass(frozen=True, eq=False)
 class Transfer:
-    """What one node copies to another in one step.
+    """The ranges that one node copies to another in one step.
 
     Attributes:
         source, target: the nodes' names.
         starts, ends: the ranges, uint64: x with starts[i] < x <= ends[i], as in `Movement`.
-        length: how many of the 2**64 numbers they hold; exact.
+        length: the exact number of hashes in them, out of 2**64.
         bytes: length * bytes_per_share / 2**64, rounded; None when no `bytes_per_share` was given.
         seconds: at the slower of the node's and the link's full rate; None if unknown.
     """
@@ -65,12 +64,12 @@ class Transfer:
 
 @dataclass(frozen=True, eq=False)
 class Drop:
-    """What one node gives up at the end of a step, when every range of it is safe elsewhere.
+    """The ranges that one node drops at the end of a step, once they are safe elsewhere.
 
     Attributes:
         node: its name.
         starts, ends: the ranges, uint64.
-        length: how many of the 2**64 numbers they hold; exact.
+        length: the exact number of hashes in them, out of 2**64.
     """
 
     node: str
@@ -81,7 +80,7 @@ class Drop:
 
 @dataclass(frozen=True, eq=False)
 class Step:
-    """Transfers that run at the same time, and what may be dropped once all have ended.
+    """Concurrent transfers, and the drops that are safe once all have finished.
 
     Attributes:
         transfers: sorted by (source, target).
@@ -89,8 +88,8 @@ class Step:
         length: of all transfers together; exact.
         bytes: likewise; None if unknown.
         seconds: how long the step takes; None if unknown.
-        busiest: which node, or link, that is because of: ("from" or "to", name) or ("link",
-            "eu -> us"); None in a step without transfers.
+        busiest: the bottleneck: ("from" or "to", name) or ("link", "eu -> us"). None if the step
+            has no transfers.
     """
 
     transfers: tuple[Transfer, ...]
@@ -110,12 +109,12 @@ class Plan:
     """A movement in steps; made by `Movement.plan`.
 
     Attributes:
-        movement: what is planned.
-        steps: in their order.
+        movement: the planned `Movement`.
+        steps: in order.
         bytes: of all steps; None if unknown.
         seconds: of all steps, one after the other; None if unknown.
-        bound_s: what no order can beat: the bytes of the busiest node, or link, at its rate; None
-            if unknown.
+        bound_s: a lower bound for any order: the bytes of the busiest node or link, divided by its
+            rate. None if unknown.
         settings: the arguments of `Movement.plan`.
     """
 
@@ -131,7 +130,7 @@ class Plan:
 
     @cached_property
     def transfer_count(self) -> int:
-        """Transfers of all steps."""
+        """Number of transfers in all steps."""
         return sum(len(step.transfers) for step in self.steps)
 
     def to_dict(self) -> dict[str, Any]:
@@ -218,7 +217,7 @@ class Plan:
 
 
 def _told(starts: NDArray[np.uint64], ends: NDArray[np.uint64]) -> list[list[str]]:
-    """Ranges for JSON, whose numbers lose digits beyond 2**53 in some readers: hexadecimal."""
+    """Ranges in hexadecimal, because some JSON readers round numbers above 2**53."""
     return [
         [f"{start:016x}", f"{end:016x}"]
         for start, end in zip(starts.tolist(), ends.tolist(), strict=True)
@@ -245,7 +244,7 @@ def _bytes(name: str, value: object, least: int) -> int:
 
 
 def _densities(movement: Movement, given: object) -> list[int] | None:
-    """Bytes of 2**64 numbers on each source node."""
+    """Bytes per 2**64 hashes on each source node."""
     if given is None:
         return None
     if not isinstance(given, Mapping):
@@ -307,21 +306,21 @@ def make_plan(
     link_bytes_per_s: Mapping[tuple[str, str], float] | None = None,
     max_bytes_per_transfer: int | None = None,
 ) -> Plan:
-    """The steps of a movement.
+    """Split a movement into steps.
 
     Args:
-        max_concurrent_per_node: transfers in, and as many out, that a node has at the same time.
-        max_bytes_per_s: what a node sends, and as much again what it receives, per second.
-        bytes_per_share: bytes of the whole key space, one replica of it; or what each node holds
-            now, by name, where the data are unevenly spread.
-        link_bytes_per_s: what goes from one datacenter to another per second, by (from, to).
-        max_bytes_per_transfer: cut what one node copies to another into pieces of at most so many
-            bytes, so that old copies are dropped earlier; a single range is not cut.
+        max_concurrent_per_node: a node's limit of concurrent transfers, in each direction.
+        max_bytes_per_s: a node's bandwidth, in each direction.
+        bytes_per_share: the size of one replica of the whole key space. For unevenly spread data,
+            the bytes that each node holds now, by name.
+        link_bytes_per_s: the bandwidth between datacenters, by (from, to).
+        max_bytes_per_transfer: split larger transfers, so that old copies are dropped earlier.
+            A single range is never split.
 
-    Without bytes or a rate the steps are the same as for equal bytes everywhere, but have no times.
+    Without sizes or a rate, the plan assumes evenly spread data and has no times.
 
     Raises:
-        SettingError, SettingTypeError: an argument is none of these; says which.
+        SettingError, SettingTypeError: an argument is invalid. The message names it.
 
     Cost: O(ranges + transfers * steps).
     """
@@ -350,7 +349,7 @@ def make_plan(
         ]
     lanes = _Lanes(movement, sources, targets, links)
     amounts = lengths if sizes is None else sizes
-    # Without a rate any unit serves to compare.
+    # Without a rate, times are only compared, so any unit will do.
     per_s = float(CIRCLE) if sizes is None else 1.0 if rate is None else rate
     costs = np.array([amount / per_s for amount in amounts], dtype=np.float64)
     link_costs = np.array(
@@ -477,7 +476,7 @@ def _ranges_by(
 def _drops(
     movement: Movement, transfer_of: NDArray[np.int64], steps: NDArray[np.uint32]
 ) -> list[list[Drop]]:
-    """What each node drops at the end of each step: where the last of the copies has arrived."""
+    """The drops of each step. A range is dropped in the step in which its last copy arrives."""
     if len(movement.drop_pieces) == 0:
         return []
     ready = np.zeros(len(movement.piece_starts), dtype=np.uint32)
@@ -495,7 +494,7 @@ def _drops(
 
 
 class _Lanes:
-    """What transfers compete for: the node that sends, the one that receives, the link between."""
+    """The resources that transfers compete for: sender, receiver and link."""
 
     def __init__(
         self,
@@ -507,7 +506,7 @@ class _Lanes:
         self.names = movement.names
         self.sources = sources.astype(np.uint32)
         self.targets = targets.astype(np.uint32)
-        # Link 0 stands for all that have no rate of their own.
+        # Link 0 represents all links without a rate.
         self.rates = [math.inf, *links.values()]
         self.link_names = ["", *(f"{one or 'none'} -> {other or 'none'}" for one, other in links)]
         numbers = {link: number for number, link in enumerate(links, start=1)}
@@ -527,7 +526,7 @@ class _Lanes:
         steps: NDArray[np.uint32],
         step_count: int,
     ) -> list[tuple[float, tuple[str, str] | None]]:
-        """The longest time that a node or link is busy in each step, and which that is."""
+        """The busiest node or link of each step, and how long it is busy."""
         found: list[tuple[float, tuple[str, str] | None]] = [(0.0, None)] * step_count
         for way, lanes, names, lane_costs in (
             ("from", self.sources, self.names, costs),

@@ -53,7 +53,7 @@ class PointRing(Located, kernels.ring.RingBase):
     def lookup(
         self, keys: KeyColumn, out: NDArray[np.uint32] | None = None, threads: int = 1
     ) -> NDArray[np.uint32]:
-        # A call with a few keys costs what stands around their lookup: here that is little.
+        # With few keys the call overhead dominates, so this path keeps it small.
         kind = type(keys)
         if (kind is ndarray or kind is list) and out is None and threads == 1:
             column = Column(keys)

@@ -1,23 +1,23 @@
-"""A balanced circle on which a key has several replicas: every node's share of all of them.
+"""Balancing a circle that holds several replicas of each key.
 
-Where each zone holds one replica, zones are circles of their own and csrc/balance.h shares each
-out exactly.  Elsewhere (three replicas on any nodes, or over five zones) a point decides on the
-ranges before it, too: its node is among the replicas of each from which the policy's walk still
-gets there.  So shares are measured by walking, and points are chosen by what they would take:
+If each zone holds one replica, each zone is a separate circle, and csrc/balance.h divides it
+exactly. Otherwise (three replicas on any nodes, or over five zones) a point also affects earlier
+ranges: its node is a replica of every range whose walk reaches it. So shares are measured by
+walking, and points are chosen by the load they would take. A node's *due* is its target load.
 
-grow    Several ways are tried, the most even is taken.  On a circle of not too many points, every
-        range is looked at for each point: what a point in it would take, and from whom.  On a
-        larger one the fullest node is relieved at the largest ranges in which it would lose its
-        replica to the new node; of these, where those who lose the ranges before are the fullest,
-        too.  Then how far each point reaches into its range is set so that the new node has its
-        due.  The last way is the choice without the policy.
-shrink  Points go, and where that lifts somebody above its due, a point is given to the emptiest
-        node (of the same zone, where zones count) instead.
+grow    Several methods are tried, and the most even result wins. On a small circle, every range is
+        tried for each point, to see how much it would take from which nodes. On a large circle,
+        the candidates are the largest ranges in which the fullest node would lose its replica to
+        the new node. Those whose earlier ranges also relieve the fullest nodes are preferred.
+        Then each point is moved within its range until the new node has its due. The last method
+        ignores the policy.
+shrink  Points are removed. If that would lift a node above its due, the point goes to the emptiest
+        node instead (in the same zone, if zones matter).
 
-Both need ranges in all orders of owners and of many sizes: where nodes take turns, no point
-relieves one and not the other.  So a circle's first node has scattered points (balanced.py).
+Both need ranges of many sizes, with owners in every order: if two nodes alternate, no point
+relieves just one of them. So a circle's first node has scattered points (balanced.py).
 
-All of it is integer arithmetic: loads are sums below 2**53, exact in float64.
+All arithmetic is on integers: loads are sums below 2**53, exact in float64.
 """
 
 from __future__ import annotations
@@ -34,25 +34,25 @@ from ringleader.errors import PolicyError
 from ringleader.placement.node import Node
 from ringleader.placement.topology import Replicas
 
-#: Loads and dues count numbers of a circle of 2**44.
+#: Loads and dues are lengths on a circle of size 2**44.
 SHIFT = 20
 CIRCLE = 1 << (64 - SHIFT)
 #: Tokens are multiples of this many.
 UNIT = 4
 WINDOW = 16
 TURNS = 6
-#: A ring may have so many times the points that its weights ask for, so that some can be given on.
+#: A ring may have this many times the points that its weights ask for, to allow handovers.
 ROOM = 4
-#: With up to so many points each range is looked at for each point.
+#: Up to this many points, every range is tried for each new point.
 SEARCHED = 1 << 15
-#: How much a point should take of an equal part, in eighths: the first that is even, or the best.
+#: Target loads of a point, in eighths of an equal part. The first even result wins, or the best.
 SHARES = (8, 6, 10, 7)
-#: A peak that needs no other try: 1.002 of the due.
+#: A peak that is good enough to stop trying: 1.002 times the due.
 ENOUGH = (1 << 20) + (1 << 11)
 
 
 class Circle:
-    """The points, in order, and who holds the replicas of which range."""
+    """The sorted points, and the replicas of each range."""
 
     def __init__(
         self,
@@ -64,7 +64,7 @@ class Circle:
         order = np.argsort(tokens, kind="stable")
         self.tokens, self.owners = tokens[order], owners[order]
         counts = np.bincount(owners, minlength=len(nodes)).astype(np.uint32)
-        # Sixteen bits are sorted by their digits, in a fifth of the time.
+        # 16-bit numbers get a radix sort, which is five times as fast.
         narrow = self.owners.astype(np.uint16) if len(nodes) <= 1 << 16 else self.owners
         grouped = self.tokens[np.argsort(narrow, kind="stable")]
         table = kernels.ring.Table(0, 0, 0, tuple(nodes), counts, grouped)
@@ -80,7 +80,7 @@ class Circle:
 
 
 def _filled(units: Sequence[int], total: int) -> list[int]:
-    """The total by weight, but no more than the circle to each: what that leaves, to the others."""
+    """Divide the total by weight, capped at one circle each. The excess goes to the others."""
     dues = [0] * len(units)
     open_ = [at for at, unit in enumerate(units) if unit]
     while open_:
@@ -98,10 +98,10 @@ def _filled(units: Sequence[int], total: int) -> list[int]:
 
 
 def dues_of(nodes: Sequence[Node], units: Sequence[int], policy: Replicas) -> list[int]:
-    """What each node should hold: its weight's part, as far as the policy lets it.
+    """Each node's target load: its share by weight, as far as the policy allows.
 
-    No node holds a key twice, no place (zone, or datacenter) does while there are others, and each
-    has one where there are no more of them than replicas.  What one cannot take, others do.
+    No node holds a key twice. No place (zone or datacenter) does while another is unused. With no
+    more places than replicas, every place holds one. Any excess goes to the others.
 
     Args:
         units: the nodes' weights; 0 for one that is not on the circle.
@@ -156,12 +156,12 @@ def changed(
     position: int,
     plain: Callable[[], tuple[NDArray[np.uint64], NDArray[np.uint32]]],
 ) -> tuple[NDArray[np.uint64], NDArray[np.uint32]] | None:
-    """The circle's points, in order, after a change of one node; arguments as of `balanced`.
+    """The circle's sorted points after one node changes. Arguments as in `balanced`.
 
     Args:
         plain: gives the points that would be chosen without the policy.
 
-    Returns None where there are too few nodes for a choice: then the policy decides nothing.
+    Returns None if there are too few nodes for the policy to have a choice.
     """
     live = len({*owners.tolist()} | {position})
     if live <= policy.total:
@@ -211,7 +211,7 @@ def changed(
 def _losers(
     circle: Circle, nodes: Sequence[Node], policy: Replicas, position: int
 ) -> NDArray[np.uint32]:
-    """For each range, who would lose its replica to the node if that came first."""
+    """For each range, the node that would lose its replica if this node came first."""
     rows = circle.rows
     losers = rows[:, -1].copy()
     if policy.spread != "node":
@@ -222,7 +222,7 @@ def _losers(
         ]
         alike = np.array(places, dtype=bool)[rows]
         any_alike = alike.any(axis=1)
-        # The last of its place: those before it come earlier on the way.
+        # The last replica in its place loses: the walk meets the others earlier.
         last = rows.shape[1] - 1 - np.argmax(alike[:, ::-1], axis=1)
         losers[any_alike] = rows[np.flatnonzero(any_alike), last[any_alike]]
     return losers
@@ -299,7 +299,7 @@ def _grown(
         left -= takes
         for j in range(1, reach + 1):
             before_it = (best - j) % points
-            used[before_it] = True  # of two new points side by side, one would be in vain
+            used[before_it] = True  # a second, adjacent point would be wasted
             loads[losers[before_it]] -= sizes[before_it]
             left -= sizes[before_it]
         sites.append(best)
@@ -308,7 +308,7 @@ def _grown(
 
 
 def _ends(circle: Circle, lost: NDArray[np.uint32]) -> NDArray[np.int64]:
-    """For each range, up to which a point would get it: that of the loser's next point."""
+    """For each range, the last range where a point would take it: at the loser's next point."""
     points = len(lost)
     ends = np.empty(points, dtype=np.int64)
     order = np.argsort(lost, kind="stable")
@@ -331,12 +331,12 @@ def _searched(
 ) -> tuple[NDArray[np.uint64], NDArray[np.uint32]]:
     """As `_grown`, with every range tried for each point.
 
-    A point in a range takes the begin of this, up to itself, and all of the ranges before it
-    whose walk gets there.  Who loses each is known beforehand, so what points take adds up.
-    Chosen is what takes most from the fullest for its size; in the end each point's reach is set.
+    A point takes its range from the start up to itself, and every earlier range whose walk reaches
+    it. The loser of each range is known in advance, so the gains of points add up. The point that
+    takes most from the fullest nodes, for its size, is chosen. Exact tokens are set last.
 
     Args:
-        eighths: of an equal part of what is left, what a point should take.
+        eighths: a point's target load, in eighths of an equal part of the remainder.
     """
     due, points = dues[position], len(circle.tokens)
     loads = circle.loads.tolist()
@@ -344,7 +344,7 @@ def _searched(
     held = (circle.rows == position).any(axis=1)
     sizes = np.where(held, 0, circle.sizes)
     ends = _ends(circle, lost)
-    # The first range before each that a point there would take, too; counted from -points on.
+    # For each range, the earliest range that a point in it also takes. Counted from -points.
     unrolled = np.maximum.accumulate(np.concatenate([ends - points, ends]))
     here = np.arange(points)
     firsts = np.minimum(np.searchsorted(unrolled, here) - points, here)
@@ -354,7 +354,7 @@ def _searched(
     extra = max(asked[position] - own_points, (lacks * asked[position] + due // 2) // due, 1)
     extra = min(extra, limits.POINTS_MAX - points)
 
-    # What has to be taken from whom, so that the fullest come down to one level.
+    # The amount to take from each node to bring the fullest down to one level.
     fits = np.bincount(lost, sizes.astype(np.float64), minlength=len(nodes)).astype(np.int64)
     aims = _taken(loads, dues, [0] * len(nodes), fits.tolist(), lacks)
 
@@ -390,7 +390,7 @@ def _searched(
         gains = np.concatenate([[0], np.cumsum(value(sizes[taken], lost[taken]))])
         score = gains[starts[1:]] - gains[starts[:-1]] + value(part, lost)
         score = score // (np.maximum(mass + part, share) >> 14 | 1)
-        # Points of one size are easier to share out when the node goes.
+        # Equal-sized points are easier to redistribute when the node leaves.
         score -= np.where(8 * mass > 9 * share, np.abs(score) >> 1, 0)
         score[~free] = -(1 << 62)
         best = int(np.argmax(score))
@@ -404,7 +404,7 @@ def _searched(
             rest -= size
         left[lost[best]] -= part[best]
         rest -= int(part[best])
-        # Points whose ranges would overlap with these would be in vain, or this one.
+        # If the ranges of two points overlap, one point is wasted.
         first = int(firsts[best])
         for k in range(first, best + 1):
             free[k % points] = False
@@ -431,8 +431,8 @@ def _searched(
 def _taken(
     loads: Sequence[int], dues: Sequence[int], least: Sequence[int], more: Sequence[int], total: int
 ) -> list[int]:
-    """What to take of each, between `least` and `more` in addition, so that the fullest are level
-    and it is the total, or as near as that gets."""
+    """The amount to take from each node: `least`, plus up to `more`. It levels the fullest nodes,
+    and its sum is as close to the total as possible."""
 
     def amounts(level: int) -> list[int]:
         return [
@@ -456,7 +456,7 @@ def _reached(
     sites: list[int],
     losers: list[int],
 ) -> tuple[NDArray[np.uint64], NDArray[np.uint32]]:
-    """Put a point into the range of each site, as far in as gives the node its due."""
+    """Place a point in each site's range, far enough in to give the node its due."""
     points = len(circle.tokens)
     most = [int(circle.sizes[i]) * 7 // 8 for i in sites]
     lacks = dues[position] - int(circle.loads[position])
@@ -476,7 +476,7 @@ def _reached(
         left = dues[position] - int(after.loads[position])
         if abs(left) <= dues[position] >> 16:
             break
-        # More where the loser is still too full, less where it is too empty, and all by the rest.
+        # Take more from overfull losers and less from underfull ones. Spread the rest over all.
         over = [int(after.loads[losers[i]]) - dues[losers[i]] for i in sites]
         ways = [max(0, o if left > 0 else -o) + (dues[losers[i]] >> 8)
                 for o, i in zip(over, sites, strict=True)]  # fmt: skip
@@ -556,8 +556,8 @@ def _shrunk(
                 if node not in rows[k]:
                     gainers.setdefault(i, []).append((node, sizes[k]))
 
-    # From one of its points the walk can reach the next: of two such, one at most goes to another
-    # node, or a key would get two new replicas.
+    # A walk can pass two of the node's points. At most one of them may go to another node, or a
+    # key would get two new replicas.
     linked = [position in rows[(own[at - 1] + 1) % points] for at in range(len(own))]
     place = {i: at for at, i in enumerate(own)}
 

@@ -216,7 +216,7 @@ Outcome = Literal["linearizable", "not linearizable", "unknown"]
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What `check` found.
+    """The result of `check`.
 
     Attributes:
         outcome: "unknown" if the search gave up on a key and no other key failed.

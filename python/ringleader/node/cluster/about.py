@@ -1,4 +1,4 @@
-"""What a node tells its peers about itself: the map at the end of its HELLO."""
+"""A node's description of itself for its peers: the map at the end of its HELLO."""
 
 from __future__ import annotations
 

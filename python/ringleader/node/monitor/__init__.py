@@ -1,1 +1,1 @@
-"""What operators see of a node: health, metrics, logs, and the status of all nodes."""
+"""Monitoring for operators: health, metrics, logs, and the status of all nodes."""

@@ -51,7 +51,7 @@ _EARLIER = 2**62
 
 
 class Calls(Protocol):
-    """What the router needs of the connections between nodes."""
+    """The router's interface to the connections between nodes."""
 
     def call(self, peer: str, request: Request, done: Callable[[Response], None]) -> bool: ...
     def connected(self, peer: str) -> bool: ...
