@@ -424,7 +424,7 @@ static const char *table_init(const struct ArrowArray *table, const struct Arrow
                               size_t *index) {
     if (table->length < 0 || table->offset < 0) return "a table has a negative length or offset";
     if (table->offset > INT64_MAX - 1 - table->length) return "a table is impossibly long";
-    if (table->n_children != 1) return "a table has not the one column that its type has";
+    if (table->n_children != 1) return "a table must have exactly one column, like its type";
     if (table->n_buffers != 1) return "a table has a number of buffers that its type does not have";
     if (table->children == NULL || table->children[0] == NULL) return "a table lacks its column";
     if (table->buffers == NULL) return "a table lacks its buffers";

@@ -44,7 +44,7 @@ cdef class State:
         const uint32_t[::1] positions not None,
     ):
         if self.capsule is not None:
-            raise TypeError("a state is made once: readers may hold it")
+            raise TypeError("the state is already initialised and may be in use")
         if not 1 <= positions.shape[0] <= RL_BUCKETS_MAX:
             raise ValueError(f"out of range: {positions.shape[0]} buckets")
         cdef uint32_t bucket_count = <uint32_t>positions.shape[0]

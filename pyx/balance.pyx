@@ -23,11 +23,11 @@ cdef class _Circle:
         self.weights = np.array(weights, dtype=np.uint64)
         self.counts = np.array(counts, dtype=np.uint32)
         if self.weights.shape[0] != self.counts.shape[0]:
-            raise ValueError("weights and counts have to be of the same length")
+            raise ValueError("weights and counts must have the same length")
         cdef Py_ssize_t i
         for i in range(self.weights.shape[0]):
             if (self.weights[i] != 0) != (self.counts[i] != 0):
-                raise ValueError("a node has points if it has weight")
+                raise ValueError("a node must have points if it has weight, and only then")
         if rl_balance_init(&self.balance, <size_t>self.weights.shape[0], points_max) != 0:
             raise MemoryError()
 
@@ -72,7 +72,7 @@ def change(
     cdef int failed = 0
     cdef bint descends = False, weightless = False
     if count != owner_cells.shape[0]:
-        raise ValueError("tokens and owners, weights and counts have to be of the same lengths")
+        raise ValueError("tokens and owners must have the same lengths, as must weights and counts")
     if not 0 <= node < node_count:
         raise ValueError(f"there is no node {node}")
     with nogil:
@@ -87,7 +87,7 @@ def change(
     if weightless:
         raise ValueError("a point belongs to a node without weight")
     if descends:
-        raise ValueError("tokens have to ascend, and to differ in their upper 62 bits")
+        raise ValueError("tokens must ascend, and differ in their upper 62 bits")
     with nogil:
         for i in range(node_count):
             rl_balance_ask(&circle.balance, <uint32_t>i, circle.weights[i], circle.counts[i])

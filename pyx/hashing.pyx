@@ -67,12 +67,12 @@ cdef int read_setting(str name, object number, uint64_t top, uint64_t *value) ex
     """`number` as an integer of 0 ... top; bool is refused."""
     if not PyLong_CheckExact(number):
         if PyBool_Check(number):
-            raise SettingTypeError(f"{name} is bool, but it is an int")
+            raise SettingTypeError(f"{name} is bool, but must be an int")
         try:
             number = PyNumber_Index(number)
         except TypeError:
             raise SettingTypeError(
-                f"{name} is {type(number).__name__}, but it is an int"
+                f"{name} is {type(number).__name__}, but must be an int"
             ) from None
     value[0] = PyLong_AsUnsignedLongLong(number)
     if value[0] == TOP_64 and PyErr_Occurred():
@@ -88,11 +88,11 @@ cdef int read_key(object key, rl_hasher *setting) except -1:
     if not PyBytes_CheckExact(key):
         if not isinstance(key, (bytes, bytearray, memoryview)):
             raise SettingTypeError(
-                f"key is {type(key).__name__}, but it is bytes, bytearray or memoryview"
+                f"key is {type(key).__name__}, but must be bytes, bytearray or memoryview"
             )
         key = bytes(key)
     if len(<bytes>key) != 16:
-        raise SettingError(f"key has {len(<bytes>key)} bytes, but it has to have 16")
+        raise SettingError(f"key has {len(<bytes>key)} bytes, but must have 16")
     setting.seed = rl_load64(PyBytes_AS_STRING(key))
     setting.seed_hi = rl_load64(PyBytes_AS_STRING(key) + 8)
     return 0
@@ -415,7 +415,7 @@ def hash_column(
     read_setting("seed", seed, TOP_32 if number == RL_HASH_MURMUR3 else TOP_64, &low)
     read_setting("seed_hi", seed_hi, TOP_64, &high)
     if rl_hasher_init(&setting, <uint32_t>number, low, high) != 0:
-        raise SettingError(f"kind {number} is no hash function's number")
+        raise SettingError(f"kind {number} is not a known hash function")
     digest_column(
         column, hash_spans, &setting, <void *>&out[0] if out.shape[0] else NULL, sizeof(uint64_t),
         out.shape[0], lo, hi

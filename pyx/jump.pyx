@@ -38,7 +38,7 @@ cdef class State:
         if not 1 <= bucket_count <= RL_JUMP_BUCKETS_MAX:
             raise ValueError(f"out of range: {bucket_count} buckets")
         if self.capsule is not None:
-            raise TypeError("a state is made once: readers may hold it")
+            raise TypeError("the state is already initialised and may be in use")
         if rl_jump_init(&self._jump, kind, seed, seed_hi, bucket_count) != 0:
             raise ValueError(f"unknown hash kind {kind}")
         self.capsule = PyCapsule_New(&self._jump, RL_PLACER_CAPSULE, NULL)

@@ -185,7 +185,7 @@ cdef class Column:
             )
         if code == RL_KEYS_NO_MEMORY:
             raise MemoryError(f"no memory to decode the key at position {position}")
-        raise ValueError(f"{code} is no error of a column")
+        raise ValueError(f"{code} is not a column error code")
 
     def tolist(self, Py_ssize_t lo=0, object hi=None):
         cdef uint64_t buffer[RL_BLOCK_KEYS]
@@ -255,7 +255,7 @@ cdef class Column:
         cdef bint swapped = cnp.PyArray_ISBYTESWAPPED(keys)
         if cnp.PyArray_NDIM(keys) != 1:
             raise ColumnError(
-                f"keys lie in one dimension, not in an array of shape {(<object>keys).shape}; "
+                f"keys must have one dimension, not shape {(<object>keys).shape}; "
                 "ravel() it, or choose one column"
             )
         stride = cnp.PyArray_STRIDE(keys, 0)

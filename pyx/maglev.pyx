@@ -55,7 +55,7 @@ cdef class State:
         cdef Py_ssize_t node_count = len(names), position, filled = 0
         cdef bytes name
         if self.capsule is not None:
-            raise TypeError("a state is made once: readers may hold it")
+            raise TypeError("the state is already initialised and may be in use")
         if rl_hasher_init(&self._maglev.placer.hasher, kind, seed, seed_hi) != 0:
             raise ValueError(f"unknown hash kind {kind}")
         rl_hasher_init(&skip_hasher, kind, skip_seed, skip_seed_hi)

@@ -53,7 +53,7 @@ def owners(
     _cut(&a, a_ends, a_owners, a_ids)
     _cut(&b, b_ends, b_owners, b_ids)
     if a.width != 1 or b.width != 1:
-        raise ValueError("owners() is for cuts with one owner a range")
+        raise ValueError("owners() needs cuts with one owner per range")
     cdef uint64_t[::1] starts = np.empty(a.count + b.count, dtype=np.uint64)
     cdef uint64_t[::1] ends = np.empty(a.count + b.count, dtype=np.uint64)
     cdef uint32_t[::1] before = np.empty(a.count + b.count, dtype=np.uint32)
@@ -136,9 +136,9 @@ def schedule(
     _below(receivers, count, node_count, "receivers")
     _below(links, count, link_count, "links")
     if <size_t>costs.shape[0] != count or <size_t>link_costs.shape[0] != count:
-        raise ValueError(f"the costs are not those of {count} transfers")
+        raise ValueError(f"the costs do not match {count} transfers")
     if not 1 <= concurrent <= UINT32_MAX:
-        raise ValueError(f"{concurrent} transfers at once")
+        raise ValueError(f"{concurrent} transfers at once is outside 1 ... 2**32-1")
     cdef uint32_t[::1] steps = np.empty(count, dtype=np.uint32)
     if count == 0:
         return np.asarray(steps), 0

@@ -48,7 +48,7 @@ cdef class State:
         cdef uint64_t name_hash
         cdef bytes name
         if self.capsule is not None:
-            raise TypeError("a state is made once: readers may hold it")
+            raise TypeError("the state is already initialised and may be in use")
         if rl_hasher_init(&self._multi.placer.hasher, kind, seed, seed_hi) != 0:
             raise ValueError(f"unknown hash kind {kind}")
         if not 1 <= probes <= RL_PROBES_MAX:

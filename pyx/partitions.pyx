@@ -69,7 +69,7 @@ cdef class State:
         cdef Py_ssize_t rows = cells.shape[0], parts = cells.shape[1], row, part
         cdef uint32_t position
         if self.capsule is not None:
-            raise TypeError("a state is made once: readers may hold it")
+            raise TypeError("the state is already initialised and may be in use")
         if (
             not 1 <= full_rows <= rows
             or rows > RL_PARTS_ROWS_MAX

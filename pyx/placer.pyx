@@ -74,7 +74,7 @@ cdef class Placer:
 
     def __init__(self, object state, object nodes not None):
         if self.nodes is not None:
-            raise TypeError("a placer is made once: readers may hold it")
+            raise TypeError("the placer is already initialised and may be in use")
         self.nodes = nodes
         if isinstance(nodes, tuple):
             self.names = tuple([node.name for node in <tuple>nodes])
@@ -88,7 +88,7 @@ cdef class Placer:
             )
             if self._placer.node_count > <size_t>len(nodes):
                 self._placer = NULL
-                raise ValueError(f"a state of more than {len(nodes)} nodes")
+                raise ValueError(f"the state has more than {len(nodes)} nodes")
             self.live_count = <Py_ssize_t>self._placer.live_count
 
     @property

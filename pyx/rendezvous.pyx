@@ -78,7 +78,7 @@ cdef class State:
         const uint32_t[::1] starts not None, uint32_t leaf_start,
     ):
         if self.capsule is not None:
-            raise TypeError("a state is made once: readers may hold it")
+            raise TypeError("the state is already initialised and may be in use")
         self._even, self._live = _checked(salts, weights, targets, starts, leaf_start)
         if rl_rendezvous_init(&self._rendezvous, kind, seed, seed_hi, leaf_start == 0) != 0:
             raise ValueError(f"unknown hash kind {kind}")
@@ -153,7 +153,7 @@ cdef class Pymemcache:
         cdef bytes name
         cdef Py_ssize_t i
         if self.capsule is not None or self._nodes != NULL:
-            raise TypeError("a state is made once: readers may hold it")
+            raise TypeError("the state is already initialised and may be in use")
         found = np.asarray(positions)
         if not 1 <= len(names) == len(found) or (np.diff(found.astype(np.int64)) <= 0).any():
             raise ValueError("positions do not fit the names")

@@ -61,7 +61,7 @@ cdef inline uint64_t _hash(const rl_hasher *hasher, object key) except? 0:
 
 
 cdef object _unsatisfied():
-    return ValueError("the rule is not one of this table's nodes")
+    return ValueError("the rule does not match this table's nodes")
 
 
 @cython.final
@@ -79,11 +79,11 @@ cdef class Rule:
 
     def __init__(self, groups, dcs, zones, wanted, int spread):
         if self._rule.total != 0:
-            raise TypeError("a rule is made once: readers may hold it")
+            raise TypeError("the rule is already initialised and may be in use")
         cdef Py_ssize_t count = len(groups), i
         cdef Py_ssize_t group_count = len(wanted), total = 0
         if not (len(dcs) == len(zones) == count) or not 0 <= spread <= 2:
-            raise ValueError("groups, dcs and zones have one number for each node")
+            raise ValueError("groups, dcs and zones must have one number for each node")
         cdef uint32_t[:, ::1] places = np.array([groups, dcs, zones], dtype=np.uint32).T.copy()
         cdef uint32_t[::1] each = np.array(wanted, dtype=np.uint32)
         for i in range(group_count):
@@ -96,7 +96,7 @@ cdef class Rule:
             if places[i, 0] != RL_NO_GROUP and places[i, 0] >= group_count:
                 raise ValueError(f"group {places[i, 0]} of {group_count}")
             if places[i, 1] >= count or places[i, 2] >= count:
-                raise ValueError("datacenters and zones are numbered from 0")
+                raise ValueError("datacenters and zones must be numbered from 0")
         cdef uint8_t[::1] seen = np.zeros(max(1, count), dtype=np.uint8)
         cdef uint8_t[:, ::1] quotas = np.zeros((group_count, 3), dtype=np.uint8)
         if count == 0:
@@ -193,7 +193,7 @@ cdef class RingReplicas:
 
     def __init__(self, table, Rule rule not None, Py_ssize_t bytes_max):
         if self.rule is not None:
-            raise TypeError("made once: readers may hold it")
+            raise TypeError("the replicas are already initialised and may be in use")
         self._table_view = _ring_view(table, rule)
         self._capsule = table.capsule
         self._names = table.names
@@ -204,7 +204,7 @@ cdef class RingReplicas:
 
     cdef const rl_ring_view *_view(self, object table) except NULL:
         if table.capsule is not self._capsule:
-            raise ValueError("this is another table's")
+            raise ValueError("these replicas belong to another table")
         return self._table_view
 
     @property
@@ -358,7 +358,7 @@ cdef class PlacerReplicas:
 
     def __init__(self, placer, Rule rule not None):
         if self.rule is not None:
-            raise TypeError("made once: readers may hold it")
+            raise TypeError("the replicas are already initialised and may be in use")
         _placer(placer, rule)
         self.rule = rule
 

@@ -127,7 +127,7 @@ cdef class Table:
         if rl_hasher_init(&self._hasher, kind, seed, seed_hi) != 0:
             raise ValueError(f"unknown hash kind {kind}")
         if self.nodes is not None:
-            raise TypeError("a table is built once: readers may hold it")
+            raise TypeError("the table is already initialised and may be in use")
         if len(counts) != len(nodes):
             raise ValueError(f"{len(counts)} counts for {len(nodes)} nodes")
         self.nodes = nodes
@@ -138,7 +138,7 @@ cdef class Table:
             self.has_given_tokens = True
             given = np.array(tokens, dtype=np.uint64)
             if given.ndim != 1 or len(given) != int(np.sum(self._counts, dtype=np.uint64)):
-                raise ValueError(f"{len(given)} tokens do not make up the counts")
+                raise ValueError(f"{len(given)} tokens do not match the counts")
             self._build(given)
 
     cdef int _build(self, uint64_t[::1] given=None) except -1:
@@ -312,7 +312,7 @@ cdef class Table:
                     )
                 rl_ring_patch_slices(&table._ring, points, change_count)
         if not found:
-            raise AssertionError(f"the points of node {name!r} are not those of its name")
+            raise AssertionError(f"the points of node {name!r} do not match its name")
         return table
 
     cdef Table with_node(self, Table spare, Py_ssize_t position, object node, uint32_t count):

@@ -40,7 +40,7 @@ cdef class State:
 
     def __init__(self, const uint16_t[::1] owners not None, Py_ssize_t node_count):
         if self.capsule is not None:
-            raise TypeError("a state is made once: readers may hold it")
+            raise TypeError("the state is already initialised and may be in use")
         if owners.shape[0] != RL_REDIS_SLOTS:
             raise ValueError(f"{owners.shape[0]} owners for {RL_REDIS_SLOTS} slots")
         live = np.unique(owners).astype(np.uint32)

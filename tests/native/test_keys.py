@@ -453,8 +453,8 @@ NO_COLUMNS: dict[str, tuple[Callable[[], Any], type[Exception], str]] = {
     "bool array": (lambda: np.zeros(2, bool), KeyTypeError, "^an array of bool .*astype"),
     "datetime array": (lambda: np.zeros(2, "M8[s]"), KeyTypeError, "of datetime64"),
     "structured array": (lambda: np.zeros(2, "i4,i4"), KeyTypeError, "of void64"),
-    "2-D array": (lambda: np.zeros((2, 3), int), ColumnError, r"of shape \(2, 3\); ravel"),
-    "0-D array": (lambda: np.array(3), ColumnError, r"of shape \(\); ravel"),
+    "2-D array": (lambda: np.zeros((2, 3), int), ColumnError, r"not shape \(2, 3\); ravel"),
+    "0-D array": (lambda: np.array(3), ColumnError, r"not shape \(\); ravel"),
     "masked array": (
         lambda: np.ma.array([1, 2, 3], mask=[0, 0, 1]),
         KeyTypeError,
@@ -673,7 +673,7 @@ def test_raise_error_names_the_position_in_the_whole_column(keys: ModuleType) ->
         (reference.SURROGATE, KeyEncodingError, "key at position 105 has a lone surrogate"),
         (reference.NO_MEMORY, MemoryError, "position 105"),
         (reference.CORRUPT, ColumnError, "key at position 105 lies outside its column"),
-        (99, ValueError, "99 is no error"),
+        (99, ValueError, "99 is not a column error"),
     ):
         with pytest.raises(error, match=words):
             column.raise_error(code, 5)
@@ -911,7 +911,7 @@ BROKEN: dict[str, tuple[Callable[[], Any], str]] = {
     ),
     "a table of no columns": (
         lambda: ArrayProducer(schema(b"+s", [schema(b"u")]), array(1, [None])),
-        "not the one column",
+        "exactly one column",
     ),
     "a table whose column is short": (
         lambda: ArrayProducer(

@@ -411,7 +411,7 @@ def test_refused_trees_and_tables(partitions: ModuleType) -> None:
 
 def test_a_state_is_made_once() -> None:
     made = state(native, 9, table(2, 2, 9), 2)
-    with pytest.raises(TypeError, match="made once"):
+    with pytest.raises(TypeError, match="already initialised"):
         made.__init__(XXH3, 0, 0, u32([[0]]), 1, u32([[1, 2, 3, 4]]), 5, u32([0]))
 
 

@@ -226,7 +226,7 @@ def test_pymemcache_state_is_checked() -> None:
             with pytest.raises(ValueError, match="positions"):
                 module.Pymemcache(0, names, u32(positions))
     state = native.Pymemcache(0, [b"a"], u32([0]))
-    with pytest.raises(TypeError, match="made once"):
+    with pytest.raises(TypeError, match="already initialised"):
         state.__init__(0, [b"a"], u32([0]))
 
 

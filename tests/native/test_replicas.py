@@ -258,24 +258,24 @@ def test_a_rule_of_other_nodes_is_refused(twin: Twin) -> None:
     column = twin.keys.Column(["a"])
     table = ring_of(twin, [3, 3])
     replicas = twin.replicas.RingReplicas(table, rule, 2**20)
-    with pytest.raises(ValueError, match="not one of this table"):
+    with pytest.raises(ValueError, match="does not match this table"):
         twin.replicas.RingReplicas(ring_of(twin, [3, 3, 3]), rule, 2**20)
-    with pytest.raises(ValueError, match="not one of this table"):
+    with pytest.raises(ValueError, match="does not match this table"):
         replicas.walk(ring_of(twin, [3, 3, 3]), "a")
     # A node that the rule counts on has no point.
     unfit = twin.replicas.RingReplicas(ring_of(twin, [3, 3]), rule, 2**20)
     half = ring_of(twin, [3, 0])
     unfit = twin.replicas.RingReplicas(half, rule, 2**20)
-    with pytest.raises(ValueError, match="not one of this table"):
+    with pytest.raises(ValueError, match="does not match this table"):
         unfit.walk(half, "a")
-    with pytest.raises(ValueError, match="not one of this table"):
+    with pytest.raises(ValueError, match="does not match this table"):
         unfit.rows(half)
-    with pytest.raises(ValueError, match="not one of this table"):
+    with pytest.raises(ValueError, match="does not match this table"):
         unfit.lookup(half, column, np.empty((1, 2), np.uint32), 0, 1)
     placer = twin.placer.Placer(twin.jump.State(0, 0, 0, 3), named(3))
-    with pytest.raises(ValueError, match="not one of this table"):
+    with pytest.raises(ValueError, match="does not match this table"):
         twin.replicas.PlacerReplicas(placer, rule)
-    with pytest.raises(ValueError, match="not one of this table"):
+    with pytest.raises(ValueError, match="does not match this table"):
         twin.replicas.PlacerReplicas(twin.placer.Placer(None, named(2)), rule)
     for lo, hi in [(0, 2), (1, 0), (-1, 1)]:
         with pytest.raises(ValueError, match="range"):
@@ -300,5 +300,5 @@ def test_what_is_native_keeps_to_its_table() -> None:
             (table, rule),
         ),
     ]:
-        with pytest.raises(TypeError, match="made once"):
+        with pytest.raises(TypeError, match="already initialised"):
             made.__init__(*arguments)

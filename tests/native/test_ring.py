@@ -408,7 +408,7 @@ def test_a_table_is_built_once_and_whole(ring: ModuleType) -> None:
         ring.Table(XXH3, 0, 0, named("a", "b"), [1])
     assert ring.Table(XXH3, 0, 0, named("a", "b"), [1, 2]).names == ("a", "b")
     table = native.Table(XXH3, 0, 0, named("a"), [1])
-    with pytest.raises(TypeError, match="built once"):
+    with pytest.raises(TypeError, match="already initialised"):
         table.__init__(XXH3, 0, 0, named("b"), [1])  # type: ignore[misc]
     assert native.Table.__new__(native.Table).counts().tolist() == []
 

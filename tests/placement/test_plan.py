@@ -301,7 +301,7 @@ def test_json() -> None:
         ({"bytes_per_share": -1}, errors.SettingError, "not in 0"),
         ({"bytes_per_share": 1e9}, errors.SettingTypeError, "must be an int"),
         ({"bytes_per_share": 2**90}, errors.SettingError, "not in 0"),
-        ({"bytes_per_share": {"a": 1, "x": 2}}, errors.SettingError, "'x', which is no node"),
+        ({"bytes_per_share": {"a": 1, "x": 2}}, errors.SettingError, "'x', which is not a node"),
         ({"bytes_per_share": {"a": 1}}, errors.SettingError, "does not name 'b'"),
         ({"bytes_per_share": {"a": 1, "b": True}}, errors.SettingTypeError, r"\['b'\]"),
         ({"max_bytes_per_transfer": 5}, errors.SettingError, "needs bytes_per_share"),

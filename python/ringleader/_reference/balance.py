@@ -34,16 +34,16 @@ def change(
 ) -> tuple[NDArray[np.uint64], NDArray[np.uint32]]:
     """Grow or shrink `node` until its share matches its weight."""
     if len(tokens) != len(owners) or len(weights) != len(counts):
-        raise ValueError("tokens and owners, weights and counts have to be of the same lengths")
+        raise ValueError("tokens and owners must have the same lengths, as must weights and counts")
     if not 0 <= node < len(weights):
         raise ValueError(f"there is no node {node}")
     points = [(int(t) >> SHIFT, int(o)) for t, o in zip(tokens, owners, strict=True)]
     if any(o >= len(weights) or not (weights[o] or o == node) for _, o in points):
         raise ValueError("a point belongs to a node without weight")
     if any(bool(w) != bool(c) for w, c in zip(weights, counts, strict=True)):
-        raise ValueError("a node has points if it has weight")
+        raise ValueError("a node must have points if it has weight, and only then")
     if any(a >= b for (a, _), (b, _) in pairwise(points)):
-        raise ValueError("tokens have to ascend, and to differ in their upper 62 bits")
+        raise ValueError("tokens must ascend, and differ in their upper 62 bits")
     circle = Circle(points, list(map(int, weights)), list(map(int, counts)), points_max)
     circle.change(node, offset >> SHIFT)
     return circle.grouped()
@@ -54,7 +54,7 @@ def build(
 ) -> tuple[NDArray[np.uint64], NDArray[np.uint32]]:
     """Add the nodes one by one, in order of position."""
     if len(weights) != len(counts):
-        raise ValueError("weights and counts have to be of the same length")
+        raise ValueError("weights and counts must have the same length")
     size = len(weights)
     circle = Circle([], [0] * size, [0] * size, points_max)
     for node in range(size):

@@ -38,11 +38,11 @@ def _word(data: bytes, at: int, size: int = 8) -> int:
 
 def _setting(name: str, number: Any, bits: int) -> int:
     if isinstance(number, bool):
-        raise SettingTypeError(f"{name} is bool, but it is an int")
+        raise SettingTypeError(f"{name} is bool, but must be an int")
     try:
         number = operator.index(number)
     except TypeError:
-        raise SettingTypeError(f"{name} is {type(number).__name__}, but it is an int") from None
+        raise SettingTypeError(f"{name} is {type(number).__name__}, but must be an int") from None
     if not 0 <= number < 2**bits:
         raise SettingError(f"{name} is an int outside 0 ... 2**{bits}-1")
     return int(number)
@@ -51,11 +51,11 @@ def _setting(name: str, number: Any, bits: int) -> int:
 def _siphash_key(key: Any) -> bytes:
     if not isinstance(key, bytes | bytearray | memoryview):
         raise SettingTypeError(
-            f"key is {type(key).__name__}, but it is bytes, bytearray or memoryview"
+            f"key is {type(key).__name__}, but must be bytes, bytearray or memoryview"
         )
     data = bytes(key)
     if len(data) != 16:
-        raise SettingError(f"key has {len(data)} bytes, but it has to have 16")
+        raise SettingError(f"key has {len(data)} bytes, but must have 16")
     return data
 
 
@@ -508,7 +508,7 @@ def hash_column(
         lambda data: redis_slot(data) << 50,
     ]
     if kind >= len(digests):
-        raise SettingError(f"kind {kind} is no hash function's number")
+        raise SettingError(f"kind {kind} is not a known hash function")
     _fill(column, digests[kind], out, lo, hi)
 
 

@@ -128,7 +128,7 @@ class Column:
             )
         if code == NO_MEMORY:
             raise MemoryError(f"no memory to decode the key at position {position}")
-        raise ValueError(f"{code} is no error of a column")
+        raise ValueError(f"{code} is not a column error code")
 
     def overlaps(self, address: int, nbytes: int) -> bool:
         """Whether the keys' memory, if its extent is known, overlaps these `nbytes`."""
@@ -153,7 +153,7 @@ class Column:
     def _from_array(self, keys: np.ndarray[Any, Any]) -> None:
         if keys.ndim != 1:
             raise ColumnError(
-                f"keys lie in one dimension, not in an array of shape {keys.shape}; "
+                f"keys must have one dimension, not shape {keys.shape}; "
                 "ravel() it, or choose one column"
             )
         self._count = len(keys)

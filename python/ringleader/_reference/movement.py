@@ -67,7 +67,7 @@ def owners(
 ) -> tuple[NDArray[Any], ...]:
     a, b = _rows(a_ends, a_owners, a_ids), _rows(b_ends, b_owners, b_ids)
     if a_owners.shape[1] != 1 or b_owners.shape[1] != 1:
-        raise ValueError("owners() is for cuts with one owner a range")
+        raise ValueError("owners() needs cuts with one owner per range")
     moved = [
         (start, end, *before, *after)
         for start, end, before, after in _pieces(a, b)
@@ -143,9 +143,9 @@ def schedule(
         if len(values) and values.max() >= bound:
             raise ValueError(f"one of {what} is not below {bound}")
     if len(costs) != len(senders) or len(link_costs) != len(senders):
-        raise ValueError(f"the costs are not those of {len(senders)} transfers")
+        raise ValueError(f"the costs do not match {len(senders)} transfers")
     if not 1 <= concurrent < 1 << 32:
-        raise ValueError(f"{concurrent} transfers at once")
+        raise ValueError(f"{concurrent} transfers at once is outside 1 ... 2**32-1")
     busy: list[dict[tuple[str, int], float]] = []  # of each step: how long each lane is busy
     streams: list[dict[tuple[str, int], int]] = []
     steps = np.empty(len(senders), dtype=np.uint32)

@@ -84,7 +84,7 @@ class Placer:
         self.policies: dict[Any, Any] = {}
         self.live_count = 0 if state is None else len(state.live)
         if state is not None and len(state.live) and state.live[-1] >= len(nodes):
-            raise ValueError(f"a state of more than {len(nodes)} nodes")
+            raise ValueError(f"the state has more than {len(nodes)} nodes")
 
     @property
     def names(self) -> Sequence[str]:

@@ -33,7 +33,7 @@ def simd_force(level: int) -> None:
 
 
 def unsatisfied() -> ValueError:
-    return ValueError("the rule is not one of this table's nodes")
+    return ValueError("the rule does not match this table's nodes")
 
 
 @final
@@ -49,7 +49,7 @@ class Rule:
         spread: int,
     ) -> None:
         if not (len(dcs) == len(zones) == len(groups)) or not 0 <= spread <= 2:
-            raise ValueError("groups, dcs and zones have one number for each node")
+            raise ValueError("groups, dcs and zones must have one number for each node")
         self.groups = [int(group) for group in groups]
         self.dcs = [int(dc) for dc in dcs]
         self.zones = [int(zone) for zone in zones]
@@ -64,7 +64,7 @@ class Rule:
             if group != NO_GROUP and group >= len(self.wanted):
                 raise ValueError(f"group {group} of {len(self.wanted)}")
         if any(number >= len(self.groups) for number in self.dcs + self.zones):
-            raise ValueError("datacenters and zones are numbered from 0")
+            raise ValueError("datacenters and zones must be numbered from 0")
         for group, count in enumerate(self.wanted):
             if self.groups.count(group) < count:
                 raise unsatisfied()

@@ -79,7 +79,7 @@ class Table:
         points = []
         if tokens is not None:
             if len(tokens) != sum(self._counts):
-                raise ValueError(f"{len(tokens)} tokens do not make up the counts")
+                raise ValueError(f"{len(tokens)} tokens do not match the counts")
             owners = [at for at, count in enumerate(self._counts) for _ in range(count)]
             points = [(int(token), at) for token, at in zip(tokens, owners, strict=True)]
         for position, node in enumerate(nodes if tokens is None else ()):

@@ -160,7 +160,7 @@ def moved(
     """
     for locator in (a, b):
         if not hasattr(locator, "lookup") or not hasattr(locator, "names"):
-            raise NodeTypeError(f"movement is between locators, not {type(locator).__name__}")
+            raise NodeTypeError(f"movement needs two locators, not {type(locator).__name__}")
     column = as_column(keys)
     old, new = _still(a), _still(b)
     nodes, a_ids, b_ids = _united(old.nodes, new.nodes)
@@ -224,8 +224,8 @@ def _check_spaces(a: Space, b: Space) -> None:
         told = "" if field == "seed" else f": {one!r} and {other!r}"
         raise SpaceError(
             f"the two locators place keys by different {what}{told}; nearly every key moves, and "
-            "their ranges do not compare. moved(a, b, keys) of ringleader.placement counts the "
-            "keys of a column that do"
+            "their ranges are not comparable. moved(a, b, keys) of ringleader.placement counts the "
+            "keys that move"
         )
 
 
@@ -239,13 +239,13 @@ def diff(
     elif policy is not None:
         if isinstance(policy, bool) or not hasattr(policy, "__index__"):
             raise PolicyTypeError(
-                "a policy is a Replicas, or a number of replicas, not " + type(policy).__name__
+                "policy must be a Replicas or a number of replicas, not " + type(policy).__name__
             )
         policy = index(policy)
         checked = Replicas(policy)
     for locator in (a, b):
         if not hasattr(locator, "lookup") or not hasattr(locator, "names"):
-            raise NodeTypeError(f"movement is between locators, not {type(locator).__name__}")
+            raise NodeTypeError(f"movement needs two locators, not {type(locator).__name__}")
     a, b = _still(a), _still(b)
     old, new = _ranges_of(a, policy), _ranges_of(b, policy)
     _check_spaces(old.space, new.space)
@@ -255,7 +255,7 @@ def diff(
     for name in names:
         if name not in a:
             raise NodeNotFound(
-                f"down names {name!r}, which is no node of the old locator; its {len(a)} names are "
+                f"down names {name!r}, which is not in the old locator; its {len(a)} names are "
                 "in .names"
             )
     return Movement(a, b, old, new, checked, policy, names)

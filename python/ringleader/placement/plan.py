@@ -252,14 +252,14 @@ def _densities(movement: Movement, given: object) -> list[int] | None:
     unknown = sorted(set(given) - set(movement.names), key=str)
     if unknown:
         raise SettingError(
-            f"bytes_per_share names {unknown[0]!r}, which is no node of the movement"
+            f"bytes_per_share names {unknown[0]!r}, which is not a node of the movement"
         )
     densities = []
     for name, held, going in zip(movement.names, movement.before, movement.outgoing, strict=True):
         if name not in given:
             if going:
                 raise SettingError(
-                    f"bytes_per_share does not name {name!r}, which is copied from; say how many "
+                    f"bytes_per_share does not name {name!r}, which is a source; give the "
                     "bytes each node holds now"
                 )
             densities.append(0)

@@ -34,7 +34,7 @@ KINDS = ("write", "read", "stale_read", "other")
 #: Results of commands.
 OUTCOMES = ("ok", "error", "refused", "unknown")
 
-#: Fields of a peer's status that can decrease, and fields that are no metrics.
+#: Fields of a peer's status that can decrease, and fields that are not metrics.
 _PEER_GAUGES = {"level", "queued_bytes", "waiting_calls"}
 _NO_COUNTERS = {"connected", "knows", "rtt_ms", "rtt_max_ms", "skew_ms", "incarnation", "dc"}
 
