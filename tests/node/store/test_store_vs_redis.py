@@ -17,7 +17,8 @@ from hypothesis import strategies as st
 from redis.lock import Lock
 from store_parts import Redis, Shard, redis_server
 
-from ringleader.node.replies import encoded
+from ringleader.node.redis.scripts import translate
+from ringleader.node.replies import CommandError, encoded
 from ringleader.node.store.commands import COMMANDS
 
 #: Where Redis 7.0 has nothing to compare with, or chance answers.
@@ -277,6 +278,8 @@ lock_steps = st.one_of(
 
 
 @settings(max_examples=120, deadline=None, suppress_health_check=CHECKS)
+@example(sequence=[[b"SET", b"a", b"t"], [b"LOCK.REACQUIRE", b"a", b"t", b"0"]])
+@example(sequence=[b"SET a t PX 100000".split(), b"LOCK.EXTEND a t -200000 0".split()])
 @given(sequence=st.lists(lock_steps, min_size=1, max_size=15))
 def test_locks_are_the_scripts(redis: Redis, sequence: list[list[bytes]]) -> None:
     """The three commands do what the Lua of redis-py does."""
@@ -288,10 +291,18 @@ def test_locks_are_the_scripts(redis: Redis, sequence: list[list[bytes]]) -> Non
     redis(b"FLUSHALL")
     shard = Shard(int(time.time() * 1000))
     for args in sequence:
-        own = encoded(shard(*args), 2)
-        script = scripts.get(args[0])
-        their = redis(*(args if script is None else [b"EVAL", script.encode(), b"1", *args[1:]]))
-        if own[:1] == b"-":
+        sent = run = args
+        if args[0] in scripts:
+            sent = [b"EVAL", scripts[args[0]].encode(), b"1", *args[1:]]
+            try:
+                run = translate(sent)[1]
+            except CommandError:  # refused before anything changed
+                assert not args[3].isdigit()
+                continue
+        own, their = encoded(shard(*run), 2), redis(*sent)
+        if run[0] != args[0] and their == b":1\r\n" and shard(b"PTTL", args[1]) == -1:
+            assert own == b":0\r\n"  # a difference that docs/reference/commands.md names
+        elif own[:1] == b"-":
             assert their[:1] == b"-", (sequence, their)
         elif args[0] == b"PTTL":
             assert comparable(args, own) == comparable(args, their), sequence

@@ -73,7 +73,9 @@ def translate(args: list[bytes]) -> tuple[Command, list[bytes]]:
     command, count = known
     if len(keys) != 1 or len(args) - 4 < count:
         raise CommandError(f"ERR this script takes 1 key and {count} arguments")
-    if sha1 in _KEEP_LOCK and args[6:7] != [b"0"] and integer(args[5]) <= 0:
+    if sha1 in _KEEP_LOCK and (span_ms := integer(args[5])) <= 0:
+        if span_ms < 0 and args[6 : 4 + count] == [b"0"]:  # LOCK.EXTEND could delete the lock
+            raise CommandError("ERR cannot extend a lock by a negative time; use replace_ttl")
         command = INTERNAL[b"LOCK.EXTEND"]  # by 0 ms
         return command, [command.name, *args[3:5], b"0", b"0"]
     return command, [command.name, *args[3 : 4 + count]]
