@@ -161,6 +161,20 @@ _WITNESSES = Setting(
     clients=12,
 )
 
+#: Leaders lose power while they write, and the other full replica is often down.
+_POWERLESS = Setting(
+    profile="lan-3",
+    faults=replace(
+        USUAL,
+        name="witnesses in each group, slow disks, power lost every 0.4 s",
+        groups=GroupKinds(witness_rate=1.0),
+        membership=replace(USUAL.membership, change_every_us=0),
+        crash=replace(USUAL.crash, every_us=400 * MS, down_us=(100 * MS, SECOND), power_rate=1.0),
+        disk=replace(USUAL.disk, stall_rate=0.5, stall_us=(20 * MS, 80 * MS)),
+    ),
+    seconds=3.0,
+)
+
 #: A `RaftGroups` on each node.
 _SHARED = Setting(
     profile="lan-3",
@@ -606,6 +620,7 @@ MUTANTS: tuple[Mutant, ...] = (
                 "        if index < self._base:\n            # The snapshot is obsolete.",
             ),
         ),
+        budget=200,
     ),
     _mutant(
         "snapshot acknowledged before it is durable",
@@ -1024,8 +1039,7 @@ MUTANTS: tuple[Mutant, ...] = (
                 "            if peer.full",
             ),
         ),
-        setting=_WITNESSES,
-        budget=400,
+        setting=_POWERLESS,
     ),
     _mutant(
         "payloads leave with their leader",

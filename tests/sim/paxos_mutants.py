@@ -18,7 +18,7 @@ from sim.mutation import (
 from sim.mutation import changes_in as _in
 from sim.mutation import row as _mutant
 
-from ringleader.sim.profiles import MS, SECOND
+from ringleader.sim.profiles import MS, SECOND, Faults, NetworkFaults
 
 CORE = "consensus/paxos/core.py"
 PROGRESS = "consensus/paxos/progress.py"
@@ -65,14 +65,20 @@ _CHANGES = Setting(
     seconds=3.0,
     consensus="paxos",
 )
-#: Leadership that comes back to who had it, and messages that do not know.
-_BACK = replace(
-    _DUEL,
-    faults=replace(
-        _DUEL.faults,
-        name="all but changes of membership, transfers every 0.3 s, a fifth of the messages late",
-        network=replace(USUAL.network, reorder_rate=0.2, reorder_us=1 * SECOND),
-        membership=replace(USUAL.membership, change_every_us=0, transfer_every_us=300 * MS),
+#: One node is elected again and again, before the answers to its last ballot arrive.
+_AGAIN = Setting(
+    profile="lan-3",
+    faults=Faults(
+        "30 % of the messages lost, 40 % late",
+        network=NetworkFaults(loss_rate=0.3, reorder_rate=0.4, reorder_us=300 * MS),
+    ),
+    seconds=6.0,
+    clients=12,
+    consensus="paxos",
+    config=(
+        *(("window", 64), ("max_block_bytes", 200), ("max_inflight_entries", 256)),
+        *(("pre_vote", False), ("lease", False), ("check_quorum", False)),
+        *(("quorum", "few_elect"), ("election_ticks", 4), ("heartbeat_ticks", 1)),
     ),
 )
 _DRIFTING = replace(DRIFTING, consensus="paxos")
@@ -290,6 +296,7 @@ MUTANTS: tuple[Mutant, ...] = (
             ),
         ),
         setting=_DUEL,
+        budget=200,
     ),
     _mutant(
         "part of a report taken for all of it",
@@ -416,8 +423,7 @@ MUTANTS: tuple[Mutant, ...] = (
                 "        peer = self.progress[message.sender]\n",
             ),
         ),
-        setting=_BACK,
-        budget=200,
+        setting=_AGAIN,
     ),
     _mutant(
         "commits past a gap",
