@@ -204,6 +204,7 @@ cdef class RingReplicas:
 
     cdef const rl_ring_view *_view(self, object table) except NULL:
         if table.capsule is not self._capsule:
+            _ring_view(table, self.rule)  # raises if not even the nodes fit
             raise ValueError("these replicas belong to another table")
         return self._table_view
 

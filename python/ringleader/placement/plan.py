@@ -380,10 +380,12 @@ def make_plan(
     order = np.lexsort((targets, sources, steps))
     columns = (column[order].tolist() for column in (steps, sources, targets, seconds))
     for at, step, source, target, took in zip(order.tolist(), *columns, strict=True):
+        starts, ends = ranges[at]
         transfer = Transfer(
             names[source],
             names[target],
-            *ranges[at],
+            starts,
+            ends,
             lengths[at],
             None if sizes is None else sizes[at],
             took if timed else None,
