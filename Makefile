@@ -66,7 +66,7 @@ $(READY): pyproject.toml
 	@test -x $(VENV)/bin/python || $(PYTHON) -m venv $(VENV) || \
 		{ echo "no venv module here: apt-get install python3-venv python3-dev"; rm -rf $(VENV); exit 1; }
 	$(VENV)/bin/python -m pip install --quiet --upgrade "pip>=25.1"
-	$(VENV)/bin/python -m pip install --quiet --group build --group test
+	$(VENV)/bin/python -m pip install --quiet --no-compile --group build --group test
 	RINGLEADER_PURE=1 $(VENV)/bin/python -m pip install --quiet --no-build-isolation --editable ".[all]"
 	@touch $@
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -11,9 +12,10 @@ from hypothesis import settings
 
 from ringleader import kernels
 
-settings.register_profile("ci", deadline=None)
+# CI tries the same examples each time: its result depends on the change alone.
+settings.register_profile("ci", deadline=None, derandomize="CI" in os.environ)
 # Where the code is many times as slow (sanitizers, plain Python), and for `make quick`.
-settings.register_profile("few", deadline=None, max_examples=8, stateful_step_count=10)
+settings.register_profile("few", settings.get_profile("ci"), max_examples=8, stateful_step_count=10)
 FEW = {"RINGLEADER_SANITIZED", "RINGLEADER_QUICK"} & {*os.environ}
 settings.load_profile("few" if FEW or kernels.PURE else "ci")
 
@@ -57,3 +59,4 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         name = item.path.stem.removeprefix("test_")
         if folder in SLOW_FOLDERS or name in SLOW.get(folder, ()):
             item.add_marker("slow")
+    gc.freeze()  # or each collection in a test walks through 11,000 tests: half a second

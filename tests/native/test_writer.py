@@ -226,9 +226,9 @@ def test_a_direct_write_that_does_not_come_to_a_block(kernel: ModuleType, file: 
 
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="threads cannot be counted")
 def test_threads_are_there_before_they_are_needed(kernel: ModuleType) -> None:
-    before = len(os.listdir("/proc/self/task"))
+    before = set(os.listdir("/proc/self/task"))  # some of these may end meanwhile
     writer = kernel.Writer(3)
-    assert len(os.listdir("/proc/self/task")) == before + 3
+    assert len(set(os.listdir("/proc/self/task")) - before) == 3
     writer.close()
 
 
