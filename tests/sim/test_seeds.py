@@ -9,7 +9,7 @@ import os
 
 import pytest
 
-from ringleader.sim.runner import Settings, Total, run_many
+from ringleader.sim.runner import Settings, Total, run, run_many
 
 SEEDS_USUAL = 400
 SEEDS = int(os.environ.get("RINGLEADER_SEEDS", SEEDS_USUAL))
@@ -86,3 +86,17 @@ def test_seeds(consensus: str) -> None:
             total.add(report)
     if SEEDS >= SEEDS_USUAL:
         assert total.coverage.keys() >= MUST_REACH_OF[consensus]
+
+
+@pytest.mark.parametrize(
+    ("consensus", "seed"),
+    [
+        # The nemesis erased the last full voter in step, because it counted on a learner to lead.
+        ("raft", 1268),
+        ("raft", 2000),
+        # A removed node knows the leader only as a learner, and so never asks it for a vote.
+        ("raft", 2156),
+    ],
+)
+def test_seeds_that_failed(consensus: str, seed: int) -> None:
+    assert run(Settings(seed, consensus=consensus)).failure is None

@@ -868,9 +868,7 @@ class Cluster:
             if node.core.term > core.term and not self.config.pre_vote:
                 continue  # each campaign raises its term, so no leader can inform it
             known = node.core.membership
-            if (
-                known.is_voter(id) and leader.id in known.members
-            ):  # so it asks the leader for a vote
+            if known.is_voter(id) and known.is_voter(leader.id):  # it asks the leader for a vote
                 return f"node {id} was removed, but still acts as a voter"
         return self.neighbours.unsettled() if self.neighbours is not None else ""
 
@@ -981,10 +979,10 @@ class Cluster:
         `node`."""
         in_force = [other.core.membership for other in self.nodes.values() if other.up]
         return all(
-            self._keeps_quorum(membership, node)
-            and self.checker.has_successor(self._left(membership.members, node))
-            for membership in (*in_force, *self.checker.configurations(), self.initial)
-            if membership.members
+            self._keeps_quorum(each, node)
+            and self.checker.has_successor(self._left((*each.voters, *each.outgoing), node))
+            for each in (*in_force, *self.checker.configurations(), self.initial)
+            if each.members
         )
 
     def may_become(self, membership: Membership) -> bool:
