@@ -8,6 +8,9 @@ PYTHON ?= python3
 VENV   ?= .venv
 ARGS   ?=
 
+# Many containers set it. Then each process that a test starts compiles all its imports again.
+unexport PYTHONDONTWRITEBYTECODE
+
 # The newest Python here, pyenv's too, has the most peers to compare with (fastring needs 3.13).
 BENCH_PYTHON ?= $(shell for p in python3.13 $(wildcard $(HOME)/.pyenv/versions/3.13*/bin/python3) \
 	python3.12 $(PYTHON); do \
@@ -15,7 +18,9 @@ BENCH_PYTHON ?= $(shell for p in python3.13 $(wildcard $(HOME)/.pyenv/versions/3
 
 # The consensus core is Python that is compiled as it stands.
 SOURCES := setup.py python/ringleader/kernels.py $(wildcard csrc/*.c csrc/*.h pyx/*.pyx pyx/csrc/*.pxd pyx/*.h \
-	python/ringleader/consensus/*.p* python/ringleader/consensus/*/*.p*)
+	python/ringleader/consensus/*.p* python/ringleader/consensus/[a-z]*/*.p* \
+	python/ringleader/consensus/paxos/decree/*.p* python/ringleader/storage/memory.p* \
+	python/ringleader/sim/comparison/loop.p*)
 READY   := $(VENV)/.ready
 BUILT   := $(VENV)/.built
 BENCH   := .venv-bench
@@ -66,7 +71,7 @@ $(READY): pyproject.toml
 	@test -x $(VENV)/bin/python || $(PYTHON) -m venv $(VENV) || \
 		{ echo "no venv module here: apt-get install python3-venv python3-dev"; rm -rf $(VENV); exit 1; }
 	$(VENV)/bin/python -m pip install --quiet --upgrade "pip>=25.1"
-	$(VENV)/bin/python -m pip install --quiet --no-compile --group build --group test
+	$(VENV)/bin/python -m pip install --quiet --group build --group test
 	RINGLEADER_PURE=1 $(VENV)/bin/python -m pip install --quiet --no-build-isolation --editable ".[all]"
 	@touch $@
 

@@ -66,6 +66,7 @@ as_kernel = common | {
     "wraparound": False,
     "initializedcheck": is_checked,
     "cdivision": True,
+    "show_performance_hints": not is_checked,
 }
 # Compiled Python behaves as it does uncompiled; types come from the .pxd, not from annotations.
 # Modules whose classes cannot be pickled, or see to it themselves, begin with auto_pickle=False:

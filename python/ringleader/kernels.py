@@ -213,8 +213,8 @@ def _warn_if_outdated() -> None:
     )
     changed_at, name = _newest(
         [
-            *(path for path in checkout.glob("pyx/**/*.p*")),
-            *(path for path in checkout.glob("csrc/*")),
+            *checkout.glob("pyx/**/*.[ph]*"),
+            *checkout.glob("csrc/*"),
             *(core.with_suffix(".py") for core in cores),
             *(path for path in package.glob("consensus/**/*.pxd") if cores),
         ]
