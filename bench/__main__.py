@@ -1,6 +1,6 @@
 """Run the suites, a process for each, and gather what they measured into one small file.
 
-    python -m bench [--only NAME ...] [--small] [--output DIR]
+    python -m bench [--only NAME ...] [--page] [--small] [--output DIR]
 
 The tables go to the terminal; `python -m bench.page` turns the file into docs/performance.md.
 """
@@ -18,7 +18,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from bench import report
+from bench import page, report
 
 ROOT = Path(__file__).resolve().parent.parent
 
@@ -33,10 +33,11 @@ SUITES = (
 )
 
 
-def run_suites(names: Sequence[str], small: bool) -> dict[str, Any] | None:
+def run_suites(names: Sequence[str], small: bool, only_page: bool) -> dict[str, Any] | None:
     """What pytest-benchmark says of these suites in one process; None when a test failed."""
     environment = dict(os.environ)
     environment["RINGLEADER_BENCH_SMALL"] = "1" if small else ""
+    environment["RINGLEADER_BENCH_PAGE"] = "1" if only_page else ""
     with tempfile.TemporaryDirectory() as scratch:
         output = Path(scratch) / "suite.json"
         command = [
@@ -75,6 +76,7 @@ def commit() -> str:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__)
     parser.add_argument("--only", nargs="+", choices=SUITES, default=SUITES, metavar="NAME")
+    parser.add_argument("--page", action="store_true", help="only the cases of docs/performance.md")
     parser.add_argument("--small", action="store_true", help="prove that all run; measures nothing")
     parser.add_argument(
         "--output", type=Path, default=report.RESULTS, help="folder of the raw results"
@@ -92,11 +94,13 @@ def main() -> int:
     }
     failed = []
     suites = [name for name in SUITES if name in chosen.only]
+    if chosen.page:
+        suites = [name for name in suites if name in page.NEEDED]
     # A process each keeps the threads and caches of one suite's peers out of the next; a small run
     # measures nothing and saves the imports.
     for group in [suites] if chosen.small else [[name] for name in suites]:
         print(f"--- {' '.join(group)}", flush=True)
-        measured = run_suites(group, chosen.small)
+        measured = run_suites(group, chosen.small, chosen.page)
         if measured is None:
             failed += group
             continue

@@ -142,12 +142,12 @@ def test_many_voters(compare: Compare) -> None:
     """Each voter stores and applies each command, so the time per voter should stay flat."""
     count = scaled(100, 5)
 
-    def group(nodes: int, kind: Kind = "peer") -> Contestant:
+    def group(nodes: int, kind: Kind) -> Contestant:
         lap = Lap(LoopGroup(nodes, Columns, raft()), 1, count)
         return replace(ours(f"ringleader, {nodes} voters", lap, count, kind), ops=count * nodes)
 
-    contestants = [group(127, "ours"), group(25), group(5)]
-    compare(Case("many voters, one proposal at a time", "proposal and voter", contestants))
+    contestants = [group(127, "ours"), group(5, "floor"), group(25, "floor")]
+    compare(Case("127 voters, one proposal, per voter", "proposal and voter", contestants))
 
 
 @pytest.mark.parametrize("batch", [1, 10_000])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from typing import Any
 
 import pytest
@@ -9,13 +10,17 @@ import pytest
 from bench import environment
 from bench.cases import SMALL
 from bench.harness import Case, Compare, Result, measure
+from bench.page import NEEDED
 
 
 @pytest.fixture
-def compare(benchmark: Any) -> Compare:
+def compare(benchmark: Any, request: pytest.FixtureRequest) -> Compare:
     """Measure a case in turns, and ours once more under pytest-benchmark for its own table."""
 
     def run(case: Case) -> Result:
+        suite = request.path.stem.removeprefix("bench_")
+        if os.environ.get("RINGLEADER_BENCH_PAGE") and not case.title.startswith(NEEDED[suite]):
+            pytest.skip("not on the page")
         result = measure(case)
         benchmark.extra_info["paired"] = result.as_json()
         ours = case.ours
