@@ -219,3 +219,12 @@ def test_the_manuals_name_what_there_is() -> None:
         assert option.replace("--no-", "--") in options, option
     for path in re.findall(r"`((?:tests|examples|docs)/[\w/.]+\.\w+)`", pages):
         assert (ROOT / path).exists(), path
+
+
+def test_the_manual_stays_short() -> None:
+    root = Path(__file__).parent.parent
+    most = {"README.md": 600, "CONTRIBUTING.md": 700, "docs/performance.md": 2_000}
+    pages = {*root.glob("docs/**/*.md"), *(root / name for name in most)}
+    words = {page: len(page.read_text(encoding="utf-8").split()) for page in pages}
+    assert sum(words.values()) <= 25_000
+    assert not [name for name, count in most.items() if words[root / name] > count]

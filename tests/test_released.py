@@ -8,11 +8,15 @@ from __future__ import annotations
 import base64
 import importlib
 import json
+import os
 import pickle
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
+from cluster.releases import FIRST, release
 
 RELEASED: dict[str, Any] = json.loads(
     (Path(__file__).parent / "vectors" / "released.json").read_text()
@@ -36,3 +40,16 @@ def test_pickles_open(name: str) -> None:
     else:
         owners = [thing.get_node(f"key-{number}") for number in range(len(then["owners"]))]
         assert owners == then["owners"]
+
+
+def test_methods_arguments_and_flags_stay(tmp_path: Path) -> None:
+    tests = Path(__file__).parent
+
+    def surface(source: Path) -> set[str]:
+        environment = os.environ | {"PYTHONPATH": str(source), "RINGLEADER_PURE": "1"}
+        command = [sys.executable, "-P", str(tests / "surface.py")]
+        return set(subprocess.check_output(command, env=environment, text=True).splitlines())
+
+    released = surface(release(FIRST, tmp_path))
+    assert {"ringleader.HashRing.lookup(threads=)", "ringleader serve --refetch"} <= released
+    assert not released - surface(tests.parent / "python")

@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
+from unittest.mock import patch
 
 import numpy as np
 import pytest
@@ -297,7 +298,8 @@ def test_altered_bytes_are_refused_or_read(kind: Kind, data: st.DataObject) -> N
         at = data.draw(st.integers(16, min(len(saved), 400) - 5))
         saved[at] = data.draw(st.integers(0, 255))
     try:
-        again = type(locator).from_bytes(resealed(bytes(saved)))
+        with patch("ringleader.limits.POINTS_MAX", 2**14):  # one byte can ask for millions
+            again = type(locator).from_bytes(resealed(bytes(saved)))
     except (errors.FormatError, errors.LimitError):
         return
     if len(again):

@@ -161,7 +161,7 @@ class SnapshotRecord(NamedTuple):
             raise FormatError("a snapshot record is cut short")
         index, term, total, file, keep_from, checksum, flags = _SNAPSHOT.unpack_from(data)
         if flags & ~_INSTALLED or index < 1 or term < 1 or not 0 < keep_from <= index + 1:
-            raise FormatError("invalidsnapshot record")
+            raise FormatError("invalid snapshot record")
         membership = Membership.from_bytes(data[_SNAPSHOT.size :])
         return cls(index, term, total, checksum, file, keep_from, bool(flags), membership)
 
@@ -197,7 +197,7 @@ class ChunkRecord(NamedTuple):
             raise FormatError("a chunk record has the wrong length")
         index, term, total, file, received, checksum, crc = _CHUNK.unpack(data)
         if received > total:
-            raise FormatError("invalidchunk record")
+            raise FormatError("invalid chunk record")
         return cls(index, term, total, checksum, file, received, crc)
 
 

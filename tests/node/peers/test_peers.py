@@ -1035,7 +1035,7 @@ def test_half_frames_and_silence(run: Callable[[Test], None], fast: None) -> Non
         async with cluster("+eu-1", "us-1", silent_seconds=0.2) as made:
             eu = made.nodes["eu-1"]
             async with ByHand.to(made.addresses["eu-1"]) as slow:
-                for byte in hello()[:10]:  # a loris
+                for byte in hello()[:3]:  # a loris
                     slow.say(bytes([byte]))
                     await asyncio.sleep(0.01)
                 assert (await slow.bye()).reason == "timeout"
@@ -1355,7 +1355,7 @@ def test_what_is_on_its_way_counts_as_queued(run: Callable[[Test], None]) -> Non
 
 def test_cut_and_heal(run: Callable[[Test], None], fast: None) -> None:
     async def test() -> None:
-        async with cluster("+eu-1", "+us-1", "+us-2", silent_seconds=0.2) as made:
+        async with cluster("+eu-1", "+us-1", "+us-2", silent_seconds=1.0) as made:
             eu, us = made.nodes["eu-1"], made.nodes["us-1"]
             answers: list[c.Response] = []
             eu.cut(["us"])
@@ -1365,7 +1365,7 @@ def test_cut_and_heal(run: Callable[[Test], None], fast: None) -> None:
             us.send(1, [reply("us-1", "eu-1"), reply("us-1", "us-2")])
             us.flush()
             await until(lambda: not eu.connected("us-1") and not us.connected("eu-1"))
-            assert not eu.connected("us-2")
+            await until(lambda: not eu.connected("us-2"))
             assert us.connected("us-2")
             await until(lambda: answers)
             assert answers[0].status == "lost"

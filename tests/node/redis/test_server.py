@@ -313,6 +313,7 @@ class TestLimits:
                     await client.send(encoded("PING"))
                 await small.send(encoded("PING"))
                 assert await small.line() == b"+PONG\r\n"
+                await until(lambda: service.commands_count >= 11)
                 await asyncio.sleep(0.1)
                 assert service.commands_count == 11
                 assert service.crowded_connections == 0
