@@ -28,6 +28,8 @@ from typing import Any, Protocol
 
 import hiredis
 
+import ringleader
+
 ROOT = Path(__file__).resolve().parent.parent.parent
 LAUNCH = Path(__file__).resolve().with_name("launch.py")
 #: Until a cluster serves; a busy machine takes a while to start so many interpreters.
@@ -270,7 +272,7 @@ class Cluster:
         ]
 
     def _environment(self, node: Node) -> dict[str, str]:
-        code = node.release or ROOT / "python"
+        code = node.release or Path(ringleader.__file__).parent.parent
         path = [str(code), *filter(None, [os.environ.get("PYTHONPATH")])]
         pure = {"RINGLEADER_PURE": "1"} if node.release else {}
         return {**os.environ, "PYTHONPATH": os.pathsep.join(path), **pure, **self.environment}
