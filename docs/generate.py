@@ -57,11 +57,11 @@ def roles_svg(core: ModuleType = raft) -> str:
     step, box_width, box_height, middle = 210, 130, 44, 110
     centre = [90 + step * role for role in range(len(core.ROLES))]
     parts = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {step * 4 - 30} 225" '
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {step * 4 - 30} 240" '
         'font-family="sans-serif" font-size="14">',
         '<defs><marker id="tip" viewBox="0 0 8 8" refX="7" refY="4" markerWidth="8" '
         'markerHeight="8" orient="auto"><path d="M0,0 L8,4 L0,8 z" fill="#666"/></marker></defs>',
-        f'<rect width="{step * 4 - 30}" height="225" fill="#fff"/>',
+        f'<rect width="{step * 4 - 30}" height="240" fill="#fff"/>',
     ]
     for number, (source, target) in enumerate(core.TRANSITIONS, 1):
         a, b = centre[source], centre[target]
