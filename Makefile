@@ -3,6 +3,13 @@
 #
 #   PYTHON=python3.12 make test     another interpreter (3.11 or newer)
 #   ARGS="-k ring" make test        arguments for pytest, or for the demo
+#
+# RINGLEADER_BUILD selects what `make build` compiles:
+#
+#   release     the default
+#   debug       bounds checks and C assertions
+#   trace       line coverage of .pyx files (.ci/coverage)
+#   sanitize    address and undefined-behavior sanitizers (.ci/sanitize)
 
 PYTHON ?= python3
 VENV   ?= .venv
@@ -29,7 +36,7 @@ BENCH_READY := $(BENCH)/.ready
 .PHONY: help build demo test quick bench compared docs lint clean
 
 help:
-	@sed -n '1,5s/^# \{0,1\}//p' Makefile
+	@sed -n '1,12s/^# \{0,1\}//p' Makefile
 
 build: $(BUILT)
 

@@ -163,42 +163,6 @@ def _round_trip_us(profile: profiles.Profile) -> int:
     return max(between, default=profile.rtt_local_us)
 
 
-def fault_list() -> str:
-    rows = []
-    for name, faults in profiles.FAULTS.items():
-        parts = list(faults.parts)
-        if len(parts) > 2:
-            words = "all of these"
-        elif name == "disk":
-            words = "as `crash`, and: " + _in_words(faults, "disk")
-        else:
-            words = "; ".join(_in_words(faults, part) for part in parts) or "nothing"
-        rows.append(f"- `{name}`: {words}")
-    return "\n".join(rows)
-
-
-def _in_words(faults: profiles.Faults, part: str) -> str:
-    """What is not as by default, in the order of the fields."""
-    values = getattr(faults, part)
-    words = []
-    for field in dataclasses.fields(values):
-        value = getattr(values, field.name)
-        name = field.name.replace("_", " ")
-        if value == field.default:
-            continue
-        if field.name.endswith("_rate"):
-            words.append(f"{name[:-5]} {value * 100:g}%")
-        elif field.name.endswith("_ppm_max"):
-            words.append(f"{name[:-8]} up to {value / 10_000:g}%")
-        elif isinstance(value, tuple):
-            words.append(f"{name[:-3]} for {value[0] / 1e6:g} to {value[1] / 1e6:g} s")
-        elif field.name.endswith("every_us"):
-            words.append(f"{name[:-8].strip() or part} every {value / 1e6:g} s")
-        else:
-            words.append(f"{name[:-3]} {value / 1e6:g} s")
-    return ", ".join(words)
-
-
 # --- availability -------------------------------------------------------------------------------
 
 
@@ -327,7 +291,6 @@ PARTS: dict[str, dict[str, Callable[[], str]]] = {
     "design/simulator.md": {
         "invariants": invariants,
         "profiles": profile_table,
-        "faults": fault_list,
     },
 }
 FILES: dict[str, Callable[[], str]] = {

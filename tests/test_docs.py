@@ -221,6 +221,20 @@ def test_the_manuals_name_what_there_is() -> None:
         assert (ROOT / path).exists(), path
 
 
+def test_every_set_of_faults_is_described() -> None:
+    from ringleader.sim.profiles import FAULTS
+
+    page = (DOCS / "design" / "simulator.md").read_text(encoding="utf-8")
+    assert {"none", "all", *re.findall(r"^- `(\w+)`: ", page, re.M)} == set(FAULTS)
+
+
+def test_the_ring_file_loads(tmp_path: Path) -> None:
+    page = (DOCS / "formats" / "saved.md").read_text(encoding="utf-8")
+    (text,) = re.findall(r"```toml\n(.*?)```", page, re.S)
+    (tmp_path / "ring.toml").write_text(text, encoding="utf-8")
+    assert list(placement.load_ring(tmp_path / "ring.toml").names) == ["eu-1", "us-1"]
+
+
 def test_the_manual_stays_short() -> None:
     root = Path(__file__).parent.parent
     most = {"README.md": 600, "CONTRIBUTING.md": 700, "docs/performance.md": 2_000}

@@ -8,6 +8,11 @@ Two environment variables change the selection:
   that the CPU has.
 
 There is no silent fallback: if the kernels are missing or broken, the import fails.
+
+What readers can see never changes. A ring patches a copy of its table, which equals a newly built
+one, bit for bit. A log continues in new memory instead of overwriting a view. A buffer is reused
+only if its reference count proves that nobody reads it. A free-threaded build (not tested yet)
+cannot know that cheaply, so it copies. It reads a table's cell with `PyList_GetItemRef`.
 """
 
 from __future__ import annotations

@@ -2,6 +2,11 @@
 
 `compute` converts the container to a `Column`, allocates or checks the array of results, divides
 the keys among threads, and calls the kernel. Hashing and lookup differ only in the kernel.
+
+Memory of NumPy and Arrow is borrowed, not copied. Only columns of Python objects need the GIL. A
+column decodes itself in blocks of 1024 keys, which fit the first-level cache. So a new container
+changes only this layer, and a new algorithm only those above. On a ring, a key reads one cache line
+of the table, fetched while the keys before it are looked up.
 """
 
 from __future__ import annotations

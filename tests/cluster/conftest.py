@@ -6,6 +6,8 @@ RINGLEADER_CONNECTIONS=10000       connections at once (1000)
 RINGLEADER_CLUSTER_SEED=7          which nodes, which moments (1)
 
 RINGLEADER_KILLS=100 make test ARGS="tests/cluster/test_crashes.py"
+RINGLEADER_NEMESIS_SECONDS=600 make test ARGS="tests/cluster/test_nemesis.py"
+RINGLEADER_CONNECTIONS=10000 make test ARGS="tests/cluster/test_bad_input.py"
 """
 
 from __future__ import annotations

@@ -12,5 +12,11 @@
     runner                  runs seeds and shrinks failures
 
 The same seed gives exactly the same run. Each random component has its own `random.Random`, made
-from the seed and a name.
+from the seed and a name. The seed also draws the settings: often tiny blocks, windows and segments,
+leases and pre-vote on or off, and for Multi-Paxos the quorums. Each client has one operation in
+progress at a time.
+
+Tests show that each invariant fires, and give the linearizability checker wrong histories.
+`tests/node/shard_mutants.py` injects bugs into shards and stores. `tests/transcripts/` holds exact
+message orders for special cases.
 """

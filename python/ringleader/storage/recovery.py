@@ -17,7 +17,8 @@ if it reappears.
 
 After a failed sync, data may be readable but not on disk (`storage.files`). This can affect only
 the last batch, because a batch starts only after the previous sync succeeded. So recovery rewrites
-the last batch, and the received part of an incoming snapshot.
+the last batch, and the received part of an incoming snapshot, in place. That batch begins with the
+last record whose `durable` is its own sequence less one.
 """
 
 from __future__ import annotations

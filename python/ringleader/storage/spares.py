@@ -2,7 +2,9 @@
 
 While one segment fills, the next is prepared in the background as the file `spare`. It is a deleted
 segment with its first block wiped, or else a new file of zeros. Deleted segments are kept for this
-as files `kept.N`: at most `limits.WAL_KEPT_MAX`, and only while the disk has room.
+as files `kept.N`: at most `limits.WAL_KEPT_MAX`, and only while the disk has room for 64 more.
+They are deleted at each start and stop. The spare is called `spare.part` until it is complete, and
+is made again at each start.
 """
 
 from __future__ import annotations
