@@ -224,7 +224,13 @@ RL_INLINE void copy_row(const rl_successors *s, size_t point, uint32_t *row) {
     for (size_t i = 0; i < s->total; i++) row[i] = get(s->rows, at + i, s->is_wide);
 }
 
+RL_INLINE void ask_for_row(const rl_successors *s, size_t point) {
+    rl_prefetch((const char *)s->rows + point * s->stride * (s->is_wide ? 4 : 2));
+}
+
 void rl_successors_row(const rl_successors *s, const rl_ring *ring, uint64_t hash, uint32_t *row) {
+    /* The row is mostly that of the bucket's first point: fetch it while the splits arrive. */
+    ask_for_row(s, ring->starts[hash >> (64 - ring->start_bits)]);
     copy_row(s, point_of(s, ring, hash), row);
 }
 
@@ -240,10 +246,6 @@ static void settle(const rl_ring *ring, const uint64_t *hashes, const uint8_t *p
                    size_t count, uint32_t *points) {
     for (size_t i = 0; i < count; i++)
         points[places[i]] = (uint32_t)rl_ring_find(ring, hashes[places[i]]);
-}
-
-RL_INLINE void ask_for_row(const rl_successors *s, size_t point) {
-    rl_prefetch((const char *)s->rows + point * s->stride * (s->is_wide ? 4 : 2));
 }
 
 /* The points of up to CHUNK hashes; branches only for the hashes that need the exact arrays. */

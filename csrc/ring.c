@@ -14,6 +14,8 @@
 #define LAST_FRACTION 0x7FFF0000u
 #define OWNER_MASK 0xFFFFu
 #define CROWDED 0x7FFFFFFFu
+/* A slice also names the owners of so many points after its own, if it has room. */
+#define FOLLOWERS 3u
 
 /* --- sizes ---------------------------------------------------------------------------------- */
 
@@ -94,10 +96,11 @@ static void fill_slices(rl_ring *ring, size_t lo, size_t hi) {
         const uint64_t *tokens = ring->tokens + first;
         const uint32_t *owners = ring->owners + first;
         rl_slice made; /* a local: it overlaps nothing, so the loop becomes vector code */
-        const uint32_t after = LAST_FRACTION | ring->owners[end];
         const uint32_t count = (uint32_t)(end - first);
         for (uint32_t i = 0; i < RL_SLICE_WORDS; i++) {
             uint32_t word = fraction_of(tokens[i], bits) | owners[i];
+            uint32_t unused = OWNER_MASK & -(uint32_t)(i >= count + FOLLOWERS);
+            uint32_t after = LAST_FRACTION | owners[i] | unused;
             made.words[i] = after ^ ((word ^ after) & -(uint32_t)(i < count));
         }
         if (RL_UNLIKELY(count >= RL_SLICE_WORDS)) made.words[RL_SLICE_WORDS - 1] = CROWDED;
@@ -212,30 +215,32 @@ int rl_ring_remove(rl_ring *ring, const rl_ring *old, const uint64_t *changes,
     return 0;
 }
 
+/* The first slice that may name the owner of `point` as a follower. */
+static size_t first_to_name(const rl_ring *ring, size_t point) {
+    if (point < FOLLOWERS) return 0;
+    return (size_t)(ring->tokens[point - FOLLOWERS] >> (64 - ring->slice_bits));
+}
+
 void rl_ring_patch_slices(rl_ring *ring, const uint64_t *changes, size_t change_count) {
     const uint32_t shift = 64 - ring->slice_bits;
-    /* Besides a changed point's own slice, those before it name the owner that comes after them:
-     * back to the slice of the last point before. */
     for (size_t i = 0; i < change_count; i++) {
         size_t own = (size_t)(changes[i] >> shift);
         size_t first = ring->starts[own << (ring->start_bits - ring->slice_bits)];
-        size_t lo = first == 0 ? 0 : (size_t)(ring->tokens[first - 1] >> shift);
-        fill_slices(ring, lo, own + 1);
+        fill_slices(ring, first_to_name(ring, first), own + 1);
     }
     /* Behind the last point the circle wraps to the first, whoever owns it now. */
-    fill_slices(ring, (size_t)(ring->tokens[ring->count - 1] >> shift),
-                (size_t)1 << ring->slice_bits);
+    fill_slices(ring, first_to_name(ring, ring->count), (size_t)1 << ring->slice_bits);
 }
 
 /* --- owners of many hashes ------------------------------------------------------------------ */
 
 /* The first of a slice's words that is not below `fraction`.  The last one never is: it stands for
  * all that comes after. */
-RL_INLINE uint32_t word_at(const rl_slice *slice, uint32_t fraction) {
+RL_INLINE const uint32_t *word_at(const rl_slice *slice, uint32_t fraction) {
     const uint32_t *word = slice->words;
     word += (size_t)((int32_t)word[3] < (int32_t)fraction) * 4;
     word += (size_t)((int32_t)word[1] < (int32_t)fraction) * 2;
-    return word[(int32_t)word[0] < (int32_t)fraction];
+    return word + ((int32_t)word[0] < (int32_t)fraction);
 }
 
 /* Whether only the exact arrays know the owner: the fractions are equal, or it is a crowd's end. */
@@ -246,7 +251,7 @@ RL_INLINE int is_open(uint32_t word, uint32_t fraction) {
 uint32_t rl_ring_owner(const rl_ring *ring, uint64_t hash) {
     if (ring->slice_bits != 0) {
         uint32_t fraction = fraction_of(hash, ring->slice_bits);
-        uint32_t word = word_at(ring->slices + (hash >> (64 - ring->slice_bits)), fraction);
+        uint32_t word = *word_at(ring->slices + (hash >> (64 - ring->slice_bits)), fraction);
         if (RL_LIKELY(!is_open(word, fraction))) return word & OWNER_MASK;
     }
     return ring->owners[find(ring, hash)];
@@ -279,7 +284,7 @@ static void block_scalar(const rl_ring *ring, const uint64_t *hashes, size_t cou
     for (size_t i = 0; i < count; i++) {
         if (i + AHEAD < count) rl_prefetch(slices + (hashes[i + AHEAD] >> shift));
         uint32_t fraction = fraction_of(hashes[i], bits);
-        uint32_t word = word_at(slices + (hashes[i] >> shift), fraction);
+        uint32_t word = *word_at(slices + (hashes[i] >> shift), fraction);
         out[i] = word & OWNER_MASK;
         if (RL_UNLIKELY(is_open(word, fraction))) open.places[open.count++] = (uint32_t)i;
     }
@@ -430,8 +435,28 @@ RL_INLINE void walk(const rl_ring *ring, size_t point, size_t wanted, uint32_t *
     walk_from(ring, point, wanted, ids, seen);
 }
 
+RL_INLINE int slices_serve(const rl_ring *ring, size_t wanted) {
+    return ring->slice_bits != 0 && (wanted == 2 || wanted == FOLLOWERS);
+}
+
+/* Two or three nodes with one cache miss.  Returns 0 if the slice does not know them. */
+RL_INLINE int walk_slice(const rl_ring *ring, uint64_t hash, size_t wanted, uint32_t *ids) {
+    const rl_slice *slice = ring->slices + (hash >> (64 - ring->slice_bits));
+    const uint32_t fraction = fraction_of(hash, ring->slice_bits);
+    const uint32_t *word = word_at(slice, fraction);
+    if (RL_UNLIKELY(word > slice->words + RL_SLICE_WORDS - wanted || is_open(*word, fraction)))
+        return 0;
+    uint32_t a = word[0] & OWNER_MASK, b = word[1] & OWNER_MASK;
+    uint32_t last = word[wanted - 1] & OWNER_MASK;
+    ids[0] = a;
+    ids[1] = b;
+    ids[wanted - 1] = last;
+    return a != b && a != last && (wanted == 2 || b != last) && last != OWNER_MASK;
+}
+
 void rl_ring_walk(const rl_ring *ring, uint64_t hash, size_t wanted, uint32_t *ids,
                   uint64_t *seen) {
+    if (slices_serve(ring, wanted) && walk_slice(ring, hash, wanted, ids)) return;
     size_t start = ring->starts[hash >> (64 - ring->start_bits)];
     rl_prefetch(ring->owners + start);
     walk(ring, find_from(ring, hash, start), wanted, ids, seen);
@@ -439,6 +464,15 @@ void rl_ring_walk(const rl_ring *ring, uint64_t hash, size_t wanted, uint32_t *i
 
 void rl_ring_walks(const rl_ring *ring, const uint64_t *hashes, size_t count, size_t wanted,
                    uint32_t *ids, uint64_t *seen) {
+    if (slices_serve(ring, wanted)) {
+        const uint32_t to_slice = 64 - ring->slice_bits;
+        for (size_t i = 0; i < count; i++, ids += wanted) {
+            if (i + AHEAD < count) rl_prefetch(ring->slices + (hashes[i + AHEAD] >> to_slice));
+            if (RL_UNLIKELY(!walk_slice(ring, hashes[i], wanted, ids)))
+                walk(ring, find(ring, hashes[i]), wanted, ids, seen);
+        }
+        return;
+    }
     enum { CHUNK = 64 };
     uint32_t points[CHUNK];
     const uint32_t shift = 64 - ring->start_bits;

@@ -8,11 +8,11 @@
  *
  *   tokens, owners   the points in order; an owner is a node's id
  *   starts           for each value of a token's top `start_bits` bits, the first point there
- *   slices           for each value of a hash's top `slice_bits` bits, eight words in ascending
- *                    order: up to seven points of that slice of the circle, each as
+ *   slices           for each value of a hash's top `slice_bits` bits, eight words by ascending
+ *                    fraction: up to seven points of that slice of the circle, each as
  *                        high 16 bits   fraction: the 16 bits of its token after the slice's own
  *                        low 16 bits    owner
- *                    followed by the owner of the next point.
+ *                    followed by the owners of the next three points, as far as they fit.
  *                    A key belongs to the first word whose fraction is not below its own: one
  *                    cache line and no branch. Equal fractions, and hashes past the seventh point
  *                    of an overfull slice, use the exact arrays: fewer than one key in 100.
