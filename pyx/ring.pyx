@@ -5,7 +5,7 @@ from cpython.pycapsule cimport PyCapsule_GetPointer, PyCapsule_New
 from cpython.ref cimport PyObject
 from libc.stdint cimport UINT32_MAX, uint32_t, uint64_t, uintptr_t
 from libc.stdlib cimport calloc, free
-from libc.string cimport memcpy
+from libc.string cimport memcpy, memmove
 
 from csrc.hash cimport (
     rl_hash_bytes, rl_hash_spans, rl_hash_words, rl_hasher, rl_hasher_init, rl_span,
@@ -61,6 +61,25 @@ def simd_force(int level):
     """Make `level` the one in force; the caller has checked that the CPU has it."""
     if rl_simd_force(level) != 0:
         raise ValueError(f"SIMD level {level} is not supported here")
+
+
+def copy_owners(cnp.ndarray owners not None, out, column not None):
+    """Copy a result of `owners_of` to `out`. False if `out` does not fit, or overlaps the keys."""
+    if not (_is_owners(owners) and _is_owners(out)):
+        return False
+    if len(out) != len(owners) or column.shares_memory(out):
+        return False
+    memmove(cnp.PyArray_DATA(out), cnp.PyArray_DATA(owners), <size_t>cnp.PyArray_NBYTES(owners))
+    return True
+
+
+cdef inline bint _is_owners(object array) except -1:
+    return (
+        cnp.PyArray_CheckExact(array)
+        and cnp.PyArray_TYPE(array) == cnp.NPY_UINT32
+        and cnp.PyArray_NDIM(array) == 1
+        and cnp.PyArray_ISCARRAY(array)
+    )
 
 
 cdef inline uint64_t _hash(const rl_hasher *hasher, object key) except? 0:

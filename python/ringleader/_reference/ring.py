@@ -181,6 +181,15 @@ class Table:
             out[i] = self.walk(data, out.shape[1])
 
 
+def copy_owners(owners: NDArray[np.uint32], out: object, column: Column) -> bool:
+    if type(out) is not np.ndarray or out.dtype != np.uint32 or out.shape != owners.shape:
+        return False
+    if not out.flags.carray or column.shares_memory(out):
+        return False
+    out[...] = owners
+    return True
+
+
 def raise_empty(nodes: tuple[Any, ...]) -> None:
     if nodes:
         raise EmptyRingError(

@@ -55,10 +55,14 @@ class PointRing(Located, kernels.ring.RingBase):
     ) -> NDArray[np.uint32]:
         # With few keys the call overhead dominates, so this path keeps it small.
         kind = type(keys)
-        if (kind is ndarray or kind is list) and out is None and threads == 1:
+        if (kind is ndarray or kind is list) and threads == 1:
             column = Column(keys)
             if len(column) <= BLOCK_KEYS and type(threads) is int:
-                return self.table.owners_of(column)
+                owners = self.table.owners_of(column)
+                if out is None:
+                    return owners
+                if kernels.ring.copy_owners(owners, out, column):
+                    return out
         return super().lookup(keys, out, threads)
 
     lookup.__doc__ = Located.lookup.__doc__
@@ -112,8 +116,11 @@ class PointRing(Located, kernels.ring.RingBase):
         placing = table.policies.get(n)
         if placing is None:
             worth = 2 <= n <= limits.WALK_ROWS_MAX and isinstance(keys, Sized)
+            kernel: Kernel = table.lookup_replicas
             if not worth or len(keys) < table.point_count:  # type: ignore[arg-type]
-                kernel: Kernel = table.lookup_replicas
+                return kernel
+            # The ring's own slices give three nodes faster still, unless a node often repeats.
+            if n <= 3 and table.counts().max() <= table.point_count // 16:
                 return kernel
             placing = self._keep(table, n, Replicas(n))
         return partial(placing.lookup, table)
