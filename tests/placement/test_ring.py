@@ -35,6 +35,10 @@ def test_is_a_locator(ring: HashRing) -> None:
     assert isinstance(ring, Locator)
 
 
+def test_a_name_stands_for_a_node_with_defaults() -> None:
+    assert HashRing(["a", "é"]).nodes == (Node("a"), Node("é"))
+
+
 def test_is_a_pure_function_of_the_set_of_nodes() -> None:
     one = HashRing(["b", "a", "c"])
     two = HashRing({"c": 1, "b": 1.0, "a": 1})
@@ -342,6 +346,7 @@ def test_lookup_into_out(ring: HashRing) -> None:
         (np.empty(6, np.uint32)[::2], errors.OutputError),
         (np.empty((3, 1), np.uint32), errors.OutputError),
         (np.empty(3, np.int32), errors.OutputTypeError),
+        (np.empty(3, np.dtype(np.uint32).newbyteorder()), errors.OutputTypeError),
         ([0, 0, 0], errors.OutputTypeError),
     ):
         with pytest.raises(error):

@@ -130,6 +130,25 @@ class Node:
         return replace(self, weight=weight)
 
 
+_set_name, _set_weight, _set_dc, _set_zone, _set_address, _set_tags = (
+    vars(Node)[name].__set__ for name in Node.__match_args__
+)
+
+
+def _named(name: str) -> Node:
+    """`Node(name)`, but faster: the defaults need no checks."""
+    if not 0 < len(name) <= limits.NODE_NAME_BYTES_MAX or not name.isascii():
+        return Node(name)
+    node = object.__new__(Node)
+    _set_name(node, name)
+    _set_weight(node, 1.0)
+    _set_dc(node, "")
+    _set_zone(node, "")
+    _set_address(node, "")
+    _set_tags(node, _NO_TAGS)
+    return node
+
+
 def as_node(node: str | Node, weight: float = 1.0) -> Node:
     """Convert a name and a weight to a `Node`. A `Node` is returned as it is."""
     if isinstance(node, Node):
@@ -167,7 +186,7 @@ def sorted_nodes(nodes: Iterable[str | Node] | Mapping[str, float]) -> tuple[Nod
                 "nodes must be an iterable of names and Nodes, or a mapping of names to "
                 f"weights, not {type(nodes).__name__}"
             ) from None
-        made = [as_node(node) for node in members]
+        made = [_named(node) if type(node) is str else as_node(node) for node in members]
     if len(made) > limits.NODES_MAX:
         raise LimitError(f"{len(made)} nodes are too many; at most {limits.NODES_MAX} are allowed")
     made.sort(key=lambda node: node.name)
