@@ -9,6 +9,8 @@ SnapshotChunk                       base of messages that carry part of a snapsh
 
 from __future__ import annotations
 
+from typing import cast
+
 from ringleader.consensus.membership import NodeId
 from ringleader.limits import INDEX_MAX, TERM_MAX
 
@@ -19,7 +21,7 @@ class MessageBase:
 
     __slots__ = ("sender", "to")
 
-    FIELDS: tuple[str, ...] = ("sender", "to")
+    FIELDS = cast("tuple[str, ...]", ("sender", "to"))  # Cython warns of an annotation here
 
     sender: NodeId
     to: NodeId
