@@ -52,15 +52,9 @@ def run_suites(names: Sequence[str], small: bool, only_page: bool) -> dict[str, 
 
 
 def slim(benchmark: dict[str, Any]) -> dict[str, Any]:
-    """A benchmark with the name of its suite and without the times of its single rounds."""
+    """What a benchmark measured, with the name of its suite."""
     suite = Path(benchmark["fullname"].partition("::")[0]).stem.removeprefix("bench_")
-    stats = {key: value for key, value in benchmark["stats"].items() if key != "data"}
-    return {
-        "suite": suite,
-        "name": benchmark["name"],
-        "stats": stats,
-        "extra_info": benchmark["extra_info"],
-    }
+    return {"suite": suite, "name": benchmark["name"], "extra_info": benchmark["extra_info"]}
 
 
 def commit() -> str:
@@ -92,6 +86,8 @@ def main() -> int:
         "machine": {},
         "benchmarks": [],
     }
+    chosen.output.mkdir(parents=True, exist_ok=True)
+    path = chosen.output / f"raw-{began:%Y%m%dT%H%M%SZ}.json"
     failed = []
     suites = [name for name in SUITES if name in chosen.only]
     if chosen.page:
@@ -106,10 +102,9 @@ def main() -> int:
             continue
         run["machine"] = run["machine"] or measured["machine_info"]
         run["benchmarks"] += [slim(benchmark) for benchmark in measured["benchmarks"]]
-    if run["benchmarks"]:
-        chosen.output.mkdir(parents=True, exist_ok=True)
-        path = chosen.output / f"raw-{began:%Y%m%dT%H%M%SZ}.json"
+        # After each suite, so that an interrupted run keeps what it has.
         path.write_text(json.dumps(run, indent=1) + "\n")
+    if run["benchmarks"]:
         print(report.as_text(run))
         print(f"\nwritten: {path}")
     for suite in failed:

@@ -39,7 +39,7 @@ def test_build(compare: Compare, vnodes: int) -> None:
                     lambda: HashRing(names(NODES), vnodes=vnodes),
                     1,
                     "floor",
-                    answers=lambda: balanced(vnodes).stats().arcs,
+                    answers=lambda: HashRing(names(NODES), vnodes=vnodes).stats().arcs,
                 ),
             ],
             [AtMost(1e9 if vnodes == VNODES else 0.1e9)],

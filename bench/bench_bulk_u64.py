@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from bench import peers, yardstick
-from bench.cases import LEVELS, VNODES, at_level, ring, scaled, verify_owners, words
+from bench.cases import LEVELS, ONLY_PAGE, VNODES, at_level, ring, scaled, verify_owners, words
 from bench.harness import Absent, Case, Compare, Contestant, Faster, Goal, Within
 from ringleader import HashRing
 
@@ -17,11 +17,11 @@ FORCED = {"avx2": "ringleader, AVX2 forced", "scalar": "ringleader, plain C forc
 GOALS: dict[int, list[Goal]] = {
     scaled(100, 10): [
         Faster(60, peers.NUMPY.name),
-        Within(1.15, yardstick.WORKS["load"], FORCED["avx2"]),
+        Within(1.15, yardstick.WORKS["load"]),
         Within(1.5, yardstick.WORKS["load"], FORCED["scalar"]),
     ],
-    scaled(1_000, 20): [Within(1.35, yardstick.WORKS["load"], FORCED["avx2"])],
-    scaled(10_000, 30): [Within(2.2, yardstick.WORKS["load"], FORCED["avx2"])],
+    scaled(1_000, 20): [Within(1.35, yardstick.WORKS["load"])],
+    scaled(10_000, 30): [Within(2.2, yardstick.WORKS["load"])],
 }
 
 #: Where what a call costs shows, not what a key costs.
@@ -44,15 +44,16 @@ def test_bulk_u64(compare: Compare, node_count: int) -> None:
     keys = words(KEYS)
     on = ring(node_count)
     tokens, owners = on.tokens, on.token_owners
-    rivals = (peers.NUMPY, peers.NUMBA, peers.POLARS, peers.DUCKDB)
+    rivals = [peers.NUMPY, peers.NUMBA] + ([] if ONLY_PAGE else [peers.POLARS, peers.DUCKDB])
     compare(
         Case(
             f"{KEYS:,} uint64 keys, {node_count * VNODES:,} points",
             "key",
             [
                 ours("ringleader", on, keys, LEVELS[-1]),
-                *(ours(name, on, keys, level) for level, name in FORCED.items()),
+                *(ours(FORCED[level], on, keys, level) for level in reversed(LEVELS[:-1])),
                 *yardstick.floors(keys),
+                yardstick.ring_sized(keys, on.point_count),
                 *(peer.enter(tokens, owners, keys) for peer in rivals),
             ],
             GOALS[node_count],

@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from collections.abc import Callable
+from typing import Any
+
+import pytest
 
 from bench.cases import names, scaled
 from bench.harness import Case, Compare, Contestant
+from bench.report import ROOT
 from ringleader import HashRing
 
 NODES = scaled(10_000, 100)
@@ -23,6 +29,16 @@ def grown(nodes: int) -> tuple[HashRing, HashRing]:
     """A ring, and the same with a tenth more nodes."""
     every = names(nodes + nodes // 10)
     return HashRing(every[:nodes]), HashRing(every)
+
+
+def test_memory_of_diff(benchmark: Any) -> None:
+    """In a new process, and first of all: a child starts with its parent's peak."""
+    pytest.importorskip("resource")
+    command = [sys.executable, "-m", "bench.bench_growth"]
+    said = benchmark.pedantic(lambda: subprocess.check_output(command, cwd=ROOT), rounds=1)
+    before, after = map(int, said.split())
+    title = f"peak memory with a diff of {DIFF_NODES:,} nodes +10%"
+    benchmark.extra_info["memory"] = {"title": title, "before": before, "after": after}
 
 
 def test_balanced_build(compare: Compare) -> None:
@@ -46,3 +62,17 @@ def test_diff(compare: Compare) -> None:
         return lambda: len(old.diff(new))
 
     compare(growth(f"diff of {DIFF_NODES:,} nodes +10%, per node", DIFF_NODES, work))
+
+
+def print_peak() -> None:
+    import resource
+
+    unit = 1 if sys.platform == "darwin" else 1024
+    print(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * unit)
+
+
+if __name__ == "__main__":
+    rings = grown(DIFF_NODES)
+    print_peak()
+    repr(HashRing.diff(*rings))  # with its summary
+    print_peak()

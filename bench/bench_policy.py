@@ -53,8 +53,8 @@ class Driver:
     def build(self) -> Any:
         return self.strategy.make_token_replica_map(self.owners, self.tokens)
 
-    def get(self, key: bytes) -> list[Any]:
-        found: list[Any] = self.map.get_replicas("bench", self.token_of(key))
+    def get(self, key: bytes, keyspace: str = "bench") -> list[Any]:
+        found: list[Any] = self.map.get_replicas(keyspace, self.token_of(key))
         return found
 
 
@@ -70,10 +70,10 @@ def verified(on: HashRing, keys: Any, rows: Any) -> None:
         assert [on.nodes[at] for at in row] == POLICY.choose(order)
 
 
-def loop(get: Callable[[Any], Any], keys: list[Any]) -> Callable[[], Any]:
+def loop(get: Callable[[Any, Any], Any], keys: list[Any], policy: Any) -> Callable[[], Any]:
     def run() -> Any:
         for key in keys:
-            answer = get(key)
+            answer = get(key, policy)
         return answer
 
     return run
@@ -100,7 +100,7 @@ def test_lookup_replicas(compare: Compare) -> None:
 
 def test_get_nodes(compare: Compare) -> None:
     keys, on = user_keys(CALLS), fleet()
-    on.lookup_replicas(keys, POLICY)
+    on.lookup_replicas(words(on.point_count), POLICY)  # enough keys to have the table built
     verified(on, keys, [[on.names.index(name) for name in on.get_nodes(key, POLICY)]
                         for key in keys[:SAMPLE_KEYS]])  # fmt: skip
     rival = driver(on)
@@ -112,7 +112,7 @@ def test_get_nodes(compare: Compare) -> None:
             [
                 Contestant(
                     "ringleader",
-                    loop(lambda key: on.get_nodes(key, POLICY), keys),
+                    loop(on.get_nodes, keys, POLICY),
                     CALLS,
                     "ours",
                     answers=lambda: [on.get_nodes(key, POLICY) for key in keys],
@@ -121,7 +121,7 @@ def test_get_nodes(compare: Compare) -> None:
                 if isinstance(rival, Absent)
                 else Contestant(
                     Driver.NAME,
-                    loop(rival.get, coded),
+                    loop(rival.get, coded, "bench"),
                     CALLS,
                     answers=lambda: [[host.name for host in rival.get(key)] for key in coded],
                 ),

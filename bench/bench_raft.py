@@ -14,6 +14,7 @@ libraft also sends the commit index with the next entries. etcd sends it at once
 
 from __future__ import annotations
 
+import struct
 import sys
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -21,8 +22,9 @@ from dataclasses import replace
 import pytest
 
 from bench import raft_peers
-from bench.cases import scaled
+from bench.cases import ONLY_PAGE, scaled
 from bench.harness import Absent, AtMost, Case, Compare, Contestant, Goal, Kind
+from bench.page import ONLY_BYTES
 from bench.raft_loop import DriverGroup
 from bench.raft_peers import ENV, Built, Program
 from ringleader.hashing import crc32c
@@ -71,6 +73,14 @@ def ours(
     return Contestant(name, run, count, kind, prepare=lap.prepare, answers=answers)
 
 
+def only_bytes(nodes: int, batch: int, count: int) -> Contestant:
+    """No consensus: a loop in C cuts each batch into bytes objects, once for each node."""
+    commands = payloads(batch)
+    data, cut = b"".join(commands), struct.Struct(f"{len(commands[0])}s" * batch).unpack
+    batches = range(count // batch * nodes)
+    return Contestant(ONLY_BYTES, lambda: sum(len(cut(data)) for _ in batches), count, "floor")
+
+
 @pytest.mark.parametrize(
     ("nodes", "batch"), [(3, 1), (3, 10), (3, 100), (3, 1024), (5, 1), (5, 1024)]
 )
@@ -80,6 +90,8 @@ def test_propose_to_applied(
     nodes: int,
     batch: int,
 ) -> None:
+    if ONLY_PAGE and (nodes != 3 or batch not in GOALS):
+        pytest.skip("not on the page")
     count = COUNT[batch]
 
     def group(
@@ -106,6 +118,7 @@ def test_propose_to_applied(
     contestants: list[Contestant | Absent] = [
         group("ringleader", LoopGroup, Columns, "ours"),
         group(BYTES_OBJECTS, LoopGroup, Commands),
+        *([only_bytes(nodes, batch, count)] if batch > 1 else []),
         group("ringleader, Driver", DriverGroup, Columns),
         group("ringleader, Driver, each command a bytes object", DriverGroup, Commands),
         group(
@@ -155,6 +168,8 @@ def test_beside_pysyncobj(
     compare: Compare, start: Callable[[list[str], dict[str, str]], Program], batch: int
 ) -> None:
     """Compare with PySyncObj, the other Raft on PyPI, which runs over local sockets."""
+    if ONLY_PAGE and batch > 1:
+        pytest.skip("not on the page")
     ours_count = scaled(1_000, 20) if batch == 1 else batch
 
     def peer(mode: str, count: int) -> Contestant | Absent:

@@ -20,6 +20,8 @@ from ringleader import HashRing, kernels
 from ringleader._reference import hashing as reference
 
 SMALL = os.environ.get("RINGLEADER_BENCH_SMALL") == "1"
+#: Only what docs/performance.md shows: no peers that are far behind the best one.
+ONLY_PAGE = os.environ.get("RINGLEADER_BENCH_PAGE") == "1"
 SEED = 20240611
 VNODES = 160
 TEXT_BYTES_MIN, TEXT_BYTES_MAX = 8, 40

@@ -34,10 +34,12 @@ import numpy as np
 
 from bench.cases import SMALL
 
-ROUNDS_MAX = 2 if SMALL else 11
-ROUNDS_MIN = 2 if SMALL else 5
+ROUNDS_MAX = 2 if SMALL else 7
+ROUNDS_MIN = 2 if SMALL else 3
 #: No further round begins after this time.
-CASE_SECONDS = 30.0
+CASE_SECONDS = 6.0
+#: A lap of this length is not repeated to find out how many fill a turn.
+LONG_LAP_SECONDS = 2.0
 TURN_SECONDS = 0.0 if SMALL else 0.1
 LAPS_MAX = 1_000
 
@@ -204,8 +206,7 @@ def measure(case: Case) -> Result:
     absent = [entry for entry in case.contestants if isinstance(entry, Absent)]
     names = [entry.name for entry in entered]
     assert len(set(names)) == len(names), names
-    before = [checksum(_answers(entry)) for entry in entered]
-    laps = [_laps_of(entry) for entry in entered]
+    before, laps = zip(*map(_warm_up, entered), strict=True)
     times: list[list[float]] = [[] for _ in entered]
     began, busy_before = perf_counter(), cpu_seconds()
     # What the case holds is not garbage: frozen, it makes the collections between rounds short.
@@ -277,10 +278,14 @@ def _answers(entry: Contestant) -> Any:
         return entry.run()
 
 
-def _laps_of(entry: Contestant) -> int:
-    # The second lap counts: the first one may still compile, or fill caches.
-    _turn(entry, 1)
-    return min(LAPS_MAX, max(1, ceil(TURN_SECONDS / max(_turn(entry, 1), 1e-9))))
+def _warm_up(entry: Contestant) -> tuple[int, int]:
+    """Return the checksum of its answers, and the laps that fill a turn."""
+    began = perf_counter()
+    first = checksum(_answers(entry))
+    if perf_counter() - began > LONG_LAP_SECONDS or _turn(entry, 1) > TURN_SECONDS:
+        return first, 1
+    # The second lap counts: the first one may still fill caches.
+    return first, min(LAPS_MAX, max(1, ceil(TURN_SECONDS / max(_turn(entry, 1), 1e-9))))
 
 
 def _turn(entry: Contestant, laps: int) -> float:

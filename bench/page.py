@@ -11,11 +11,12 @@ from __future__ import annotations
 import argparse
 import sys
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from pathlib import Path
 from statistics import median
 from typing import Any
 
-from bench.harness import duration, factor
+from bench.harness import Case, Contestant, duration, factor
 from bench.report import ROOT, Row, best_peer, cases, load, newest_of_each, results, services
 
 PAGE = ROOT / "docs" / "performance.md"
@@ -62,12 +63,14 @@ SHOWN: dict[str, dict[str, tuple[str, ...]]] = {
 }
 #: Suite -> what stands before its cases.
 OF = {"raft": "Raft: ", "paxos": "Multi-Paxos: ", "decree": "Paxos: ", "sim": "Simulator: "}
+ONLY_BYTES = "CPython, only making those bytes objects"
 #: Suite -> other ways of ours that have a row of their own.
 WAYS = {
     "bulk_u64": {"ringleader, AVX2 forced", "ringleader, plain C forced"},
     "raft": {
         "ringleader, commit with the next entries",
         "ringleader, Driver",
+        ONLY_BYTES,
         "ringleader, each command a bytes object",
     },
 }
@@ -83,9 +86,22 @@ def table(head: Row, rows: Iterable[Row]) -> str:
     return "\n".join("| " + " | ".join(line) + " |" for line in lines)
 
 
-def limit_of(case: dict[str, Any]) -> dict[str, Any] | None:
-    """The last floor: what comes closest to the work."""
-    return next((each for each in reversed(case["scores"]) if each["kind"] == "floor"), None)
+def limits_of(suite: str, floors: Iterable[str]) -> list[str]:
+    """The last floor comes closest to the work. Integer lookups show two sizes of table."""
+    return [name for name in floors if name != ONLY_BYTES][-2 if suite == "bulk_u64" else -1 :]
+
+
+def trimmed(suite: str, case: Case) -> Case:
+    """The case without those floors and ways of ours that the page does not show."""
+    if suite == "curve":
+        return case
+    entered = [each for each in case.contestants if isinstance(each, Contestant)]
+    shown = {case.ours.name, *WAYS.get(suite, ())}
+    shown.update(limits_of(suite, (each.name for each in entered if each.kind == "floor")))
+    hidden = {
+        each.name for each in entered if each.kind != "peer" or each.name.startswith("ringleader")
+    } - shown
+    return replace(case, contestants=[each for each in case.contestants if each.name not in hidden])
 
 
 def best_rival(case: dict[str, Any]) -> dict[str, Any] | None:
@@ -96,22 +112,31 @@ def best_rival(case: dict[str, Any]) -> dict[str, Any] | None:
 
 def case_rows(suite: str, case: dict[str, Any]) -> list[Row]:
     """Ours beside the best peer and the limit; then our other ways beside the limit."""
-    ours, best, limit = case["scores"][0], best_rival(case), limit_of(case)
+    ours, best = case["scores"][0], best_rival(case)
+    floors = {each["name"]: each["ratio"] for each in case["scores"] if each["kind"] == "floor"}
+    limits = {name: floors[name]["median"] for name in limits_of(suite, floors)}
     ways = WAYS.get(suite, ())
     rows: list[Row] = []
     for score in [ours, *(each for each in case["scores"] if each["name"] in ways)]:
         ratio = score["ratio"]["median"] if score is not ours else 1.0
+        against = limits or ({} if score is ours else {"the core": 1.0})
+        peer = best if score["kind"] != "floor" else None
         rows.append(
             [
                 OF.get(suite, "") + case["title"]
                 if score is ours
                 else f"… {score['name'].partition(', ')[2]}",
                 duration(score["ns"]["median"]),
-                f"{best['name']}: {factor(best['ratio']['median'] / ratio)}" if best else "—",
-                f"{limit['name']}: {factor(ratio / limit['ratio']['median'])}" if limit else "—",
+                f"{peer['name']}: {factor(peer['ratio']['median'] / ratio)}" if peer else "—",
+                "; ".join(f"{name}: {factor(ratio / of)}" for name, of in against.items()) or "—",
             ]
         )
     return rows
+
+
+def memory_row(peak: dict[str, Any]) -> Row:
+    before, after = (f"{peak[when] / 1e6:,.0f} MB" for when in ("before", "after"))
+    return [peak["title"], after, "—", f"the two rings alone: {before}"]
 
 
 def load_rows(case: dict[str, Any]) -> list[Row]:
@@ -153,6 +178,8 @@ def as_markdown(runs: Sequence[dict[str, Any]], plot: str | None) -> str:
             if case["title"].startswith(begins)
             for row in case_rows(suite, case)
         ]
+        infos = [entry["extra_info"] for entry in run["benchmarks"] if entry["suite"] in suites]
+        rows += [memory_row(info["memory"]) for info in infos if "memory" in info]
         if rows:
             head = ["work", "time for one", "best peer, against ours", "ours, against the limit"]
             parts += [f"## {title}", table(head, rows)]

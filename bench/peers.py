@@ -23,6 +23,7 @@ from typing import Any, ClassVar
 import numpy as np
 from numpy.typing import NDArray
 
+from bench.cases import ONLY_PAGE
 from bench.harness import Absent, Contestant
 
 Tokens = NDArray[np.uint64]
@@ -558,6 +559,8 @@ def essential_paxos() -> ModuleType:
 
 RINGS: tuple[ChangingPeer, ...] = (Fastring(), Uhashring(), UhashringKetama(), Tooz())
 LOOKUPS: tuple[RingPeer, ...] = (*RINGS, Md5Bisect(), XxhashJump())
+if ONLY_PAGE:
+    RINGS, LOOKUPS = (Fastring(), Tooz()), (Fastring(), XxhashJump())
 
 
 def check_ring(peer: RingPeer, ring: Any, names: Sequence[str], keys: list[Any]) -> None:

@@ -27,14 +27,14 @@ SOURCE = ROOT / "bench" / "yardstick.c"
 HEADERS = ROOT / "csrc"
 FLAGS = ["-O3", "-std=c11", "-shared", "-fPIC"]
 
-#: A table of 1 MiB: what the ring of 16,000 points has, within a factor of two.
+#: A table of 1 MiB.
 TABLE_BITS = 18
 STEP = 16
 
 WORKS = {
     "stream": "C: read 8 bytes, write 4",
     "hash": "C: hash",
-    "load": "C: hash + one table load",
+    "load": "C loop",
 }
 
 
@@ -99,6 +99,19 @@ def floors(keys: NDArray[np.uint64]) -> list[Contestant | Absent]:
     ]
 
 
+def ring_sized(keys: NDArray[np.uint64], points: int) -> Contestant | Absent:
+    """Hash + one load from a table as large as the one that a ring's lookup reads."""
+    words = 2 << (points + points // 7 - 1).bit_length()  # see rl_ring_slice_bits
+    name = f"{4 * words / 2**20:g} MiB"
+    loaded = library()
+    if isinstance(loaded, str):
+        return Absent(name, loaded)
+    count = len(keys) - len(keys) % STEP
+    table = np.random.default_rng(0).integers(0, 2**32, words, dtype=np.uint32)
+    out = np.empty(count, np.uint32)
+    return Contestant(name, _lap(loaded, "load", keys, table, out, count), count, "floor")
+
+
 def threaded_floors(
     keys: NDArray[np.uint64], pool: ThreadPoolExecutor, threads: int
 ) -> list[Contestant | Absent]:
@@ -139,9 +152,10 @@ def _lap(
 ) -> Callable[[], NDArray[np.uint32]]:
     function = getattr(loaded, f"yard_{work}")
     level = kernels.SIMD_LEVELS.index(kernels.simd())
+    bits = len(table).bit_length() - 1
 
     def lap() -> NDArray[np.uint32]:
-        function(level, keys.ctypes.data, count, table.ctypes.data, TABLE_BITS, out.ctypes.data)
+        function(level, keys.ctypes.data, count, table.ctypes.data, bits, out.ctypes.data)
         return out
 
     return lap

@@ -83,7 +83,6 @@ def test_each_suite_runs(results: Path, suite: str) -> None:
     ]
     assert measured, f"{suite} is missing from SUITES of bench/__main__.py"
     for benchmark in measured:
-        assert "data" not in benchmark["stats"]
         if "paired" in benchmark["extra_info"]:
             scores = benchmark["extra_info"]["paired"]["scores"]
             assert scores[0]["kind"] == "ours"
@@ -125,6 +124,7 @@ def test_results_become_a_page(results: Path, tmp_path: Path) -> None:
     assert pages[0].partition(begin)[0] == written.partition(begin)[0]
     assert pages[0].rpartition(end)[2] == written.rpartition(end)[2]
     assert "## Lookups" in pages[0]
+    assert "peak memory" in pages[0]
     assert "plot.svg" in pages[0]
 
 
@@ -172,6 +172,14 @@ def test_a_goal_without_its_contestant_is_not_measured(harness: Any) -> None:
     goals = [harness.AtMost(1, "who"), harness.Faster(2, "who"), harness.Within(2, "who")]
     result = harness.measure(harness.Case("a case", "call", [ours], goals))
     assert [verdict.reached for verdict in result.verdicts] == [None, None, None]
+
+
+def test_a_run_for_the_page_keeps_what_it_shows(harness: Any) -> None:
+    shown = {"ringleader": "ours", "ringleader, Driver": "peer", "rival": "peer", "near": "floor"}
+    kinds = {"ringleader": "ours", "ringleader, plain Python": "peer", "far": "floor"} | shown
+    entries = [harness.Contestant(name, int, 1, kind) for name, kind in kinds.items()]
+    case = importlib.import_module("bench.page").trimmed("raft", harness.Case("", "", entries))
+    assert [entry.name for entry in case.contestants] == list(shown)
 
 
 def test_answers_that_change_are_refused(harness: Any) -> None:
