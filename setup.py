@@ -75,6 +75,7 @@ as_python = common | {"annotation_typing": False, "nonecheck": True}
 
 macros: list[tuple[str, str | None]] = [("NPY_NO_DEPRECATED_API", "NPY_2_0_API_VERSION")]
 macros += [("NPY_TARGET_VERSION", "NPY_2_0_API_VERSION")]
+macros += [("CYTHON_COMPRESS_STRINGS", "0")]  # the wheel compresses them better
 c_args: list[str] = []
 #: Generated C calls the interpreter most of the time: more optimization only takes longer.
 #: Less (-Og, -Os) builds sooner and smaller, but slows a proposal by 10 to 25 %.
@@ -88,7 +89,8 @@ else:
     c_args += ["-Wno-unused-parameter", "-fvisibility=hidden"]
     c_args += ["-O3", "-g0"] if not is_checked else ["-O0", "-g3", "-UNDEBUG"]
     if not is_checked:
-        glue_args += ["-O1"]
+        # Looking for warnings in generated C is slow.  The other variants still do it.
+        glue_args += ["-O1", "-Wno-all", "-Wno-extra"]
 if BUILD == "sanitize":
     c_args += ["-O1", "-g1", "-fsanitize=address,undefined"]
     glue_args += ["-O0"]
@@ -104,6 +106,7 @@ if sys.platform == "linux" and not is_checked:
     link_args += ["-s", "-Wl,--gc-sections"]
     glue_args += ["-fno-function-sections", "-fno-data-sections"]
     glue_args += ["-fno-plt"]  # one jump less in each call of the interpreter
+    glue_args += ["-fno-asynchronous-unwind-tables"]  # for C stack traces, build `debug`
 
 
 # --- compiling what changed ----------------------------------------------------------------------
