@@ -23,11 +23,11 @@ BENCH_PYTHON ?= $(shell for p in python3.13 $(wildcard $(HOME)/.pyenv/versions/3
 	python3.12 $(PYTHON); do \
 	$$p -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && echo $$p && break; done)
 
-# The consensus core is Python that is compiled as it stands.
-SOURCES := setup.py python/ringleader/kernels.py $(wildcard csrc/*.c csrc/*.h pyx/*.pyx pyx/csrc/*.pxd pyx/*.h \
-	python/ringleader/consensus/*.p* python/ringleader/consensus/[a-z]*/*.p* \
-	python/ringleader/consensus/paxos/decree/*.p* python/ringleader/storage/memory.p* \
-	python/ringleader/sim/comparison/loop.p*)
+# Python that is compiled as it stands: `COMPILED` in kernels.py.
+KERNELS := python/ringleader/kernels.py
+CORES   := $(subst .,/,$(shell sed -n '/^COMPILED = /,/^$$/s/.*"\(.*\)",.*/\1/p' $(KERNELS)))
+SOURCES := setup.py $(KERNELS) $(CORES:%=python/%.py) \
+	$(wildcard csrc/*.[ch] pyx/*.pyx pyx/*.h) $(shell find pyx python -name '*.pxd')
 READY   := $(VENV)/.ready
 BUILT   := $(VENV)/.built
 BENCH   := .venv-bench
@@ -82,7 +82,7 @@ $(READY): pyproject.toml
 	RINGLEADER_PURE=1 $(VENV)/bin/python -m pip install --quiet --no-build-isolation --editable ".[all]"
 	@touch $@
 
-$(BENCH_READY): $(SOURCES) pyproject.toml bench/requirements.txt
+$(BENCH_READY): $(SOURCES) $(shell find python -name '*.py') pyproject.toml bench/requirements.txt
 	@test -x $(BENCH)/bin/python || $(BENCH_PYTHON) -m venv $(BENCH)
 	$(BENCH)/bin/python -m pip install --quiet --upgrade "pip>=25.1"
 	$(BENCH)/bin/python -m pip install --quiet ".[all]" -r bench/requirements.txt
