@@ -25,7 +25,6 @@ from message_checks import (
 )
 from raft_group import Group, elect, raft
 
-from ringleader import kernels
 from ringleader.consensus.log import Block
 from ringleader.consensus.membership import Membership
 from ringleader.consensus.raft import Config, Raft, messages, wire
@@ -405,7 +404,7 @@ def elect_somehow(core: Raft) -> None:
         core.step(VoteReply(3, 1, core.term + pre, True, pre))
 
 
-@settings(max_examples=400 if not kernels.PURE else 100)
+@settings(max_examples=400)
 @given(st.integers(0, 2), st.lists(STEPS, max_size=40), st.booleans())
 def test_any_messages_in_any_order(commit: int, steps: list[Any], lazy: bool) -> None:
     """No exception, and what Raft promises of one node holds after each step."""

@@ -26,7 +26,6 @@ from message_checks import (
 )
 from paxos_group import accepted, b, elect, heartbeat, packed, paxos, prepare, promise
 
-from ringleader import kernels
 from ringleader.consensus.log import Block
 from ringleader.consensus.membership import Membership
 from ringleader.consensus.message import Message
@@ -430,7 +429,7 @@ def seen_of(core: MultiPaxos) -> tuple[Any, ...]:
     )
 
 
-@settings(max_examples=400 if not kernels.PURE else 100)
+@settings(max_examples=400)
 @given(st.integers(0, 2), st.lists(STEPS, max_size=40), st.booleans())
 def test_any_messages_in_any_order(commit: int, steps: list[Any], lazy: bool) -> None:
     """No exception; what is refused changes nothing; what an acceptor promises holds after each
@@ -468,7 +467,7 @@ def test_any_messages_in_any_order(commit: int, steps: list[Any], lazy: bool) ->
     work(core)
 
 
-@settings(max_examples=300 if not kernels.PURE else 60)
+@settings(max_examples=300)
 @given(st.sampled_from(sorted(CAST)), st.lists(MESSAGES, max_size=6))
 def test_any_messages_in_every_role(role: str, hostile: list[Any]) -> None:
     """What is refused changes nothing that can be seen; nothing raises."""

@@ -438,10 +438,6 @@ class MementoChanges(Changes):
 
 
 TestAnchorChanges = AnchorChanges.TestCase
-TestAnchorChanges.settings = settings(
-    max_examples=8 if kernels.PURE else 40, stateful_step_count=25
-)
+TestAnchorChanges.settings = settings(max_examples=40, stateful_step_count=25)
 TestMementoChanges = MementoChanges.TestCase
-TestMementoChanges.settings = settings(
-    max_examples=8 if kernels.PURE else 40, stateful_step_count=25
-)
+TestMementoChanges.settings = settings(max_examples=40, stateful_step_count=25)
