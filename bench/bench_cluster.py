@@ -31,7 +31,7 @@ from bench.services import (
     real_disk,
 )
 
-FAILOVER_ROUNDS = scaled(5, 1)
+FAILOVER_ROUNDS = scaled(3, 1)
 RESTART_KEYS = scaled(1_000_000, 2_000)
 RESTART_ROUNDS = scaled(3, 1)
 RESTART_SHARDS = 8

@@ -17,9 +17,10 @@ from bench.cases import SMALL
 from bench.harness import Absent, Spread, Verdict
 from bench.services import Sample, Service, Work
 
-ROUNDS = 2 if SMALL else 5
-TURN_SECONDS = 0.1 if SMALL else 2.0
-COUNT_MIN = 100 if SMALL else 500
+ROUNDS = 2 if SMALL else 3
+TURN_SECONDS = 0.1 if SMALL else 1.0
+#: Few: far from the other members, one client gets only some dozen answers a second.
+COUNT_MIN = 20
 TRIES = 3
 
 
@@ -82,14 +83,16 @@ def measure(
     entered: list[Service] = []
     counts: list[int] = []
     left_out = list(absent)
+    count_min = max(COUNT_MIN, 2 * work.connections * work.depth)
     for service in services:
-        count = COUNT_MIN
-        # The first operations pay for connections, so that the second estimate is the better one.
-        for share in (0.2, 1.0):
+        count = count_min
+        # The first operations pay for connections, so that later estimates are better.
+        for share in (0.1, 0.2, 1.0):
             found = _loaded(service, work, count)
             if found is None:
                 break
-            count = max(COUNT_MIN, int(found.rate * TURN_SECONDS * share))
+            # redis-benchmark counts whole milliseconds: the rate of a short run may be infinite.
+            count = max(count_min, int(min(found.rate * TURN_SECONDS * share, 50 * count)))
         else:
             entered.append(service)
             counts.append(count)

@@ -38,7 +38,7 @@ KEYS = scaled(10_000, 200)
 ZOOKEEPER_JAR = Path("/usr/share/java/zookeeper.jar")
 START_SECONDS_MAX = 60.0
 #: How long a store may take to get over the loss of its leader.
-PAUSE_SECONDS_MAX = 30.0
+PAUSE_SECONDS_MAX = 10.0
 #: How long it is written to before.
 WARM_SECONDS = 1.0
 #: Above `settle_ms` by enough for a lead to be handed over.
@@ -414,8 +414,8 @@ class Etcd(Members):
         for member in range(self.member_count):
             self.launch(member)
         wait_until(lambda: self.leader() is not None, "etcd serves", START_SECONDS_MAX)
-        at = [self.endpoint(0)]
-        run_load("grpc", at, Work("put", 64), KEYS, operation="fill", place=self.place(0))
+        if self.network is None:  # far apart it takes hundreds of round trips: both begin empty
+            run_load("grpc", [self.endpoint(0)], Work("put", 64), KEYS, operation="fill")
 
     def launch(self, member: int) -> None:
         folder = self.directory / f"member-{member}"
@@ -476,17 +476,22 @@ class Etcd(Members):
         return None
 
     def lead_from(self, member: int) -> None:
-        """Have this member lead."""
+        """Have this member lead, and all members know it."""
 
         def leads() -> bool:
             leader = self.leader()
-            if leader is None or leader == member:
-                return leader == member
-            to = self.status(member)["header"]["member_id"]
+            statuses = [self.status(each) for each in range(self.member_count)]
+            # After a cut, the old leader believes for a while that it still leads.
+            named = {status.get("leader") for status in statuses}
+            if leader is None or len(named) > 1 or None in named:
+                return False
+            to = statuses[member]["header"]["member_id"]
+            if named == {to}:
+                return True
             self.post(leader, "/v3/maintenance/transfer-leadership", {"targetID": to})
             return False
 
-        wait_until(leads, "etcd leads from where it should", START_SECONDS_MAX, step=0.5)
+        wait_until(leads, "etcd leads from where it should", START_SECONDS_MAX, step=0.1)
 
     def load(self, work: Work, count: int) -> Sample | None:
         if work.depth > 1:
