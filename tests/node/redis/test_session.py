@@ -33,9 +33,10 @@ class TestOrder:
         assert talk.commit() == [b"OK", b"PONG", None, b"OK", b"x"]
 
     @pytest.mark.parametrize("other", ["", "GET", "{b}", "set", "SET k v NX"])
-    def test_a_pipeline_of_one_write_begins_at_once(self, other: str) -> None:
+    @pytest.mark.parametrize("shards", [1, 4])
+    def test_a_pipeline_of_one_write_begins_at_once(self, other: str, shards: int) -> None:
         """Unless one command of it is another, or goes elsewhere."""
-        talk = Talk(FakeRouter(deferred=True))
+        talk = Talk(FakeRouter(shards, deferred=True))
         begun: list[int] = []
         begin_writes = talk.session._begin_writes
 
@@ -51,12 +52,10 @@ class TestOrder:
             replies[1] = b"1"
         elif other == "{b}":
             commands.insert(1, ["SET", "{b}1", "1"])
-        elif other:
-            commands.insert(1, other.split() if " " in other else [other, "{a}4", "4"])
         else:
-            commands.append(["SET", "{a}4", "4"])
+            commands.insert(1, other.split() if " " in other else [other or "SET", "{a}4", "4"])
         talk.session.receive(b"".join(encoded(*command) for command in commands))
-        assert begun == ([] if other else [4])
+        assert begun == ([4] if not other or (other, shards) == ("{b}", 1) else [])
         assert talk.commit() == replies
 
     def test_a_later_reply_waits_behind_an_earlier_one(self) -> None:

@@ -468,8 +468,11 @@ class Session:
         number = shards[slot_of(first[1])]
         if shards[slot_of(commands[-1][1])] != number:
             return False  # early exit: keys of several shards are usually mixed
+        has_others = self.service.router.shard_count > 1
         for args in commands:
-            if args[0] != name or len(args) != count or shards[slot_of(args[1])] != number:
+            if args[0] != name or len(args) != count:
+                return False
+            if has_others and shards[slot_of(args[1])] != number:
                 return False
         waiters = [Waiter(self) for _ in commands]
         if not self._begin_writes(self.origin, commands, number, waiters):
@@ -585,6 +588,8 @@ class Session:
 
     def _pace(self, answered: int, size: int) -> None:
         """Adjust the limit of reads in flight, after `answered` replies of `size` bytes."""
+        if not size and self._reads_left == CLIENT_READS_MAX:
+            return  # the limit is at its highest, and stays there
         aim = CLIENT_READS_BYTES_AIM * answered // (size + 1)
         widest = min(self._reads_max + answered, aim, CLIENT_READS_MAX)
         self._reads_max = max(widest, CLIENT_READS_MIN)
