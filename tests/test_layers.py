@@ -31,7 +31,10 @@ MAY_IMPORT: dict[str, set[str]] = {
     "consensus": {"errors", "limits", "kernels"},
     "storage": {"errors", "limits", "kernels", "hashing", "consensus"},
     "sim": {"errors", "limits", "kernels", "hashing", "consensus", "storage"},
+    "locks": {"errors", "limits"},
+    "cell": {"errors", "limits", "locks", "consensus"},
     "node": {
+        "cell",
         "errors",
         "limits",
         "kernels",
@@ -43,6 +46,7 @@ MAY_IMPORT: dict[str, set[str]] = {
         "__init__",  # the version, which a node tells
     },
     "shardsim": {"limits", "consensus", "sim", "node"},
+    "cellsim": {"errors", "limits", "consensus", "storage", "sim", "node", "cell", "locks"},
     "availability": {"errors", "limits", "placement"},
     "cli": {
         "errors",
@@ -56,6 +60,8 @@ MAY_IMPORT: dict[str, set[str]] = {
         "storage",
         "node",
         "shardsim",
+        "cellsim",
+        "locks",
         "__init__",
     },
     "__main__": {"cli"},
@@ -74,6 +80,7 @@ NODE_MAY_IMPORT: dict[str, set[str]] = {
     "peers": {"cluster", "accept", "handshake", "replies"},
     "shards": {"cluster", "peers", "replies"},
     "store": {"replies"},
+    "locks": {"cluster", "shards", "peers", "monitor", "accept", "tls"},
     "redis": {"cluster", "shards", "store", "accept", "replies"},
 }
 NODE_ASSEMBLY = {"__init__", "certificates", "node", "serve", "views"}
@@ -83,6 +90,8 @@ OUTSIDE: dict[str, set[str]] = {
     # typing_extensions for type checkers only, msgspec for what only a node uses.
     "_reference": {"numpy", "pyarrow", "typing_extensions", "msgspec"},
     "kernels": set(),
+    "locks": set(),
+    "cell": {"msgspec"},
     "node.cluster": {"msgspec"},
     "node.monitor": {"msgspec", "prometheus_client", "structlog"},
     "node.peers": {"msgspec", "structlog"},
@@ -107,7 +116,7 @@ CYCLES: list[tuple[str, str]] = [
     ("sim", "cluster groups nemesis workload"),
 ]
 #: Whoever may look into a core or a driver: they are its users, or its tests.
-KNOW_CORES = ("consensus/", "node/shards/", "sim/", "shardsim/")
+KNOW_CORES = ("consensus/", "node/shards/", "sim/", "shardsim/", "cellsim/")
 LINES_MAX = 800
 #: Files that were longer before there was a limit, and their length: they may only shrink.
 LONG: dict[str, int] = {

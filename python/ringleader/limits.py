@@ -376,6 +376,52 @@ REASONS_MAX: Final = 64
 #: Characters of one value in a log message.
 LOG_VALUE_CHARACTERS_MAX: Final = 2_000
 
+# --- the lock service -----------------------------------------------------------------------
+#: Its consensus group, above all shards.
+CELL_GROUP: Final = 2**16
+CELL_DATA_BYTES_MAX: Final = 2**20
+CELL_REQUEST_BYTES_MAX: Final = CELL_DATA_BYTES_MAX + 2**10
+CELL_PATH_BYTES_MAX: Final = 4096
+CELL_ACL_BYTES_MAX: Final = 2**14
+CELL_MULTI_MAX: Final = 10_000
+#: The names in one directory: what a Java client reads in one reply.
+CELL_LISTING_BYTES_MAX: Final = 1_000_000
+#: The reply to a multiRead.
+CELL_REPLY_BYTES_MAX: Final = 2**21
+#: A setWatches request, and so the watched paths of a connection.
+CELL_WATCH_BYTES_MAX: Final = 2**24
+#: All identities of a connection.  Each of its writes carries them.
+CELL_IDENTITY_BYTES_MAX: Final = 2**11
+CELL_DELAY_MS_MAX: Final = 60_000
+#: How long an empty container stays.
+CELL_CONTAINER_MS: Final = 60_000
+#: Subtrees that a session caches, and paths in one invalidation.
+CELL_CACHES_MAX: Final = 256
+CELL_INVALIDATED_MAX: Final = 64
+#: Connections without a session or without the password; the size of their frames; and how long a
+#: connection may take to get a session.
+CELL_STRANGERS_MAX: Final = 2_000
+CELL_GREETING_BYTES_MAX: Final = 2**13
+CELL_GREETING_S: Final = 10.0
+#: Unanswered requests of a connection.  Beyond these, it is not read.
+CELL_PENDING_MAX: Final = 1_000
+CELL_PENDING_BYTES_MAX: Final = 2**21
+#: Reads between a connection's writes.  They are answered even if the client does not read.
+CELL_STARTED_READS_MAX: Final = 16
+#: Unread replies at which a connection's requests wait, and at which it is closed.
+CELL_BACKLOG_BYTES: Final = 2**20
+CELL_OUTPUT_BYTES_MAX: Final = 2**26
+#: One turn takes so many requests of a connection, and starts none after this time.
+CELL_TURN_REQUESTS: Final = 128
+CELL_TURN_S: Final = 0.005
+#: How often nodes send news, and the leader looks for what is due: at so many containers and TTL
+#: znodes, for about so many removals.
+CELL_NEWS_S: Final = 0.1
+CELL_SWEEP_ZNODES: Final = 2_000
+CELL_REMOVALS_MAX: Final = 2_000
+#: A leader that stood still for longer starts all timeouts again.
+CELL_STALL_S: Final = 0.5
+
 # --- simulation -----------------------------------------------------------------------------
 #: Steps of the linearizability checker on one key. Then it gives up.
 LINEARIZABILITY_STEPS_MAX: Final = 2**21
@@ -390,6 +436,8 @@ AVAILABILITY_BITS_MAX: Final = 2**16
 #: Placements that one comparison evaluates.
 PLACEMENTS_COMPARED_MAX: Final = 20_000
 
+assert SHARDS_MAX <= CELL_GROUP <= GROUP_ID_MAX
+assert PASSWORD_BYTES_MAX + 64 < CELL_GREETING_BYTES_MAX
 assert SHARD_BATCHES_MAX <= PAXOS_WINDOW
 assert SHARD_BATCH_COMMANDS_MAX <= BATCH_COMMANDS_MAX
 assert PAYLOAD_BYTES_MAX < BLOCK_BYTES_MAX

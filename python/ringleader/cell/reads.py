@@ -1,0 +1,213 @@
+"""The requests that a replica answers by itself: reads, and those about watches."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from ringleader.cell import holders, quotas, requests, rights, watches
+from ringleader.cell.commands import Refused
+from ringleader.cell.machine import Machine
+from ringleader.cell.tree import Znode
+from ringleader.cell.watches import Watcher, Watches
+from ringleader.errors import FormatError
+from ringleader.limits import CELL_PATH_BYTES_MAX, CELL_REPLY_BYTES_MAX
+from ringleader.locks import claims, jute
+from ringleader.locks.jute import INT, Code, Event, Op, Reader
+
+#: The types of `removeWatches`, and the modes of `addWatch`.
+_TYPES = {
+    1: watches.CHILDREN,
+    2: watches.DATA,
+    3: watches.ANY,
+    4: watches.PERSISTENT,
+    5: watches.RECURSIVE,
+}
+_MODES = {0: watches.PERSISTENT, 1: watches.RECURSIVE}
+#: The lists of `setWatches2`, in order; `setWatches` has three.  The second is of missing znodes.
+_LISTS = (watches.DATA, watches.DATA, watches.CHILDREN, watches.PERSISTENT, watches.RECURSIVE)
+_BELOW_OWN = claims.OWN + b"/"
+
+
+def needs_sync(op: int, frame: bytes) -> bool:
+    """Whether the replica must be current first.  An old state may never judge a sequencer."""
+    return op == Op.SYNC or claims.HELD in frame
+
+
+class Reads:
+    """Answers from one replica."""
+
+    def __init__(self, machine: Machine, table: Watches) -> None:
+        self.machine = machine
+        self.watches = table
+        self._handlers: dict[int, Callable[[int, Reader, Watcher], bytes]] = {
+            Op.EXISTS: self._exists,
+            Op.GET_DATA: self._data,
+            Op.GET_CHILDREN: self._children,
+            Op.GET_CHILDREN2: self._children,
+            Op.GET_ACL: self._acl,
+            Op.SYNC: lambda op, reader, client: jute.buffer(reader.string()),
+            Op.MULTI_READ: self._multi,
+            Op.GET_EPHEMERALS: self._ephemerals,
+            Op.COUNT_DESCENDANTS: self._descendants,
+            Op.WHO_AM_I: self._who,
+            Op.ADD_WATCH: self._add_watch,
+            Op.CHECK_WATCHES: self._find_watches,
+            Op.REMOVE_WATCHES: self._find_watches,
+            Op.SET_WATCHES: self._set_watches,
+            Op.SET_WATCHES2: self._set_watches,
+        }
+
+    def answer(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        """The body of the reply.
+
+        Raises:
+            Refused: the reply is an error.
+            FormatError: the bytes are no request.
+        """
+        handler = self._handlers.get(op)
+        if handler is None:
+            raise Refused(Code.RECONFIG_DISABLED if op == Op.RECONFIG else Code.UNIMPLEMENTED)
+        return handler(op, reader, client)
+
+    def _find(self, path: bytes) -> Znode:
+        """A znode of the tree, or one that the server makes up."""
+        tree = self.machine.tree
+        node = tree.nodes.get(path)
+        if node is not None:
+            if tree.used and (used := tree.used.get(quotas.subject(path, quotas.STATS))):
+                return replace(node, data=b"count=%d,bytes=%d" % used)
+            return node
+        if path.startswith(claims.HELD):
+            return holders.held(tree, path)
+        if path.startswith(claims.DELAY + b"/"):
+            lock = tree.get(path.removeprefix(claims.DELAY))
+            if lock.delay_ms:
+                return Znode(b"%d" % lock.delay_ms, lock.acl)
+        if path == claims.SESSIONS:
+            return Znode(b"", tree.nodes[b"/"].acl)
+        raise Refused(Code.NO_NODE if len(path) <= CELL_PATH_BYTES_MAX else Code.BAD_ARGUMENTS)
+
+    def _readable(self, path: bytes, client: Watcher, wanted: int = rights.READ) -> Znode:
+        node = self._find(path)
+        rights.require(node.acl, client.who, wanted)
+        return node
+
+    def _watch(self, client: Watcher, path: bytes, kind: int) -> None:
+        if path.startswith(_BELOW_OWN):
+            raise Refused(Code.BAD_ARGUMENTS)  # it would never fire
+        self.watches.add(client, requests.checked(path), kind)
+
+    # --- reads ----------------------------------------------------------------------------------
+
+    def _exists(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        path = reader.string()
+        if reader.flag():
+            self._watch(client, path, watches.DATA)
+        return self.machine.tree.stat(path, self._find(path))
+
+    def _data(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        path, watch = reader.string(), reader.flag()
+        node = self._readable(path, client)
+        if watch:
+            self._watch(client, path, watches.DATA)
+        return jute.buffer(node.data) + self.machine.tree.stat(path, node)
+
+    def _children(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        path, watch, tree = reader.string(), reader.flag(), self.machine.tree
+        node = self._readable(path, client)
+        if watch:
+            self._watch(client, path, watches.CHILDREN)
+        names = self._sessions() if path == claims.SESSIONS else tree.children.get(path, ())
+        return jute.strings(names) + (tree.stat(path, node) if op == Op.GET_CHILDREN2 else b"")
+
+    def _sessions(self) -> list[bytes]:
+        owned = self.machine.tree.ephemerals
+        return [
+            f"{each.id:#x} {each.node} {each.timeout_ms} {len(owned.get(each.id, ()))}".encode()
+            for each in self.machine.sessions.values()
+        ]
+
+    def _acl(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        path = reader.string()
+        node = self._readable(path, client, rights.READ | rights.ADMIN)
+        return rights.shown(node.acl, client.who) + self.machine.tree.stat(path, node)
+
+    def _multi(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        body = bytearray()
+        for part in requests.parts(reader):
+            if part not in (Op.GET_DATA, Op.GET_CHILDREN):
+                raise FormatError(f"operation {part} cannot be part of a multiRead")
+            try:
+                body += jute.PART.pack(part, False, Code.OK) + self.answer(part, reader, client)
+            except Refused as refusal:
+                body += jute.failed_part(refusal.code)
+            if len(body) > CELL_REPLY_BYTES_MAX:
+                raise Refused(Code.BAD_ARGUMENTS, "reply of a multiRead")
+        return bytes(body) + jute.END
+
+    def _ephemerals(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        prefix, own = reader.string(), self.machine.tree.ephemerals.get(client.session, ())
+        return jute.strings([path for path in own if path.startswith(prefix)])
+
+    def _descendants(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        path = reader.string()
+        self._readable(path, client)
+        return INT.pack(sum(each != path for each in self.machine.tree.subtree(path)))
+
+    def _who(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        body = INT.pack(len(client.who))
+        for identity in client.who:
+            scheme, _, id = identity.partition(b":")
+            user = id.partition(b":")[0] if scheme == b"digest" else id
+            body += jute.buffer(scheme) + jute.buffer(user)
+        return body
+
+    # --- watches --------------------------------------------------------------------------------
+
+    def _add_watch(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        path, kind = reader.string(), _MODES.get(reader.int32())
+        if kind is None:
+            raise Refused(Code.BAD_ARGUMENTS)
+        self._watch(client, path, kind)
+        return INT.pack(Code.OK)
+
+    def _find_watches(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        path, kinds = reader.string(), _TYPES.get(reader.int32(), 0)
+        if not self.watches.kinds(client, path) & kinds:
+            raise Refused(Code.NO_WATCHER)
+        if op == Op.REMOVE_WATCHES:
+            self.watches.remove(client, path, kinds)
+        return b""
+
+    def _set_watches(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        """A client has reconnected.  Its watches fire at once if it missed their change."""
+        seen = reader.int64()
+        lists = []
+        for _ in _LISTS[: 3 if op == Op.SET_WATCHES else None]:
+            if (count := reader.int32()) > self.watches.watches_max:
+                raise Refused(Code.BAD_ARGUMENTS, "locks.watches_max")
+            lists.append([requests.checked(reader.string()) for _ in range(count)])
+        self.watches.check_room(client, {path for each in lists for path in each})
+        for place, listed in enumerate(lists):
+            for path in listed:
+                node, kind = self.machine.tree.nodes.get(path), _LISTS[place]
+                if missed := _missed(node, kind, seen, existed=place != 1):
+                    client.tell(jute.event(missed, path))
+                else:
+                    self.watches.add(client, path, kind)
+        return b""
+
+
+def _missed(node: Znode | None, kind: int, seen: int, *, existed: bool) -> int:
+    """The event that would have fired a one-time watch since the zxid `seen`, or 0."""
+    if kind not in (watches.DATA, watches.CHILDREN):
+        return 0
+    if node is None:
+        return Event.DELETED if existed else 0
+    if not existed:
+        return Event.CREATED
+    if kind == watches.DATA:
+        return Event.CHANGED if node.mzxid > seen else 0
+    return Event.CHILDREN if node.pzxid > seen else 0

@@ -1,0 +1,121 @@
+"""The border for writes: a client's bytes become an operation here, before they reach the log.
+
+Bytes that are no request raise `FormatError`.  A request that cannot succeed is `Refused`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from ringleader.cell import commands as c
+from ringleader.cell import rights
+from ringleader.cell.commands import Identities, Refused
+from ringleader.errors import FormatError
+from ringleader.limits import (
+    CELL_DATA_BYTES_MAX,
+    CELL_MULTI_MAX,
+    CELL_PATH_BYTES_MAX,
+    CELL_REQUEST_BYTES_MAX,
+)
+from ringleader.locks import jute
+from ringleader.locks.jute import Code, Op, Reader
+
+_CREATES = frozenset((Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL))
+WRITES: Final = _CREATES | {
+    *(Op.DELETE, Op.SET_DATA, Op.SET_ACL, Op.MULTI, Op.CACHE, Op.UNCACHE, Op.CLOSE)
+}
+#: ZooKeeper's modes of `create` -> the kind of znode, and whether it gets a number.
+_MODES = {
+    0: (c.PERSISTENT, False),
+    1: (c.EPHEMERAL, False),
+    2: (c.PERSISTENT, True),
+    3: (c.EPHEMERAL, True),
+    4: (c.CONTAINER, False),
+    5: (c.TTL, False),
+    6: (c.TTL, True),
+}
+_TTL_MS_MAX = 2**40 - 1
+
+
+def checked(path: bytes) -> bytes:
+    if len(path) > CELL_PATH_BYTES_MAX:
+        raise Refused(Code.BAD_ARGUMENTS, "length of a path")
+    if not jute.is_path(path):
+        raise Refused(Code.BAD_ARGUMENTS)
+    return path
+
+
+def parts(reader: Reader) -> Iterator[int]:
+    """The operation code of each part of a multi.  The caller reads the part itself."""
+    for _ in range(CELL_MULTI_MAX + 1):
+        op, is_end, _ = reader.record(jute.PART)
+        if is_end:
+            return
+        yield op
+    raise Refused(Code.BAD_ARGUMENTS, "operations of a multi")
+
+
+def operation(op: int, reader: Reader, who: Identities) -> c.Operation:
+    """The operation in a request of `WRITES`."""
+    if op == Op.MULTI:
+        return _multi(reader, who)
+    if op == Op.CLOSE:
+        return c.Close()
+    if op in (Op.CACHE, Op.UNCACHE):
+        return c.Cache(checked(reader.string()), op == Op.CACHE)
+    if op == Op.SET_ACL:
+        path, acl, version = reader.string(), rights.read(reader, who), reader.int32()
+        return c.SetAcl(checked(path), _valid(acl), version)
+    return _part(op, reader, who)
+
+
+def _multi(reader: Reader, who: Identities) -> c.Multi:
+    found: list[c.Part] = []
+    acl_bytes = 0
+    for op in parts(reader):
+        try:
+            part = _part(op, reader, who)
+        except Refused as refusal:
+            part = c.Fail(refusal.code)
+        found.append(part)
+        # The scheme "auth" makes an ACL longer than it was sent.
+        acl_bytes += len(part.acl) if isinstance(part, c.Create) else 0
+        if acl_bytes > CELL_REQUEST_BYTES_MAX:
+            raise Refused(Code.BAD_ARGUMENTS, "ACLs of a multi")
+    return c.Multi(found)
+
+
+def _part(op: int, reader: Reader, who: Identities) -> c.Part:
+    """Reads all fields before it refuses, so that a multi can go on with its next part."""
+    path = reader.string()
+    if op == Op.SET_DATA:
+        data, version = _data(reader), reader.int32()
+        return c.SetData(checked(path), data, version)
+    if op in (Op.DELETE, Op.CHECK):
+        version = reader.int32()
+        return (c.Delete if op == Op.DELETE else c.Check)(checked(path), version)
+    if op not in _CREATES:
+        raise FormatError(f"operation {op} cannot be part of a multi")
+    data, acl, mode = _data(reader), rights.read(reader, who), reader.int32()
+    ttl_ms = reader.int64() if op == Op.CREATE_TTL else 0
+    if mode not in _MODES:
+        raise Refused(Code.BAD_ARGUMENTS)
+    kind, is_sequential = _MODES[mode]
+    if not (0 < ttl_ms <= _TTL_MS_MAX if kind == c.TTL else ttl_ms <= 0):
+        raise Refused(Code.BAD_ARGUMENTS)
+    checked(path + b"0000000000" if is_sequential else path)
+    return c.Create(path, data, _valid(acl), kind, is_sequential, max(0, ttl_ms), op != Op.CREATE)
+
+
+def _data(reader: Reader) -> bytes | None:
+    data = reader.buffer()
+    if data is not None and len(data) > CELL_DATA_BYTES_MAX:
+        raise FormatError(f"{len(data)} bytes of data: at most {CELL_DATA_BYTES_MAX}")
+    return data
+
+
+def _valid(acl: bytes | None) -> bytes:
+    if acl is None:
+        raise Refused(Code.INVALID_ACL)
+    return acl

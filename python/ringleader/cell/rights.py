@@ -1,0 +1,125 @@
+"""Access control lists, and the identities that they name.
+
+A znode keeps its ACL as it goes over the wire.  The usual one, which allows all, is kept as b"".
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import ipaddress
+from collections.abc import Collection
+from functools import lru_cache
+from typing import Final, TypeAlias
+
+from ringleader.cell.commands import Identities, Refused
+from ringleader.limits import CELL_ACL_BYTES_MAX
+from ringleader.locks import jute
+from ringleader.locks.jute import Code, Reader
+
+READ: Final = 1
+WRITE: Final = 2
+CREATE: Final = 4
+DELETE: Final = 8
+ADMIN: Final = 16
+
+OPEN: Final = b""
+#: The identity that no ACL restricts.
+SUPER: Final = b"super:"
+
+#: Permissions, scheme, id.
+Entry: TypeAlias = tuple[int, bytes, bytes]
+
+
+def digest(credential: bytes) -> bytes:
+    """The identity that b"user:password" proves.  The protocol prescribes SHA-1."""
+    hashed = hashlib.sha1(credential, usedforsecurity=False).digest()
+    return b"digest:%b:%b" % (credential.partition(b":")[0], base64.b64encode(hashed))
+
+
+def encode(entries: Collection[Entry]) -> bytes:
+    return jute.INT.pack(len(entries)) + b"".join(
+        jute.INT.pack(may) + jute.buffer(scheme) + jute.buffer(id) for may, scheme, id in entries
+    )
+
+
+def read(reader: Reader, who: Identities) -> bytes | None:
+    """The ACL in a request, as it is kept; None if it is invalid or too long."""
+    if reader.data.startswith(jute.OPEN_ACL, reader.at):
+        reader.at += len(jute.OPEN_ACL)
+        return OPEN
+    start = reader.at
+    given = _read_entries(reader)
+    if reader.at - start > CELL_ACL_BYTES_MAX:
+        return None
+    entries: list[Entry] = []
+    for may, scheme, id in dict.fromkeys(given):
+        if scheme == b"auth":  # stands for whoever asks
+            own = [each.partition(b":") for each in who if each.startswith((b"digest:", b"x509:"))]
+            if not own:
+                return None
+            entries += [(may, each[0], each[2]) for each in own]
+        elif _is_valid(scheme, id):
+            entries.append((may, scheme, id))
+        else:
+            return None
+    acl = encode(entries)
+    return acl if entries and len(acl) <= CELL_ACL_BYTES_MAX else None
+
+
+def _read_entries(reader: Reader) -> list[Entry]:
+    return [(reader.int32(), reader.string(), reader.string()) for _ in range(reader.int32())]
+
+
+def _is_valid(scheme: bytes, id: bytes) -> bool:
+    match scheme:
+        case b"world":
+            return id == b"anyone"
+        case b"digest":
+            return id.rstrip(b":").count(b":") == 1
+        case b"ip":
+            return _network(id) is not None
+        case b"x509":
+            return b"=" in id
+    return False
+
+
+def _network(text: bytes) -> ipaddress.IPv4Network | ipaddress.IPv6Network | None:
+    try:
+        return ipaddress.ip_network(text.decode(), strict=False)
+    except ValueError:
+        return None
+
+
+@lru_cache(maxsize=1024)
+def _granted(acl: bytes, who: Identities) -> int:
+    granted = 0
+    addresses = [_network(each[3:]) for each in who if each.startswith(b"ip:")]
+    for may, scheme, id in _read_entries(Reader(acl)):
+        network = _network(id) if scheme == b"ip" else None
+        is_inside = network and any(each and each[0] in network for each in addresses)
+        if is_inside or scheme == b"world" or scheme + b":" + id in who:
+            granted |= may
+    return granted
+
+
+def allows(acl: bytes, who: Identities, wanted: int) -> bool:
+    """Whether the ACL grants one of the wanted permissions."""
+    return not acl or SUPER in who or bool(_granted(acl, who) & wanted)
+
+
+def require(acl: bytes, who: Identities, wanted: int) -> None:
+    if acl and not allows(acl, who, wanted):
+        raise Refused(Code.NO_AUTH)
+
+
+def shown(acl: bytes, who: Identities) -> bytes:
+    """The ACL for a reply.  Only administrators see the hashes of passwords."""
+    if allows(acl, who, ADMIN):
+        return acl or jute.OPEN_ACL
+    return encode(
+        [
+            (may, scheme, id.partition(b":")[0] + b":x" if scheme == b"digest" else id)
+            for may, scheme, id in _read_entries(Reader(acl))
+        ]
+    )

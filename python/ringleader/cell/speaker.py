@@ -1,0 +1,429 @@
+"""One client's connection: its session (S1, S5), and its requests in order (S6, S7).
+
+    bytes ─► waiting ─► started ─► replies
+
+A started write is on its way through the log.  A read behind it is answered the moment that the
+write is applied, so it sees no later write of its own session.  Requests wait to start while a
+`sync` is ahead of them, or while the client does not read its replies.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+from collections import Counter, deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from msgspec.structs import replace
+
+from ringleader import limits
+from ringleader.cell import commands as c
+from ringleader.cell import reads, requests, rights
+from ringleader.cell.caches import Caches, Hold
+from ringleader.cell.commands import Identities, Refused
+from ringleader.cell.courier import Courier
+from ringleader.cell.group import Group, Settings
+from ringleader.cell.machine import SESSION_BASE, Machine, Session
+from ringleader.cell.stream import Stream, Transport
+from ringleader.cell.tree import Change
+from ringleader.errors import FormatError
+from ringleader.locks import jute
+from ringleader.locks.jute import Code, Op, Reader, Xid
+
+#: The states of a connection.  In ENDING it takes no more requests, and sends what it owes.
+NEW, CONNECTING, ATTACHED, READ_ONLY, ENDING, CLOSED = range(6)
+#: The share of a session's timeout after which its connection is closed (S5).
+LET_GO = 2 / 3
+
+
+@dataclass
+class Floor:
+    """What the speakers of a node share.
+
+    speakers     all open connections, oldest first.
+    strangers    those without a session, or without the password.
+    connecting   by token: those whose `Open` or `Attach` is on its way.
+    attached     by attachment.
+    busy, dirty  those that need a `turn`, and a `flush`.
+    closed       how many connections this node ended, by reason.
+    refused      how many requests met each bound.
+    """
+
+    settings: Settings
+    machine: Machine
+    group: Group
+    courier: Courier
+    caches: Caches
+    reads: reads.Reads
+    word: Callable[[bytes], bytes]
+    speakers: dict[Speaker, None] = field(default_factory=dict)
+    strangers: dict[Speaker, None] = field(default_factory=dict)
+    connecting: dict[bytes, Speaker] = field(default_factory=dict)
+    attached: dict[int, Speaker] = field(default_factory=dict)
+    busy: dict[Speaker, None] = field(default_factory=dict)
+    dirty: dict[Speaker, None] = field(default_factory=dict)
+    closed: Counter[str] = field(default_factory=Counter)
+    refused: Counter[str] = field(default_factory=Counter)
+    requests: int = 0
+
+
+def _hashed(secret: bytes) -> bytes:
+    return hashlib.sha256(secret).digest()
+
+
+class Speaker:
+    """See the module docstring.
+
+    Args:
+        who: what the connection itself proves: its address, and its certificate.
+
+    `until_s` is when the connection is closed, unless the leader confirms more news.
+    """
+
+    def __init__(self, floor: Floor, transport: Transport, who: Identities) -> None:
+        self.floor = floor
+        self.stream = Stream(transport)
+        self.who = who
+        self.state = NEW
+        self.session = self.attachment = self.timeout_ms = 0
+        self.pings = self._pongs = 0
+        self.until_s = floor.group.now_s() + limits.CELL_GREETING_S
+        self._is_admitted = not floor.settings.password
+        #: The connect request.
+        self._greeting: c.Open | c.Attach | None = None
+        self._greeted_s = 0.0
+        self._password = b""
+        self._seen = 0
+        self._may_read_only: bool | None = None
+        #: xid, operation, frame, and the first round after its arrival.
+        self._waiting: deque[tuple[int, int, bytes, int]] = deque()
+        #: xid, operation, frame, and the code that refuses it.  Invariant: the first is a write.
+        self._started: deque[tuple[int, int, bytes, int]] = deque()
+        self._request_bytes = 0
+        self._written = self._applied = 0
+        self._synced = -1
+        floor.speakers[self] = floor.strangers[self] = None
+
+    @property
+    def held_bytes(self) -> int:
+        return len(self.stream.received) + self._request_bytes + self.stream.backlog
+
+    # --- input ----------------------------------------------------------------------------------
+
+    def feed(self, data: bytes) -> None:
+        if self.state < ENDING:
+            self.stream.received += data
+            self.wake()
+
+    def wake(self) -> None:
+        if not self.floor.busy:
+            self.floor.group.wake()
+        self.floor.busy[self] = None
+
+    def turn(self, until_s: float) -> None:
+        """Take and start some requests.  If that lasts beyond `until_s`, the rest has to wait."""
+        try:
+            if self.state == NEW:
+                self._greet()
+            if self.state in (ATTACHED, READ_ONLY):
+                self._take()
+                self._start(until_s)
+            elif self.state == CONNECTING:
+                self.stream.pause(bool(self.stream.received))
+        except FormatError:
+            self.close("bad or oversized frame")
+
+    def _take(self) -> None:
+        floor, stream = self.floor, self.stream
+        for _ in range(limits.CELL_TURN_REQUESTS):
+            if (
+                len(self._waiting) + len(self._started) >= limits.CELL_PENDING_MAX
+                or self._request_bytes >= limits.CELL_PENDING_BYTES_MAX
+            ):
+                break
+            frame = stream.take(is_trusted=self._is_admitted) if stream.received else None
+            if frame is None:
+                stream.pause(False)
+                return
+            if len(frame) < jute.REQUEST.size:
+                raise FormatError("a request has no header")
+            xid, op = jute.REQUEST.unpack_from(frame)
+            floor.requests += 1
+            if op == Op.PING:
+                self.pings = min(self.pings + 1, self._pongs + limits.CELL_PENDING_MAX)
+            elif op == Op.CONFIRM:
+                floor.caches.confirm(self.session, Reader(frame, jute.REQUEST.size).int64())
+            else:
+                self._waiting.append((xid, op, frame, floor.courier.next_round))
+                self._request_bytes += len(frame)
+            if self.state == ATTACHED:
+                floor.courier.hear(self)
+            else:
+                self.on_confirmed(floor.group.now_s(), self.pings)
+            if op == Op.AUTH:  # it decides how long the next frame may be
+                self.wake()
+                break
+        else:
+            self.wake()
+        stream.pause(bool(stream.received))
+
+    # --- the session ----------------------------------------------------------------------------
+
+    def _greet(self) -> None:
+        floor, settings = self.floor, self.floor.settings
+        if len(word := bytes(self.stream.received[:4])) == 4 and word.isalpha():
+            self._end(floor.word(word))
+            return
+        if (frame := self.stream.take(is_trusted=False)) is None:
+            return
+        reader = Reader(frame)
+        _, self._seen, asked_ms, self.session = reader.record(jute.CONNECT)
+        self._password = reader.string()
+        self._may_read_only = reader.flag() if reader.has_more else None
+        self.timeout_ms = max(settings.timeout_ms_min, min(asked_ms, settings.timeout_ms_max))
+        self._greeted_s = floor.group.now_s()
+        token = settings.random(12)
+        if not self.session:
+            self._password = settings.random(jute.PASSWORD_BYTES)
+            self._greeting = c.Open(token, settings.name, _hashed(self._password), self.timeout_ms)
+        else:
+            known = floor.machine.sessions.get(self.session)
+            id = self.session if 0 < self.session < 2 * SESSION_BASE else 0
+            replaces = known.attachment if known else 0
+            self._greeting = c.Attach(token, settings.name, _hashed(self._password), id, replaces)
+        self.state = CONNECTING
+        if floor.courier.is_cut_off:
+            self.on_cut_off()
+        else:
+            floor.connecting[token] = self
+            floor.courier.deliver(self, self._greeting)
+
+    def on_connect(self, session: Session | None) -> None:
+        """This connection's `Open` or `Attach` has run."""
+        floor, greeting = self.floor, self._greeting
+        assert greeting is not None
+        if isinstance(greeting, c.Attach) and session and session.token != greeting.token:
+            if self.state == CONNECTING and greeting.replaces != session.attachment:
+                # This replica was behind.
+                self._greeting = replace(greeting, replaces=session.attachment)
+                floor.courier.forget(self)
+                floor.courier.deliver(self, self._greeting)
+                self.wake()
+            return
+        del floor.connecting[greeting.token]
+        floor.courier.forget(self)
+        if self.state != CONNECTING:
+            self._abandon(session.attachment if session else 0)
+        elif session is None and isinstance(greeting, c.Open):
+            floor.refused["locks.sessions_max"] += 1
+            self.close("too many sessions")
+        elif session is None or (self.session and self._seen >= session.attachment):
+            # In the second case, the client has seen more than there is: the data went back.
+            self.session = self.timeout_ms = 0
+            self._password = bytes(jute.PASSWORD_BYTES)
+            self._end(self._welcome())
+        else:
+            self.session, self.attachment = session.id, session.attachment
+            self.timeout_ms = session.timeout_ms
+            floor.attached[self.attachment] = self
+            self._begin(ATTACHED)
+
+    def on_cut_off(self) -> None:
+        """No leader will answer the connect request: serve reads, or let the client move on."""
+        if self._may_read_only and self._seen <= self.floor.machine.tree.zxid:
+            self.floor.courier.forget(self)
+            self._begin(READ_ONLY)
+        else:
+            self.close("no leader")
+
+    def _begin(self, state: int) -> None:
+        self.state = state
+        self.until_s = self._greeted_s + self.timeout_ms / 1000 * LET_GO
+        self.tell(self._welcome())
+        if state == READ_ONLY:
+            self.session = 0  # nobody has checked that it is this client's
+        if self._is_admitted:
+            del self.floor.strangers[self]
+        self.wake()
+
+    def _welcome(self) -> bytes:
+        is_read_only = self.state == READ_ONLY
+        id = self.session or int(is_read_only)  # the log never has a session 1
+        flag = b"" if self._may_read_only is None else jute.BOOL.pack(is_read_only)
+        head = jute.CONNECTED.pack(0, self.timeout_ms, id)
+        return jute.buffer(head + jute.buffer(self._password) + flag)
+
+    def _abandon(self, attachment: int) -> None:
+        """End a new session that was never used, so that strangers cannot use up all sessions."""
+        if attachment and isinstance(self._greeting, c.Open):
+            self.floor.courier.deliver(None, c.Write(attachment, 1, (), c.Close()))
+            self.floor.group.wake()
+
+    def on_confirmed(self, sent_s: float, pings: int) -> None:
+        self.until_s = max(self.until_s, sent_s + self.timeout_ms / 1000 * LET_GO)
+        if pings > self._pongs:
+            pong = jute.reply(Xid.PING, self.floor.machine.tree.zxid)
+            self.tell(pong * (pings - self._pongs), overtakes=True)
+            self._pongs = pings
+
+    def _authenticate(self, reader: Reader) -> bool:
+        settings = self.floor.settings
+        _, scheme, credential = reader.int32(), reader.string(), reader.string()
+        if scheme != b"digest":  # an address or a certificate counts without being asked for
+            return any(each.startswith(scheme + b":") for each in self.who)
+        user, _, password = credential.partition(b":")
+        wanted = {b"default": settings.password, b"super": settings.super_password}.get(user)
+        if wanted and not hmac.compare_digest(_hashed(password), _hashed(wanted)):
+            return False
+        if wanted:
+            self._is_admitted = True
+            self.floor.strangers.pop(self, None)
+            if user == b"default":
+                return True  # no identity: all clients share it, and its hash stays out of the log
+        identity = rights.SUPER if wanted else rights.digest(credential)
+        if identity not in self.who:
+            self.who += (identity,)
+        return sum(map(len, self.who)) <= limits.CELL_IDENTITY_BYTES_MAX
+
+    # --- requests -------------------------------------------------------------------------------
+
+    def _start(self, until_s: float) -> None:
+        floor, waiting, started = self.floor, self._waiting, self._started
+        while waiting and self.state < ENDING and self.stream.backlog < limits.CELL_BACKLOG_BYTES:
+            xid, op, frame, round = waiting[0]
+            code = Code.OK
+            if not self._is_admitted and op not in (Op.AUTH, Op.CLOSE):
+                code = Code.NO_AUTH
+            elif op in requests.WRITES:
+                code = self._send(op, frame)
+            elif op == Op.AUTH:
+                if started:
+                    return  # earlier reads must not get its rights
+            elif len(started) - (self._written - self._applied) >= limits.CELL_STARTED_READS_MAX:
+                return
+            elif round > self._synced and reads.needs_sync(op, frame):
+                if self.state == ATTACHED:
+                    floor.courier.sync(self, round, self._on_synced)
+                    return
+                code = Code.NOT_READ_ONLY
+            waiting.popleft()
+            started.append((xid, op, frame, code))
+            if self._written == self._applied:
+                self._answer_reads()
+            if op == Op.CLOSE and self.state < ENDING:
+                self.state = ENDING
+            elif waiting and floor.group.now_s() > until_s:
+                self.wake()
+                return
+
+    def _send(self, op: int, frame: bytes) -> int:
+        """Send a write to the log.  Returns 0, or the code that refuses it."""
+        if self.state == READ_ONLY:
+            return Code.NOT_READ_ONLY
+        try:
+            operation = requests.operation(op, Reader(frame, jute.REQUEST.size), self.who)
+        except Refused as refusal:
+            return self._counted(refusal)
+        self._written += 1
+        write = c.Write(self.attachment, self._written, self.who, operation)
+        self.floor.courier.deliver(self, write)
+        return Code.OK
+
+    def _on_synced(self, round: int) -> None:
+        self._synced = max(self._synced, round)
+        self.wake()
+
+    def on_write(self, code: int, body: bytes, hold: Hold | None) -> None:
+        """This connection's oldest write has run."""
+        self.floor.courier.delivered(self)
+        self._applied += 1
+        self._reply(code, body, hold)
+        if self._started:
+            try:
+                self._answer_reads()
+            except FormatError:
+                self.close("bad or oversized frame")
+
+    def _answer_reads(self) -> None:
+        """Answer the started requests up to the next write."""
+        while self._started:
+            _, op, frame, code = self._started[0]
+            body = b""
+            if op == Op.AUTH:
+                if not self._authenticate(Reader(frame, jute.REQUEST.size)):
+                    code, self.state = Code.AUTH_FAILED, ENDING
+                    self.floor.closed["failed authentication"] += 1
+            elif not code:
+                if op in requests.WRITES:
+                    return
+                try:
+                    body = self.floor.reads.answer(op, Reader(frame, jute.REQUEST.size), self)
+                except Refused as refusal:
+                    code = self._counted(refusal)
+            elif op == Op.CLOSE:
+                code = Code.OK  # of a read-only session
+            self._reply(code, body, None)
+
+    def _counted(self, refusal: Refused) -> int:
+        if refusal.bound:
+            self.floor.refused[refusal.bound] += 1
+        return refusal.code
+
+    # --- output ---------------------------------------------------------------------------------
+
+    def _reply(self, code: int, body: bytes, hold: Hold | None) -> None:
+        xid, _, frame, _ = self._started.popleft()
+        self._request_bytes -= len(frame)
+        self.tell(jute.reply(xid, self.floor.machine.tree.zxid, code, body), hold)
+
+    def invalidate(self, changes: list[Change]) -> None:
+        """Tell the client's caches what to drop.  An empty path stands for all."""
+        stale = {
+            path if self._is_admitted and rights.allows(acl, self.who, rights.READ) else b"": None
+            for _, path, acl in changes
+        }
+        body = jute.strings(stale if len(stale) <= limits.CELL_INVALIDATED_MAX else [b""])
+        self.tell(jute.reply(Xid.CACHE, self.floor.machine.tree.zxid, body=body), overtakes=True)
+
+    def tell(self, frame: bytes, hold: Hold | None = None, *, overtakes: bool = False) -> None:
+        self.stream.put(frame, hold, overtakes=overtakes)
+        self.floor.dirty[self] = None
+
+    def _end(self, last: bytes) -> None:
+        self.state = ENDING
+        self.tell(last)
+
+    def flush(self) -> None:
+        floor, stream = self.floor, self.stream
+        if self.state == CLOSED:
+            return
+        if floor.group.now_s() > self.until_s:
+            self.close("no confirmed news")
+        elif stream.backlog > limits.CELL_OUTPUT_BYTES_MAX:
+            self.close("too slow to read")
+        else:
+            if hold := stream.write(floor.caches):
+                floor.caches.waiting[self.flush] = hold
+            if self.state == ENDING and not (hold or self._started):
+                # It stays among the speakers until the socket has drained, or `until_s`.
+                stream.transport.close()
+            elif self._waiting or stream.received:
+                self.wake()
+
+    def close(self, reason: str = "") -> None:
+        """End the connection at once; its session lives on.  No reason: the socket is gone."""
+        if self.state == CLOSED:
+            return
+        floor, self.state = self.floor, CLOSED
+        del floor.speakers[self]
+        floor.strangers.pop(self, None)
+        floor.attached.pop(self.attachment, None)
+        floor.caches.waiting.pop(self.flush, None)
+        floor.courier.forget(self)
+        floor.reads.watches.forget(self)
+        if not self._is_admitted:
+            self._abandon(self.attachment)
+        if reason:
+            floor.closed[reason] += 1
+            self.stream.transport.abort()
