@@ -218,6 +218,17 @@ class TlsListener:
         await asyncio.gather(*self._handshakes, return_exceptions=True)
 
 
+def host_of(name: object) -> str:
+    """The address without its port, and without the prefix of an IPv4-mapped address."""
+    return str(name[0]).removeprefix("::ffff:") if isinstance(name, tuple) else ""
+
+
+def is_from_here(peer: object, local: object) -> bool:
+    """Whether a connection between these addresses comes from this machine."""
+    host = host_of(peer)  # "" when it is gone already, though it may have sent something
+    return host.startswith("127.") or host == "::1" or host == host_of(local) != ""
+
+
 def _is_whole(data: bytes) -> bool:
     """Whether the data is a complete client hello, or not a hello at all."""
     if data[0] != _HANDSHAKE or len(data) == _RECORD_BYTES:

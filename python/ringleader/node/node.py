@@ -19,7 +19,7 @@ import asyncio
 import contextlib
 import os
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from operator import attrgetter
 from pathlib import Path
 from typing import Any
@@ -27,31 +27,27 @@ from typing import Any
 import msgspec
 
 from ringleader import __version__
-from ringleader.consensus.driver import Driver
 from ringleader.consensus.message import Message
-from ringleader.consensus.paxos.config import Config as PaxosConfig
-from ringleader.consensus.paxos.core import MultiPaxos
-from ringleader.consensus.raft.config import Config as RaftConfig
-from ringleader.consensus.raft.core import Raft
 from ringleader.errors import LogDamagedError, RingleaderError, SettingError, StorageError
 from ringleader.limits import (
     ATTEND_PERIOD_S,
+    CELL_GROUP,
     CLAIM_PERIOD_S,
     DISK_SILENT_S,
     DRAIN_SECONDS_MAX,
-    PAXOS_WINDOW,
     ROUND_TRIP_PERIOD_S,
     SHARD_GATHER_S,
-    SHARD_KEEP_ENTRIES,
-    SHARD_SNAPSHOT_BYTES_MIN,
 )
 from ringleader.node import tls, views
 from ringleader.node.clock import NodeClock
 from ringleader.node.cluster import disks, identity, level
+from ringleader.node.cluster.charter import Charter
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.cluster.disks import Disks
 from ringleader.node.cluster.layout import ShardLayout
 from ringleader.node.cluster.refetch import Refetch
+from ringleader.node.locks import host
+from ringleader.node.locks.group import CellMachine, ignore
 from ringleader.node.monitor.health import HealthServer, NodeStatus
 from ringleader.node.monitor.logs import Logger
 from ringleader.node.monitor.metrics import Metrics
@@ -62,6 +58,7 @@ from ringleader.node.redis.requests import RequestLimits
 from ringleader.node.redis.server import ClientSettings, Server
 from ringleader.node.shards import rejoin
 from ringleader.node.shards.rejoin import Pair, Rejoining, Returning
+from ringleader.node.shards.replica import driver_of
 from ringleader.node.shards.router import Router
 from ringleader.node.shards.routing import Topology
 from ringleader.node.shards.shard import Shard
@@ -77,19 +74,6 @@ WAITS_QUIETLY_S = 3.0
 
 _encode_claims = msgspec.msgpack.Encoder().encode
 _decode_claims = msgspec.msgpack.Decoder(list[tuple[int, int]]).decode
-
-
-class _GroupTransport:
-    """The `consensus.driver.Transport` of one shard."""
-
-    __slots__ = ("number", "peers")
-
-    def __init__(self, peers: Peers, number: int) -> None:
-        self.peers = peers
-        self.number = number
-
-    def send(self, messages: Sequence[Message]) -> None:
-        self.peers.send(self.number, messages)
 
 
 class Node:
@@ -127,6 +111,8 @@ class Node:
         self.directory = directory
         self.logger = logger
         self.layout = config.layout
+        #: The consensus groups of this node, by number: its shards, and the lock service's cell.
+        self.specs = {spec.number: spec for spec in config.groups_of(name)}
         self.clock = NodeClock(config.tick_ms / 1000)
         self.started_s = time.time()
         self.ready = False
@@ -137,6 +123,7 @@ class Node:
         self.sync_seconds = 0.0
         self.loop = asyncio.get_running_loop()
         config.check_identity(directory, name)
+        charter = Charter(directory, config.cell.replicas if config.cell else ())
         for words in durable.tighten(durable.everything(directory, directory / "log")):
             logger.warning("permissions of the data directory", advice=words)
         self.refetch = Refetch(directory, anew=refetch)
@@ -154,6 +141,7 @@ class Node:
             name,
             [spec.replicas for spec in self.layout.of(name)],
             self.refetch,
+            cell=charter.replicas,
             remembers=self.level.made_at > level.FIRST,
             is_new=is_new,
             on_word=self._on_word,
@@ -169,7 +157,7 @@ class Node:
             self.loop,
             self._on_messages,
             self._on_requests,
-            on_data=self._on_claims,
+            on_data=self._on_data,
             on_peer=self._on_peer,
             on_call=self._schedule_turn,
             level=self.level,
@@ -179,6 +167,8 @@ class Node:
             client_ssl=tls.peer_dial(config.tls),
             verify_names=config.tls.peers,
         )
+        self.peers.charter = charter
+        self.locks = host.Host(config, charter, self.peers, logger, self._schedule_turn)
         self.router = Router(
             name,
             [shard.replicas for shard in self.layout.shards],
@@ -228,22 +218,12 @@ class Node:
             # Before this node votes or acknowledges anything.
             identity.note_log(directory, self.refetch.incarnation)
             self.shards: list[Shard] = []
+            #: The shards and the cell, by number, as far as they have begun.
+            self.groups: dict[int, Shard] = {}
             self._rejoining: list[Returning] = []
-            groups = self.wal.groups
-            if groups and self.disks.part == disks.NEW:
+            if self.wal.groups and self.disks.part == disks.NEW:
                 self.disks.join()  # meanwhile, a release without disk ids has used this directory
-            for spec in self.layout.of(name):
-                if self.disks.part in (disks.NEW, disks.LOST):
-                    continue
-                if spec.number not in self.refetch.shards:
-                    self._begin(spec, spec.replicas)
-                elif len(spec.replicas) == 2:
-                    self._rejoin_pair(spec, has_begun=spec.number in groups)
-                elif spec.number in groups:
-                    self._begin(spec, ())
-                    self._rejoin(spec, rejoin.JOIN)
-                else:
-                    self._rejoin(spec, rejoin.LEAVE)
+            self._take_part(self.specs.values())
             self._follow_disks()
         except BaseException:
             self.disk.close()
@@ -285,16 +265,18 @@ class Node:
         """Fetch all shards from their other replicas."""
         if (lonely := self._lonely()) is not None:
             raise SettingError(
-                f"{self.name} cannot fetch shard {lonely}: it has no other replicas; restore the "
+                f"{self.name} cannot fetch {lonely}: it has no other replicas; restore the "
                 "directory from a backup"
             )
-        self.refetch.begin(spec.number for spec in self.layout.of(self.name))
+        self.refetch.begin(self.specs)
         self.logger.warning("fetching all shards from the other replicas")
 
-    def _lonely(self) -> int | None:
-        """A shard without other replicas, or None."""
-        lonely = (spec.number for spec in self.layout.of(self.name) if len(spec.replicas) < 2)
-        return next(lonely, None)
+    def _lonely(self) -> str | None:
+        """A group without other replicas, or None."""
+        for number, spec in self.specs.items():
+            if len(spec.replicas) < 2:
+                return "the lock service" if number == CELL_GROUP else f"shard {number}"
+        return None
 
     def _cure(self) -> str:
         """What to do when the log is damaged."""
@@ -316,8 +298,7 @@ class Node:
             except (OSError, RingleaderError) as error:
                 self._on_storage_failure(StorageError(f"{self.directory}: {error}"))
                 return
-            for spec in self.layout.of(self.name):
-                self._begin(spec, spec.replicas)
+            self._take_part(self.specs.values())
             self.router.remark = ""
             self.peers.announce()
             self._schedule_turn()
@@ -351,6 +332,33 @@ class Node:
             return None
         return self.disks.why(self._doubts(), self._cure())
 
+    def _take_part(self, specs: Iterable[ShardLayout]) -> None:
+        """Start these replicas, or fetch them from the others."""
+        if self.disks.part in (disks.NEW, disks.LOST):
+            return
+        logged = set(self.wal.groups)
+        for spec in specs:
+            if spec.number == CELL_GROUP and not self.locks.charter.is_founded:
+                continue
+            if spec.number not in self.refetch.shards:
+                self._begin(spec, spec.replicas)
+            elif len(spec.replicas) == 2:
+                self._rejoin_pair(spec, has_begun=spec.number in logged)
+            elif spec.number in logged:
+                self._begin(spec, ())
+                self._rejoin(spec, rejoin.JOIN)
+            else:
+                self._rejoin(spec, rejoin.LEAVE)
+
+    def _found_cell(self) -> None:
+        try:
+            is_new = self.locks.found(self.refetch)
+        except (OSError, RingleaderError) as error:
+            self._say("cannot record the lock service", self.name, str(error))
+            return
+        if is_new and self.locks.is_replica:
+            self._take_part([self.specs[CELL_GROUP]])
+
     def _rejoin(self, spec: ShardLayout, wish: bytes) -> None:
         self._rejoining.append(
             Rejoining(
@@ -365,7 +373,7 @@ class Node:
         )
 
     def _on_left(self, number: int) -> None:
-        self._begin(self.layout.shards[number], ())
+        self._begin(self.specs[number], ())
         self.logger.info("rebuilding shard from other replicas", shard=number)
 
     def _on_joined(self, number: int) -> None:
@@ -391,67 +399,28 @@ class Node:
         )
 
     def _begin(self, spec: ShardLayout, members: Sequence[str]) -> Shard:
-        """Start the replica of a shard.  `members` is its group until the log says otherwise."""
-        shard = self._shard(spec, members)
-        self.shards.append(shard)
-        self.shards.sort(key=attrgetter("number"))
-        self.router.shards[spec.number] = shard
-        return shard
-
-    def _shard(self, spec: ShardLayout, members: Sequence[str]) -> Shard:
-        config, number = self.config, spec.number
-        storage = self.wal.group(number)
-        recovered = storage.load()
-        settings: dict[str, Any] = {
-            "election_ticks": config.election_ticks,
-            "heartbeat_ticks": config.heartbeat_ticks,
-            "lease": True,
-            "priorities": spec.priorities,
-            "priority_ticks": config.priority_ticks,
-            "max_uncommitted_bytes": config.limits.uncommitted_bytes_max,
-            # Replicas learn of a commit from the next batch or heartbeat: this saves a message.
-            "eager_commit": False,
-        }
-        state: dict[str, Any] = {
-            "log": recovered.log,
-            "seed": int.from_bytes(os.urandom(7), "little"),
-            "hard_state": recovered.hard_state,
-            "snapshot": recovered.snapshot,
-            "partial": recovered.partial,
-        }
-        core: Raft | MultiPaxos
-        if config.consensus == "raft":
-            core = Raft(self.name, members, config=RaftConfig(**settings), **state)
-        else:
-            core = MultiPaxos(
-                self.name,
-                members,
-                config=PaxosConfig(**settings, window=PAXOS_WINDOW),
-                aside=recovered.aside,
-                **state,
-            )
-        store = Store()
-        driver = Driver(
-            core,
-            storage,
-            _GroupTransport(self.peers, number),
-            store,
-            forward=False,
-            snapshot_bytes=SHARD_SNAPSHOT_BYTES_MIN,
-            keep_entries=SHARD_KEEP_ENTRIES,
-            patience_ticks=config.patience_ticks,
-        )
+        """Start a replica.  `members` is its group until the log says otherwise."""
+        number, is_cell = spec.number, spec.number == CELL_GROUP
+        machine = CellMachine() if is_cell else Store()
+        driver = driver_of(self.config, spec, members, self.wal.group(number), self.peers, machine)
         self.clock.drivers.append(driver)
-        return Shard(
+        shard = self.groups[number] = Shard(
             number,
             driver,
-            store,
+            machine,
             self.clock,
             on_dirty=self._on_dirty,
-            on_refused=self.router.refused,
-            on_unknown=self.router.unknown,
-            meter=self.metrics,
+            on_refused=ignore if is_cell else self.router.refused,
+            on_unknown=ignore if is_cell else self.router.unknown,
+            meter=None if is_cell else self.metrics,
         )
+        if is_cell:
+            self.locks.begin(shard)
+        else:
+            self.shards.append(shard)
+            self.shards.sort(key=attrgetter("number"))
+            self.router.shards[number] = shard
+        return shard
 
     async def start(self) -> None:
         """Listen, connect to peers, and join the shards."""
@@ -459,8 +428,10 @@ class Node:
         await self.peers.start()
         await self.health.start(self.own.listen, self.own.http_port)
         await self.server.start()
+        await self.locks.start()
         self._every(self.config.tick_ms / 1000, self._tick)
         self._every(ATTEND_PERIOD_S, self._attend)
+        self._every(host.PERIOD_S, self.locks.attend)
         self._every(CLAIM_PERIOD_S, self._claim)
         self._every(rejoin.PERIOD_S, self._step_rejoining)
         self._every(ROUND_TRIP_PERIOD_S, self._follow_round_trips)
@@ -481,6 +452,7 @@ class Node:
         """Hand over leadership, answer pending commands, and close everything."""
         self.ready = False
         self.peers.drain()
+        self.locks.port.stop()
         await self.server.drain()
         await self._hand_over()
         await self.server.stop()
@@ -499,7 +471,7 @@ class Node:
         again_s = 2 * self.config.election_ms / 1000
         due_s: dict[Shard, float] = {}
         while (now_s := self.loop.time()) < deadline_s:
-            led = [shard for shard in self.shards if shard.leads and shard.failed is None]
+            led = [each for each in self.groups.values() if each.leads and each.failed is None]
             heirs = {shard: self._heir(shard) for shard in led}
             if not any(heirs.values()):
                 return
@@ -516,7 +488,7 @@ class Node:
         peers = self.peers
         return shard.heir(
             name
-            for name in self.layout.shards[shard.number].replicas  # the most preferred comes first
+            for name in self.specs[shard.number].replicas  # the most preferred comes first
             if peers.connected(name) and not peers.silent(name) and not peers.draining(name)
         )
 
@@ -533,9 +505,11 @@ class Node:
 
     def _turn(self) -> None:
         """Propose, write and send everything that has queued up; see the module docstring."""
-        self._turn_due = False
         if self._stopping:
             return
+        if (cell := self.locks.cell) is not None:
+            self._try(cell.turn)
+        self._turn_due = False
         if self._dirty:
             dirty, self._dirty = self._dirty, []
             for shard in dirty:
@@ -544,6 +518,8 @@ class Node:
         self._try(self.wal.flush)
         self._try(self.peers.flush)  # messages that waited only for earlier writes
         self._try(self.server.flush)
+        if cell is not None:
+            self._try(cell.flush)
 
     def _try(self, step: Callable[..., object], *args: object) -> None:
         """Run one step of a turn.  An error in it must not prevent the other steps.  If the log
@@ -574,24 +550,20 @@ class Node:
         self._turn()
 
     def _on_messages(self, peer: str, messages: Sequence[tuple[int, Message]]) -> None:
-        shards = self.router.shards
         self.clock.catch_up()
         by_shard: dict[int, list[Message]] = {}
         for number, message in messages:
             by_shard.setdefault(number, []).append(message)
         for number, together in by_shard.items():
-            shard = shards[number] if 0 <= number < len(shards) else None
-            if shard is not None:
+            if (shard := self.groups.get(number)) is not None:
                 shard.receive(together)
         self._schedule_turn()
 
     def _on_requests(self, peer: str, requests: Sequence[Request], respond: Responder) -> None:
         for request in requests:
             if request.args and request.args[0] in rejoin.REQUESTS:
-                number = request.shard
-                known = 0 <= number < self.router.shard_count
-                shard = self.router.shards[number] if known else None
-                replicas = self.layout.shards[number].replicas if known else ()
+                shard = self.groups.get(request.shard)
+                replicas = self.specs[request.shard].replicas if shard else ()
                 rejoin.serve(shard, replicas, peer, request, respond)
         self.router.serve(
             [each for each in requests if not each.args or each.args[0] not in rejoin.REQUESTS],
@@ -620,7 +592,7 @@ class Node:
     @property
     def disk_silent_s(self) -> float:
         """Seconds for which the disk has had work and completed none of it."""
-        ticks = max((shard.disk_silent_ticks for shard in self.shards), default=0)
+        ticks = max((shard.disk_silent_ticks for shard in self.groups.values()), default=0)
         return float(ticks * self.config.tick_ms / 1000)
 
     def _watch_disk(self) -> None:
@@ -642,7 +614,10 @@ class Node:
                 self.peers.send_data(peer, claims)
         self._schedule_turn()
 
-    def _on_claims(self, peer: str, data: bytes) -> None:
+    def _on_data(self, peer: str, data: bytes) -> None:
+        if data.startswith(host.MARK):
+            self.locks.receive(peer, data)
+            return
         with contextlib.suppress(msgspec.DecodeError):
             self.router.learn_claims(peer, _decode_claims(data))
 
@@ -685,6 +660,7 @@ class Node:
 
     def _step_rejoining(self) -> None:
         self._follow_disks()
+        self._found_cell()
         for each in list(self._rejoining):
             each.step()
             self._schedule_turn()
@@ -699,7 +675,7 @@ class Node:
         config = self.config
         advisable_ms = config.advisable_election_ms(self.name, measured)
         slack_ticks = max(0, advisable_ms - config.election_ms) // config.tick_ms
-        for shard in self.shards:
+        for shard in self.groups.values():
             shard.bear_delays(slack_ticks)
         warning = config.timing_warning(self.name, measured)
         if warning is not None and self.timing_warning is None:
@@ -709,7 +685,7 @@ class Node:
             self.wal.mark()
 
     def _on_pressure(self, number: int) -> None:
-        shard = self.router.shards[number]
+        shard = self.groups.get(number)
         if shard is not None and shard.failed is None:
             shard.take_snapshot()
         elif number not in self._stuck:
@@ -765,6 +741,7 @@ class Node:
             waiting=self.waiting,
             consensus=self.config.consensus,
             shards=[views.shard_status(shard) for shard in self.shards],
+            locks=self.locks.status(),
             peers={peer["name"]: peer for peer in self.peers.status()},
             clients=views.clients(service),
             wal={

@@ -18,6 +18,15 @@ def client_port(tls: Tls) -> ssl.SSLContext | None:
     return any_port(tls) if tls.clients else None
 
 
+def locks_port(tls: Tls) -> ssl.SSLContext | None:
+    """As `client_port`, but a client may show a certificate of the cluster's authority."""
+    context = client_port(tls)
+    if context is not None and tls.ca:
+        _trust(context, tls)
+        context.verify_mode = ssl.CERT_OPTIONAL
+    return context
+
+
 def peer_port(tls: Tls) -> ssl.SSLContext | None:
     """The context of the port for other nodes, which must show a certificate; None: no TLS.
 

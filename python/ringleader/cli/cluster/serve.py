@@ -90,6 +90,7 @@ def serve(
     with needed("node", "a node"):
         from ringleader.node import certificates
         from ringleader.node.cluster import identity
+        from ringleader.node.cluster.charter import Charter
         from ringleader.node.cluster.parse import load_config
 
     config = load_config(file)
@@ -101,6 +102,7 @@ def serve(
             raise ClusterFileError("\n".join(faults))
         if (data / identity.FILE_NAME).exists():
             config.check_identity(data, name)
+            Charter(data, config.cell.replicas if config.cell else ())
         for words in (*found.advice, *config.warnings()):
             click.echo(f"warning: {words}")
         own = len(config.layout.of(name))
@@ -133,11 +135,15 @@ def _with_files(config: ClusterConfig) -> ClusterConfig:
     """The configuration, with `clients_max` limited by the files that this process may open.
     Otherwise, connections could keep the log from opening its next file."""
     others = 4 * len(config.nodes) + OTHER_FILES
-    wanted = config.limits.clients_max + others
+    clients = config.limits.clients_max + (config.locks.clients_max if config.locks else 0)
+    wanted = clients + others
     allowed = _allow_open_files(wanted)
     if allowed >= wanted:
         return config
-    clients_max = max(1, allowed - others)
+    clients_max = max(1, (allowed - others) * config.limits.clients_max // clients)
+    if config.locks:
+        locks = replace(config.locks, clients_max=max(1, allowed - others - clients_max))
+        config = replace(config, locks=locks)
     click.echo(
         "warning: raise the hard limit on open files (ulimit -Hn, or systemd's LimitNOFILE): it is "
         f"{allowed}, so this node serves at most {clients_max} clients, not the "

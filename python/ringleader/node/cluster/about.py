@@ -29,6 +29,8 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
         yours: the disk id that it recorded for the receiver's name, or b"".
         together: whether both nodes had empty directories at that time.
         founders: the ids of the disks with which it founded the cluster.
+        cell: identifies the lock service's nodes in its file, or b"" (`node.cluster.charter`).
+        has_cell: whether it has recorded these nodes.
     """
 
     level: _Level = 1
@@ -41,6 +43,8 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
     yours: bytes = b""
     together: bool = False
     founders: Annotated[tuple[bytes, ...], Meta(max_length=CLUSTER_NODES_MAX)] = ()
+    cell: Annotated[bytes, Meta(max_length=16)] = b""
+    has_cell: bool = False
 
     def __post_init__(self) -> None:
         if self.level > self.knows:

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 from types import MappingProxyType
 
 from ringleader.errors import ClusterFileError
+from ringleader.limits import CELL_GROUP
 from ringleader.node.cluster.identity import Identity
-from ringleader.node.cluster.layout import Layout
+from ringleader.node.cluster.layout import Layout, ShardLayout
 from ringleader.node.cluster.tables import listed, nearest
 from ringleader.node.cluster.timing import (
     ELECTION_MS,
@@ -25,6 +26,9 @@ from ringleader.node.cluster.timing import (
     lease_ms,
 )
 from ringleader.placement import Node
+
+LOCKS_PORT = 2181
+CELL_REPLICAS = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +86,35 @@ class Tls:
 
 
 @dataclass(frozen=True, slots=True)
+class Locks:
+    """The settings of the lock service.
+
+    Attributes:
+        replicas: nodes of its cell; 0: five, or the largest odd number that there is.
+        cache_ms: how long a dead cache delays a write.
+        words: "all": also answer the four-letter words that show sessions and paths.
+        super_file: has the password of the user "super", whom no ACL restricts.
+        timeout_ms_min, timeout_ms_max: a session's timeout is brought into this range.
+        znodes_max, bytes_max, sessions_max: of the cell.  Paths and ACLs count as bytes, too.
+        ephemerals_max, watches_max: of one session.
+        clients_max: connections of one node.
+    """
+
+    replicas: int = 0
+    cache_ms: int = 3_000
+    words: str = "few"
+    super_file: str = ""
+    timeout_ms_min: int = 2_000
+    timeout_ms_max: int = 60_000
+    znodes_max: int = 250_000
+    bytes_max: int = 2**27
+    sessions_max: int = 20_000
+    ephemerals_max: int = 20_000
+    watches_max: int = 100_000
+    clients_max: int = 8_000
+
+
+@dataclass(frozen=True, slots=True)
 class NodeConfig:
     """One node of the cluster.
 
@@ -89,6 +122,7 @@ class NodeConfig:
         host: the address at which clients and other nodes reach it.
         bind: the address to listen on; "": `host`.
         port, peer_port, http_port: the ports for clients, for other nodes, for metrics and health.
+        locks_port: the port for ZooKeeper clients, if the node holds the lock service.
         weight: its share of the shards relative to other nodes; 0: none.
     """
 
@@ -101,6 +135,7 @@ class NodeConfig:
     http_port: int
     weight: float = 1.0
     bind: str = ""
+    locks_port: int = LOCKS_PORT
 
     @property
     def listen(self) -> str:
@@ -131,6 +166,7 @@ class ClusterConfig:
         wan: simulated round trips in ms between datacenters, for tests on one machine.
         round_trips: expected round trips in ms between datacenters.
         password: the password of clients; "": none.
+        locks: None without a lock service.
         protected_mode: without a password, a new cluster serves only clients on the node's own
             machine.
         data_dir: an absolute path.
@@ -156,6 +192,8 @@ class ClusterConfig:
     limits: Limits = field(default_factory=Limits)
     tls: Tls = field(default_factory=Tls)
     password: str = field(default="", repr=False)
+    locks: Locks | None = None
+    super_password: str = field(default="", repr=False)
     password_file: str = ""
     password_env: str = ""
     protected_mode: bool = True
@@ -191,6 +229,26 @@ class ClusterConfig:
         """Which nodes hold which shards."""
         placed = [node.placed for node in self.nodes]
         return Layout.of_nodes(placed, self.shards, self.replicas, self.leaders)
+
+    @cached_property
+    def cell(self) -> ShardLayout | None:
+        """Which nodes hold the lock service."""
+        if self.locks is None:
+            return None
+        placed = [node.placed for node in self.nodes if node.weight > 0]
+        count = self.locks.replicas or min(CELL_REPLICAS, (len(placed) - 1) | 1)
+        (group,) = Layout.of_nodes(placed, 1, count, self.leaders).shards
+        return replace(group, number=CELL_GROUP, slots=range(0))
+
+    def groups_of(self, name: str) -> tuple[ShardLayout, ...]:
+        """A node's shards, and the cell if it has a replica of it."""
+        cell = (self.cell,) if self.cell and name in self.cell.replicas else ()
+        return self.layout.of(name) + cell
+
+    @property
+    def port_kinds(self) -> tuple[str, ...]:
+        """The fields of `NodeConfig` that are ports in use."""
+        return ("port", "peer_port", "http_port", *(("locks_port",) if self.locks else ()))
 
     def directory(self, name: str) -> Path:
         """The data directory of a node."""
@@ -251,7 +309,7 @@ class ClusterConfig:
             round_trips: from `node` to other nodes by name, in ms.  Nodes not listed are ignored.
         """
         longest = 0.0
-        for shard in self.layout.of(node):
+        for shard in self.groups_of(node):
             known = sorted(
                 round_trips[name] for name in shard.replicas if name != node and name in round_trips
             )

@@ -77,6 +77,7 @@ class Disks:
         name: the node's name.
         shards: for each shard of the node, the names of its replicas.
         refetch: the progress of fetching shards from other replicas.
+        cell: the nodes of the lock service.
         remembers: whether its records of other disks go back to its first start.
         is_new: the operator asserts that this name never held data.
         on_word: called after a statement of a peer that may change this node's part.
@@ -93,6 +94,7 @@ class Disks:
         shards: Sequence[Sequence[str]],
         refetch: Refetch,
         *,
+        cell: Sequence[str] = (),
         remembers: bool,
         is_new: bool = False,
         on_word: Callable[[], None] = lambda: None,
@@ -100,6 +102,8 @@ class Disks:
         self.directory = directory
         self.name = name
         self.shards = shards
+        #: All that it votes in.  Founders are only those of shards: the cell may be added later.
+        self.groups = [*shards, cell] if name in cell else shards
         self.refetch = refetch
         self.remembers = remembers
         self.is_new = is_new
@@ -162,13 +166,12 @@ class Disks:
 
     def _is_of_another_cluster(self, peer: str, about: About) -> bool:
         mine = self.founders
-        return bool(mine and about.founders and self._shares(peer)) and not (
-            set(mine) & set(about.founders)
-        )
+        shares = any(peer in replicas for replicas in self.shards)
+        return bool(mine and about.founders and shares) and set(mine).isdisjoint(about.founders)
 
     def _shares(self, peer: str) -> bool:
-        """Whether the peer has a replica of one of this node's shards."""
-        return any(peer in replicas for replicas in self.shards)
+        """Whether the peer has a replica of one of this node's groups."""
+        return any(peer in replicas for replicas in self.groups)
 
     def _see(self, peer: str, disk: bytes, about: About, takes_part: bool) -> None:
         """Record the peer's disk, unless another one is recorded."""
@@ -233,7 +236,7 @@ class Disks:
             tried: whether a connection to a node was tried.
         """
         others = dict.fromkeys(
-            name for replicas in self.shards for name in replicas if name != self.name
+            name for replicas in self.groups for name in replicas if name != self.name
         )
         doubts = []
         members, founders, silent = set(), {self.name}, set()
@@ -260,7 +263,7 @@ class Disks:
                 return True
             return 2 * len(members.intersection(replicas)) > count - 1
 
-        if not doubts and not all(map(suffice, self.shards)):
+        if not doubts and not all(map(suffice, self.groups)):
             doubts = [f"{name} cannot tell" for name in others if name in silent]
             away = [name for name in others if name not in members | founders | silent]
             doubts += [f"{name} cannot be asked" for name in away]

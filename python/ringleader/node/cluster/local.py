@@ -62,7 +62,7 @@ class Options:
         shards, consensus: as in the cluster file.
         leaders: preferred datacenters for leaders.
         base_port: port of the first node.  The other nodes follow; peer ports are 100 higher, HTTP
-            ports 200 higher.
+            ports 200 higher, those of the lock service 300 higher.
         wan: "default", or round trips such as "eu-us=80,us-ap=150,eu-ap=180".
     """
 
@@ -126,6 +126,7 @@ def written(options: Options) -> str:
         lines += ["", "[wan]  # round trips in ms, simulated by the nodes"]
         for pair, value in sorted(parsed_wan(options.wan, dcs).items(), key=lambda x: sorted(x[0])):
             lines.append(f"{'.'.join(map(toml_key, sorted(pair, key=dcs.index)))} = {value:g}")
+    lines += ["", "[locks]  # the lock service"]
     names = [(dc, number) for dc in dcs for number in range(1, per_dc + 1)]
     for at, (dc, number) in enumerate(names):
         lines += [
@@ -138,6 +139,7 @@ def written(options: Options) -> str:
             f"port = {base + at}",
             f"peer_port = {base + apart + at}",
             f"http_port = {base + 2 * apart + at}",
+            f"locks_port = {base + 3 * apart + at}",
         ]
     return "\n".join(lines) + "\n"
 
@@ -254,7 +256,7 @@ class LocalCluster:
         """
         taken = []
         for node in self.config.nodes:
-            for kind in ("port", "peer_port", "http_port"):
+            for kind in self.config.port_kinds:
                 port = getattr(node, kind)
                 with socket.socket() as probe:
                     probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

@@ -14,6 +14,7 @@
     [wan]                               # the same, simulated by the transport
     [tls]                               # cert, key, ca; clients, peers
     [limits]                            # see `Limits`
+    [locks]                             # the lock service; see `Locks`
     [log]                               # level, format
 
     [[nodes]]
@@ -41,7 +42,7 @@ from typing import Any
 
 from ringleader import limits
 from ringleader.errors import ClusterFileError, RingleaderError
-from ringleader.node.cluster.config import ClusterConfig, Limits, NodeConfig, Tls
+from ringleader.node.cluster.config import LOCKS_PORT, ClusterConfig, Limits, Locks, NodeConfig, Tls
 from ringleader.node.cluster.layout import Layout
 from ringleader.node.cluster.password import plain_text
 from ringleader.node.cluster.slots import SLOTS
@@ -87,6 +88,18 @@ _LIMIT_RANGES: dict[str, tuple[int, int]] = {
     "uncommitted_bytes_max": (2**20, 2**40),
     "peer_queue_bytes_max": (2**20, 2**40),
     "memory_bytes_max": (0, 2**50),
+}
+_LOCKS_RANGES: dict[str, tuple[int, int]] = {
+    "replicas": (1, limits.VOTERS_MAX),
+    "cache_ms": (500, 60_000),
+    "timeout_ms_min": (500, 10**9),
+    "timeout_ms_max": (500, 10**9),
+    "znodes_max": (1, 10**7),
+    "bytes_max": (2**10, 2**31),
+    "sessions_max": (1, 10**6),
+    "ephemerals_max": (1, 10**7),
+    "watches_max": (1, 10**7),
+    "clients_max": (1, 10**6),
 }
 
 
@@ -162,8 +175,8 @@ def to_toml(config: ClusterConfig) -> str:
                 f"{'.'.join(sorted(pair))} = {toml(pairs[pair])}"
                 for pair in sorted(pairs, key=sorted)
             ]
-    for title, table in (("limits", config.limits), ("tls", config.tls)):
-        if table != type(table)():
+    for title, table in (("limits", config.limits), ("tls", config.tls), ("locks", config.locks)):
+        if table is not None and table not in (Limits(), Tls()):
             lines += ["", f"[{title}]"]
             lines += [
                 f"{each.name} = {toml(getattr(table, each.name))}"
@@ -199,6 +212,7 @@ def _parsed(
         needed="set it, for example to 24; it cannot change later",
     )  # fmt: skip
     nodes = _nodes(top.take("nodes", needed="add a [[nodes]] table for each node"), faults)
+    _check_distinct(nodes, faults, has_locks="locks" in given)
     dcs = list(dict.fromkeys(node.dc for node in nodes))
     replicas = _replicas(top, dcs)
     leaders = _leaders(top, dcs)
@@ -223,6 +237,11 @@ def _parsed(
     log_format = log.text("format", "auto", among=LOG_FORMATS)
     log.done()
     password = _password(top, folder, password_file, password_env) if secrets else ""
+    locks_table = Table(top.take("locks", {}), "locks", faults)
+    locks = _locks(locks_table, nodes) if "locks" in given else None
+    super_password = ""
+    if secrets and locks and locks.super_file:
+        super_password = _password_in(locks_table, "super_file", folder / locks.super_file)
     times, auto = _timing(timing)
     top.done()
     layout = _layout(nodes, shards, replicas, leaders, faults)
@@ -243,6 +262,7 @@ def _parsed(
         limits=bounds, tls=tls, password=password, password_file=password_file,
         password_env=password_env, protected_mode=protected_mode, data_dir=data_dir,
         log_level=log_level, log_format=log_format, auto=auto, path=path,
+        locks=locks, super_password=super_password,
     )  # fmt: skip
 
 
@@ -282,6 +302,7 @@ def _nodes(given: Any, faults: Faults) -> tuple[NodeConfig, ...]:
                 port=port,
                 peer_port=peer_port,
                 http_port=http_port,
+                locks_port=table.number("locks_port", LOCKS_PORT, 1, 65_535),
                 weight=table.real("weight", 1.0, 0.0, 10**6),
                 bind=table.text("bind", "", pattern=_HOST, of="use the address to listen on"),
             )
@@ -290,7 +311,6 @@ def _nodes(given: Any, faults: Faults) -> tuple[NodeConfig, ...]:
             if not _is_host(host := getattr(nodes[-1], key)):
                 table.fault(key, f"invalid host name {host!r}: 1 to 63 characters between dots")
         table.done()
-    _check_distinct(nodes, faults)
     return tuple(nodes)
 
 
@@ -303,7 +323,7 @@ def _is_host(name: str) -> bool:
     return True
 
 
-def _check_distinct(nodes: Iterable[NodeConfig], faults: Faults) -> None:
+def _check_distinct(nodes: Iterable[NodeConfig], faults: Faults, *, has_locks: bool) -> None:
     names: set[str] = set()
     folded: dict[str, str] = {}
     ports: dict[tuple[str, int], str] = {}
@@ -316,7 +336,7 @@ def _check_distinct(nodes: Iterable[NodeConfig], faults: Faults) -> None:
                 "some file systems would give both the same directory",
             )  # fmt: skip
         names.add(node.name)
-        for kind in ("port", "peer_port", "http_port"):
+        for kind in ("port", "peer_port", "http_port", *["locks_port"] * has_locks):
             mine = f"{node.name}'s {kind}"
             other = ports.setdefault((node.host, getattr(node, kind)), mine)
             if other is not mine and node.host:
@@ -449,6 +469,25 @@ def _limits(table: Table) -> Limits:
     return made
 
 
+def _locks(table: Table, nodes: tuple[NodeConfig, ...]) -> Locks:
+    default = Locks()
+    made = Locks(
+        words=table.text("words", default.words, among=("few", "all")),
+        super_file=table.text("super_file"),
+        **{
+            key: table.number(key, getattr(default, key), low, high)
+            for key, (low, high) in _LOCKS_RANGES.items()
+        },
+    )
+    table.done()
+    count = sum(node.weight > 0 for node in nodes)
+    if made.replicas and (made.replicas % 2 == 0 or made.replicas > count):
+        table.fault("replicas", f"must be odd, and at most {count}: the nodes that have a weight")
+    if made.timeout_ms_min > made.timeout_ms_max:
+        table.fault("timeout_ms_min", f"is above timeout_ms_max, {made.timeout_ms_max}")
+    return made
+
+
 def _password(top: Table, folder: Path, file: str, env: str) -> str:
     if file and env:
         top.fault("password_env", "cannot be combined with password_file: remove one of them")
@@ -457,12 +496,17 @@ def _password(top: Table, folder: Path, file: str, env: str) -> str:
             top.fault("password_env", f"{env} is not set in the environment")
         return _checked_password(top, "password_env", os.environ.get(env, ""))
     elif file:
-        found = _check_readable(top, "password_file", str(folder / file))
-        if not top.faults:
-            try:
-                return _checked_password(top, "password_file", found.decode())
-            except UnicodeDecodeError:
-                top.fault("password_file", "is not valid UTF-8")
+        return _password_in(top, "password_file", folder / file)
+    return ""
+
+
+def _password_in(table: Table, key: str, path: Path) -> str:
+    found = _check_readable(table, key, str(path))
+    if not table.faults:
+        try:
+            return _checked_password(table, key, found.decode())
+        except UnicodeDecodeError:
+            table.fault(key, "is not valid UTF-8")
     return ""
 
 

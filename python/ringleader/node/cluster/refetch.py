@@ -108,6 +108,11 @@ class Refetch:
         self._write()
         return kept
 
+    def add(self, number: int) -> None:
+        """Record that one more group must be fetched.  Raises as `end`."""
+        self.shards.add(number)
+        self._write()
+
     def end(self, number: int) -> None:
         """Record that a shard has been fetched.
 

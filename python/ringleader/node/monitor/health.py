@@ -59,6 +59,34 @@ class ShardStatus(TypedDict, total=False):
     failed: str | None
 
 
+class LocksStatus(TypedDict, total=False):
+    """One replica of the lock service.  Until it has begun, only `port` and `waiting` are there.
+
+    Attributes:
+        waiting, failed: why it has not begun, or has stopped for good; else None.
+        leader, term: as of a shard.
+        zxid, znodes, bytes, sessions: of the whole cell, as this replica has it.
+        connections, watches, requests: of this node's clients.
+        closed: connections that this node ended, by reason.
+        refused: requests and connections, by the bound that they met.
+    """
+
+    port: int
+    waiting: str | None
+    failed: str | None
+    leader: str | None
+    term: int
+    zxid: int
+    znodes: int
+    bytes: int
+    sessions: int
+    connections: int
+    watches: int
+    requests: int
+    closed: dict[str, int]
+    refused: dict[str, int]
+
+
 class NodeStatus(TypedDict, total=False):
     """One node.  Counters begin at 0 when the node starts, and never decrease.
 
@@ -73,6 +101,7 @@ class NodeStatus(TypedDict, total=False):
         waiting: why it does not take part in all its shards, or None.
         consensus: "raft" or "paxos".
         shards: the shards of which it has a replica.
+        locks: its replica of the lock service, or None.
         peers: by name: "connected", "rtt_ms" (or None), and counters such as "messages_dropped",
             "connects", "failures", "bytes_in", "bytes_out".
         clients: "connected", "held_bytes", and counters: "accepted", "commands", and "refused" by
@@ -98,6 +127,7 @@ class NodeStatus(TypedDict, total=False):
     waiting: str | None
     consensus: str
     shards: list[ShardStatus]
+    locks: LocksStatus | None
     peers: dict[str, dict[str, Any]]
     clients: dict[str, Any]
     wal: dict[str, Any]
@@ -118,6 +148,8 @@ def troubles(status: NodeStatus) -> list[str]:
         found.append(f"waiting: {waiting}")
     if warning := status.get("disk_warning"):
         found.append(warning)
+    if (locks := status.get("locks")) and locks.get("failed"):
+        found.append(f"the lock service failed: {locks['failed']}")
     without = []
     for shard in status.get("shards", []):
         if reason := shard.get("failed"):

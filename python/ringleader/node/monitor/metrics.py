@@ -139,6 +139,7 @@ class _Collector:
         yield from self._node(status)
         yield from self._commands(status)
         yield from self._shards(status)
+        yield from self._locks(status)
         yield from self._peers(status)
         yield from self._clients(status)
         yield from self._wal(status)
@@ -235,6 +236,33 @@ class _Collector:
         for dc, behind in sorted(worst.items()):
             by_dc.add_metric([dc], behind)
         yield by_dc
+
+    def _locks(self, status: NodeStatus) -> Iterator[Metric]:
+        locks: dict[str, Any] = dict(status.get("locks") or {})
+        if not locks:
+            return
+        serves = bool(locks.get("leader")) and not locks.get("failed")
+        yield _gauge("locks_ready", "1 if the replica works and knows a leader.", serves)
+        for key, words in (
+            ("zxid", "The last write applied on this node."),
+            ("znodes", "Znodes of the cell."),
+            ("bytes", "Size of the cell's paths, data and ACLs."),
+            ("sessions", "Sessions of the cell."),
+            ("connections", "Connections of this node's ZooKeeper clients."),
+            ("watches", "Watches of this node's ZooKeeper clients."),
+        ):
+            yield _gauge(f"locks_{key}", words, locks.get(key, 0))
+        yield CounterMetricFamily(
+            "ringleader_locks_requests", "Requests of ZooKeeper clients.", locks.get("requests", 0)
+        )
+        for key, words in (
+            ("closed", "Connections of ZooKeeper clients that the node ended."),
+            ("refused", "Requests and connections that met a bound of the lock service."),
+        ):
+            family = CounterMetricFamily(f"ringleader_locks_{key}", words, labels=["reason"])
+            for reason, count in sorted(locks.get(key, {}).items()):
+                family.add_metric([reason], count)
+            yield family
 
     def _peers(self, status: NodeStatus) -> Iterator[Metric]:
         peers = status.get("peers", {})

@@ -38,6 +38,7 @@ from ringleader.limits import (
 )
 from ringleader.node.accept import TlsListener
 from ringleader.node.cluster.about import About
+from ringleader.node.cluster.charter import Charter
 from ringleader.node.cluster.disks import Disks
 from ringleader.node.cluster.identity import Identity
 from ringleader.node.cluster.level import FIRST, NEWEST, Level
@@ -111,6 +112,8 @@ class Connections(ABC):
         self.loop = loop
         self.level = Level() if level is None else level
         self.disks = disks
+        #: The node sets it before `start`.
+        self.charter: Charter | None = None
         self.incarnation = wall_ms() if incarnation is None else incarnation
         #: Connections refused, by reason.
         self.refused: Counter[str] = Counter()
@@ -354,6 +357,8 @@ class Connections(ABC):
         """This node's `About` for a peer."""
         level, disks = self.level, self.disks
         more = {} if disks is None else disks.about(peer.name)
+        if self.charter is not None:
+            more |= {"cell": self.charter.id, "has_cell": self.charter.is_founded}
         return About(level.in_force, NEWEST, level.made_at, level.is_old, **more)
 
     def _say_hello(self, peer: Peer, link: Link[Peer]) -> None:

@@ -50,7 +50,7 @@ from ringleader.limits import (
     CLIENTS_LOOKED_AT,
     CLIENTS_MAX,
 )
-from ringleader.node.accept import TlsListener
+from ringleader.node.accept import TlsListener, is_from_here
 from ringleader.node.redis.requests import RequestLimits
 from ringleader.node.redis.service import Service
 from ringleader.node.redis.session import Session
@@ -659,9 +659,7 @@ class Server:
         """Whether protected mode refuses a client from this address."""
         if self.service.has_password:
             return False
-        host = _host(peer)  # "" when it is gone already, though it may have sent something
-        is_here = host.startswith("127.") or host == "::1" or host == _host(local) != ""
-        return not is_here and self.settings.is_protected()
+        return not is_from_here(peer, local) and self.settings.is_protected()
 
     def has_room(self) -> bool:
         """Whether another client is allowed.  At a limit, closes the oldest stranger."""
@@ -802,11 +800,6 @@ def _keep_alive(listener: Any) -> None:
     ):
         if (option := getattr(socket, name, None)) is not None:
             listener.setsockopt(socket.IPPROTO_TCP, option, value)
-
-
-def _host(name: Any) -> str:
-    """The address without its port, and without the prefix of an IPv4-mapped address."""
-    return str(name[0]).removeprefix("::ffff:") if isinstance(name, tuple) else ""
 
 
 def _address(name: Any) -> str:

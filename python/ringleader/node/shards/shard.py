@@ -361,6 +361,14 @@ class Shard:
         """
         self.driver.transfer(heir)
 
+    def when_current(self, call: Callable[[], None]) -> None:
+        """Call once reading the machine is linearizable: maybe at once, or never."""
+        self.clock.catch_up()
+        if self.driver.reads_now():
+            call()
+        else:
+            self.driver.read(lambda outcome: call() if outcome.kind == "applied" else None)
+
     def bear_delays(self, ticks: int) -> None:
         """Start elections this much later: messages take longer than configured."""
         self.core.slack_ticks = ticks

@@ -1,0 +1,1 @@
+"""The lock service on a node: `ringleader.cell` with a consensus group, peers and sockets."""

@@ -1,0 +1,151 @@
+"""A node's part in the lock service: founding the cell, running a replica, and reporting on it."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from typing import Final
+
+from ringleader.cell.commands import Bounds
+from ringleader.cell.group import Settings
+from ringleader.cell.service import Cell
+from ringleader.errors import FormatError
+from ringleader.limits import CELL_GROUP
+from ringleader.node.cluster.charter import Charter
+from ringleader.node.cluster.config import ClusterConfig, Locks
+from ringleader.node.cluster.refetch import Refetch
+from ringleader.node.locks.group import CellGroup
+from ringleader.node.locks.port import Port
+from ringleader.node.monitor.health import LocksStatus
+from ringleader.node.monitor.logs import Logger
+from ringleader.node.peers.peers import Peers
+from ringleader.node.shards.shard import Shard
+
+#: Begins the node data of the cell.  No msgpack value does, so older releases drop it.
+MARK: Final = b"\xc1"
+#: `attend` is called this often.
+PERIOD_S: Final = 1.0
+
+
+class Host:
+    """See the module docstring.  Without a `[locks]` table, it does nothing.
+
+    `shard` and `cell` are None until this node's replica has begun.
+    """
+
+    def __init__(
+        self,
+        config: ClusterConfig,
+        charter: Charter,
+        peers: Peers,
+        logger: Logger,
+        wake: Callable[[], None],
+    ) -> None:
+        self.config = config
+        self.locks = config.locks or Locks()
+        self.charter = charter
+        self.peers = peers
+        self.logger = logger
+        self.wake = wake
+        self.is_replica = peers.name in charter.replicas
+        self.port = Port(config, self.locks.clients_max)
+        self.shard: Shard | None = None
+        self.cell: Cell | None = None
+        self._group: CellGroup | None = None
+        self._said: str | None = None
+        self._logged: Counter[str] = Counter()
+
+    @property
+    def waiting(self) -> str | None:
+        """Why the cell is not founded yet."""
+        if self.charter.is_founded or not self.charter.replicas:
+            return None
+        doubts = self.charter.doubts(self.peers.level.in_force, self.peers.abouts())
+        return "; ".join(doubts) or None
+
+    def found(self, refetch: Refetch) -> bool:
+        """Found the cell, if that has just become possible.  Raises as `Charter.found`."""
+        if self.charter.is_founded:
+            return False
+        self.charter.hear(self.peers.abouts())
+        if not self.charter.replicas or self.waiting:
+            return False
+        if self.charter.was_missed and self.is_replica:
+            refetch.add(CELL_GROUP)
+        self.charter.found()
+        self.peers.announce()
+        self.logger.info("the lock service begins", nodes=",".join(self.charter.replicas))
+        return True
+
+    def begin(self, shard: Shard) -> None:
+        locks = self.locks
+        settings = Settings(
+            name=self.peers.name,
+            replicas=tuple(self.charter.replicas),
+            bounds=Bounds(*(getattr(locks, name) for name in Bounds.__struct_fields__)),
+            election_s=self.config.election_ms / 1000,
+            timeout_ms_min=locks.timeout_ms_min,
+            timeout_ms_max=locks.timeout_ms_max,
+            watches_max=locks.watches_max,
+            password=self.config.password.encode(errors="surrogateescape"),
+            super_password=self.config.super_password.encode(),
+            all_words=locks.words == "all",
+        )
+        self.shard = shard
+        self._group = CellGroup(settings, shard, self._send, self.wake)
+        self.cell = self.port.cell = self._group.cell
+
+    async def start(self) -> None:
+        if self.is_replica:
+            own = self.config.node(self.peers.name)
+            await self.port.start(own.listen, own.locks_port)
+
+    def _send(self, peer: str, data: bytes) -> None:
+        self.peers.send_data(peer, MARK + data)
+
+    def receive(self, peer: str, data: bytes) -> None:
+        """Node data that begins with `MARK`."""
+        if self._group is not None and peer in self.charter.replicas:
+            try:
+                self._group.receive(peer, memoryview(data)[len(MARK) :])
+            except FormatError:
+                self._group.cell.floor.refused["invalid message of a peer"] += 1
+
+    def attend(self) -> None:
+        if (waiting := self.waiting) and waiting != self._said:
+            self.logger.warning("the lock service cannot begin yet", why=waiting)
+        self._said = waiting
+        if self.shard is None or self.cell is None:
+            return
+        if self.shard.failed is not None:
+            self.port.stop()
+        self.shard.bound_log()
+        self.port.bound_memory()
+        refused = self.cell.floor.refused + self.port.refused
+        for why, count in (refused - self._logged).items():
+            self.logger.warning("the lock service refused clients", why=why, count=count)
+        self._logged = refused
+
+    def status(self) -> LocksStatus | None:
+        if not self.is_replica:
+            return None
+        port = self.config.node(self.peers.name).locks_port
+        if self.shard is None or self.cell is None:
+            return LocksStatus(port=port, waiting=self.waiting or "this node has no replica yet")
+        shard, machine, floor = self.shard, self.cell.machine, self.cell.floor
+        return LocksStatus(
+            port=port,
+            waiting=None,
+            failed=None if shard.failed is None else str(shard.failed),
+            leader=self.cell.group.leadership()[0],
+            term=shard.term,
+            zxid=machine.tree.zxid,
+            znodes=len(machine.tree.nodes),
+            bytes=machine.tree.size,
+            sessions=len(machine.sessions),
+            connections=len(floor.speakers),
+            watches=self.cell.watches.count,
+            requests=floor.requests,
+            closed=dict(floor.closed),
+            refused=dict(floor.refused + self.port.refused),
+        )

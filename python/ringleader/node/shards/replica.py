@@ -1,0 +1,76 @@
+"""Makes the consensus core and the driver of one replica, as the cluster file says."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from functools import partial
+from typing import Any
+
+from ringleader.consensus.driver import Driver, StateMachine, Storage
+from ringleader.consensus.paxos.config import Config as PaxosConfig
+from ringleader.consensus.paxos.core import MultiPaxos
+from ringleader.consensus.raft.config import Config as RaftConfig
+from ringleader.consensus.raft.core import Raft
+from ringleader.limits import (
+    CELL_GROUP,
+    PAXOS_WINDOW,
+    SHARD_KEEP_ENTRIES,
+    SHARD_SNAPSHOT_BYTES_MIN,
+)
+from ringleader.node.cluster.config import ClusterConfig
+from ringleader.node.cluster.layout import ShardLayout
+from ringleader.node.peers.peers import Peers
+
+
+class _GroupTransport:
+    """The `consensus.driver.Transport` of one group."""
+
+    def __init__(self, peers: Peers, number: int) -> None:
+        self.send = partial(peers.send, number)
+
+
+def driver_of(
+    config: ClusterConfig,
+    spec: ShardLayout,
+    members: Sequence[str],
+    storage: Storage,
+    peers: Peers,
+    machine: StateMachine,
+) -> Driver:
+    """Recover a replica from its storage.  `members` is its group until the log says otherwise."""
+    recovered = storage.load()
+    settings: dict[str, Any] = {
+        "election_ticks": config.election_ticks,
+        "heartbeat_ticks": config.heartbeat_ticks,
+        "lease": True,
+        "priorities": spec.priorities,
+        "priority_ticks": config.priority_ticks,
+        "max_uncommitted_bytes": config.limits.uncommitted_bytes_max,
+        # Followers of a shard learn of a commit from the next batch or heartbeat: this saves a
+        # message.  Those of the cell have clients that wait for it.
+        "eager_commit": spec.number == CELL_GROUP,
+    }
+    state: dict[str, Any] = {
+        "log": recovered.log,
+        "seed": int.from_bytes(os.urandom(7), "little"),
+        "hard_state": recovered.hard_state,
+        "snapshot": recovered.snapshot,
+        "partial": recovered.partial,
+    }
+    core: Raft | MultiPaxos
+    if config.consensus == "raft":
+        core = Raft(peers.name, members, config=RaftConfig(**settings), **state)
+    else:
+        paxos = PaxosConfig(**settings, window=PAXOS_WINDOW)
+        core = MultiPaxos(peers.name, members, config=paxos, aside=recovered.aside, **state)
+    return Driver(
+        core,
+        storage,
+        _GroupTransport(peers, spec.number),
+        machine,
+        forward=False,
+        snapshot_bytes=SHARD_SNAPSHOT_BYTES_MIN,
+        keep_entries=SHARD_KEEP_ENTRIES,
+        patience_ticks=config.patience_ticks,
+    )
