@@ -248,3 +248,52 @@ class InvariantViolation(RingleaderError, AssertionError):
         self.node = node
         self.time = time
         self.story = story
+
+
+# --- the lock service -----------------------------------------------------------------------
+
+
+class CellError(RingleaderError, RuntimeError):
+    """The lock service refused a request. Also the base of the errors below."""
+
+
+class CellUnavailable(CellError, ConnectionError):
+    """No server answered in time. The request had no effect, and the session may still live."""
+
+
+class OutcomeUnknown(CellError, ConnectionError):
+    """A write was sent, but no reply came. Read to learn whether it took effect."""
+
+
+class SessionLost(CellError, ConnectionError):
+    """The session has expired or is closed, and its locks are gone. Connect again."""
+
+
+class AccessDenied(CellError, PermissionError):
+    """The password is wrong or missing, or an ACL forbids the request."""
+
+
+class LockTimeout(CellError, TimeoutError):
+    """The lock was not acquired in time."""
+
+
+class SequencerError(CellError, ValueError):
+    """A sequencer is malformed, belongs to another lock, or no longer holds its lock."""
+
+
+class ZnodeNotFound(CellError, KeyError):
+    """There is no znode at this path."""
+
+    __str__ = NodeNotFound.__str__
+
+
+class ZnodeExists(CellError):
+    """There is a znode at this path already."""
+
+
+class ZnodeChanged(CellError):
+    """The znode does not have the version that the write asked for."""
+
+
+class ZnodeNotEmpty(CellError):
+    """A znode with children cannot be deleted."""

@@ -1,0 +1,137 @@
+"""The client's requests, the checks of their arguments, and the errors that their replies mean."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import lru_cache
+from threading import Lock
+from typing import Final
+
+from ringleader import errors
+from ringleader.limits import CELL_DATA_BYTES_MAX, CELL_PATH_BYTES_MAX, CELL_REQUEST_BYTES_MAX
+from ringleader.locks import jute
+from ringleader.locks.jute import INT, Code, Op, Reader
+
+#: The flags of `create`.
+EPHEMERAL: Final = 1
+SEQUENTIAL: Final = 2
+#: Fields behind a path.
+NO_WATCH: Final = b"\0"
+WATCH: Final = b"\1"
+ANY_VERSION: Final = INT.pack(-1)
+#: ZooKeeper's codes for a reply that did not come, and for one that cannot be read.
+NO_REPLY: Final = -4
+BAD_REPLY: Final = -5
+
+#: What becomes of a call whose connection breaks: it fails, it is sent again while somebody waits
+#: for it, or it is sent again for as long as the session lives.
+ONCE, AGAIN, ALWAYS = range(3)
+
+_ERRORS: dict[int, tuple[type[Exception], str]] = {
+    NO_REPLY: (errors.OutcomeUnknown, "no reply came: the write may or may not take effect"),
+    BAD_REPLY: (errors.FormatError, "the server's reply is malformed or too long"),
+    Code.UNIMPLEMENTED: (errors.CellError, "this server does not know the request"),
+    Code.BAD_ARGUMENTS: (errors.CellError, "the path is reserved, or the cell is at a limit"),
+    Code.NO_NODE: (errors.ZnodeNotFound, "no such znode"),
+    Code.NO_AUTH: (errors.AccessDenied, "an ACL forbids this"),
+    Code.BAD_VERSION: (errors.ZnodeChanged, "it has another version"),
+    Code.NO_CHILDREN_FOR_EPHEMERALS: (errors.CellError, "an ephemeral znode has no children"),
+    Code.NODE_EXISTS: (errors.ZnodeExists, "it exists already"),
+    Code.NOT_EMPTY: (errors.ZnodeNotEmpty, "it has children"),
+    Code.SESSION_EXPIRED: (errors.SessionLost, "the session has expired"),
+    Code.QUOTA_EXCEEDED: (errors.CellError, "a quota is used up"),
+}
+
+
+class Call:
+    """A request, and later its reply.
+
+    `then` gets the answered call in the session's thread, in order with events.  `xid` is 0 until
+    the call is sent.  `done` is released at its end: a bare lock is the cheapest way to wake.
+    """
+
+    __slots__ = ("body", "code", "done", "op", "path", "reply", "retry", "then", "xid", "zxid")
+
+    def __init__(
+        self,
+        op: int,
+        path: bytes,
+        fields: bytes = b"",
+        retry: int = AGAIN,
+        then: Callable[[Call], object] | None = None,
+    ) -> None:
+        self.op = op
+        self.path = path
+        self.body = INT.pack(len(path)) + path + fields if path else b""
+        if len(self.body) + jute.REQUEST.size > CELL_REQUEST_BYTES_MAX:
+            raise errors.LimitError(f"a request has at most {CELL_REQUEST_BYTES_MAX} bytes")
+        self.retry = retry
+        self.then = then
+        self.xid = self.zxid = 0
+        self.code = NO_REPLY
+        self.reply = b""
+        self.done: Lock | None = None
+
+    def result(self) -> Reader:
+        """The fields of the reply.  Raises the error that it stands for, if any."""
+        if self.code:
+            kind, words = _ERRORS.get(self.code, (errors.CellError, f"error {self.code}"))
+            raise kind(f"{text(self.path)}: {words}")
+        return Reader(self.reply, jute.REPLY.size)
+
+
+def create(path: bytes, data: bytes = b"", flags: int = 0, retry: int = ONCE) -> Call:
+    return Call(Op.CREATE2, path, data_field(data) + jute.OPEN_ACL + INT.pack(flags), retry)
+
+
+def sync() -> Call:
+    """Reads behind this call see every write that has finished."""
+    return Call(Op.SYNC, b"/")
+
+
+def data_field(data: bytes) -> bytes:
+    if not isinstance(data, bytes):
+        raise errors.SettingTypeError(f"data must be bytes, not {type(data).__name__}")
+    if len(data) > CELL_DATA_BYTES_MAX:
+        raise errors.LimitError(f"{len(data)} bytes of data: at most {CELL_DATA_BYTES_MAX}")
+    return INT.pack(len(data)) + data
+
+
+def version_field(version: int | None) -> bytes:
+    if version is None:
+        return ANY_VERSION
+    if not isinstance(version, int) or not -(2**31) <= version < 2**31:
+        raise errors.SettingError(f"version must be that of a Stat, or None, not {version!r}")
+    return INT.pack(version)
+
+
+def seconds(name: str, value: float, least: float, most: float) -> float:
+    if not isinstance(value, int | float):
+        raise errors.SettingTypeError(f"{name} must be seconds, not {type(value).__name__}")
+    if not least <= value <= most:
+        raise errors.SettingError(f"{name} must be {least:g} to {most:g} seconds, not {value}")
+    return value
+
+
+@lru_cache(maxsize=1024)
+def encoded(path: str) -> bytes:
+    if not isinstance(path, str):
+        raise errors.SettingTypeError(f"a path must be str, not {type(path).__name__}")
+    raw = path.encode(errors="surrogatepass")
+    if len(raw) > CELL_PATH_BYTES_MAX:
+        raise errors.LimitError(f"a path of {len(raw)} bytes: at most {CELL_PATH_BYTES_MAX}")
+    if not jute.is_path(raw):
+        raise errors.SettingError(f"{path!r} is not a path such as '/jobs/leader'")
+    return raw
+
+
+def text(raw: bytes) -> str:
+    return raw.decode(errors="replace")
+
+
+def child(path: bytes, name: bytes) -> bytes:
+    return path.rstrip(b"/") + b"/" + name
+
+
+def parent(path: bytes) -> bytes:
+    return path.rpartition(b"/")[0] or b"/"
