@@ -9,7 +9,7 @@ from typing import Any, assert_type
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader import HashRing, Node, Replicas
+from ringleader import HashRing, Node, Replicas, locks
 from ringleader.consensus import (
     Block,
     ConfChange,
@@ -218,6 +218,19 @@ def is_short(machine: Register) -> bool:
 findings = simulate(Register, command_of, invariant=is_short, seeds=[1], duration_s=0.5)
 assert_type(findings, Findings)
 assert_type(findings.ok, bool)
+
+
+def with_a_cell(hosts: str) -> None:
+    """Never run: it needs a server."""
+    with locks.connect(hosts, timeout=10) as cell, cell.lock("/a", delay=30) as held:
+        assert_type(held, locks.Held)
+        assert_type(cell.check(held.sequencer, "/a"), int)
+        assert_type(cell.read("/a"), tuple[bytes, locks.Stat])
+        assert_type(cell.watch("/a", lambda change: change.path), locks.Watch)
+        assert_type(cell.cache("/a")["/b"], bytes)
+        assert_type(cell.cache("/a").get("/b", 0), bytes | int)
+        cell.set("/a", "text")  # type: ignore[arg-type]
+        cell.lock("/a", like="etcd")  # type: ignore[arg-type]
 
 
 def refused() -> None:

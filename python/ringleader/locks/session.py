@@ -84,7 +84,7 @@ class Session:
         self.id = 0
         self.safe_until = 0.0
         self.ended: tuple[type[CellError], str] | None = None
-        self.is_ours = False
+        self.is_ours = True
         self.mutex = RLock()
         self.claims: dict[bytes, Event] = {}
         self.subscribers: list[Subscriber] = []
@@ -351,11 +351,15 @@ class Session:
             if self.is_ours:
                 self._wire.unsent += _HEAD.pack(8, Xid.PING, Op.PING)
             else:  # a follower of ZooKeeper answers pings even if it is cut off from its leader
-                self.send(Call(Op.SYNC, b"/", b"", ONCE, lambda call: call.code or self._on_pong()))
+                self.send(Call(Op.SYNC, b"/", b"", ONCE, self._on_synced))
             # Somebody may delete a claim.  Looking only now costs short holds nothing.
             for path in self.claims.keys() - self._watched.keys():
                 self.watch(path)
         return self._asked_s + max(_PATIENCE_S, self.timeout_s * _ANSWER) - now_s
+
+    def _on_synced(self, call: Call) -> None:
+        if not call.code:
+            self._on_pong()
 
     def _on_pong(self) -> None:
         self._is_asking = False

@@ -1,0 +1,225 @@
+"""The client against a server that says what the test wants, with a clock that the test moves."""
+
+from __future__ import annotations
+
+import math
+import socket
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
+from random import Random
+from typing import Any
+
+import pytest
+from cluster.processes import wait_until
+
+from ringleader import errors, locks
+from ringleader.locks import cache, client, jute, lock, session, watch, wire
+from ringleader.locks.jute import INT, Op, Reader, Xid
+
+STAT = jute.STAT.pack(*[1] * 11)
+
+
+class Server:
+    """Grants sessions of 60 s and caches of 3 s.  It answers no ping by itself."""
+
+    def __init__(self) -> None:
+        self.now_s, self.zxid, self.timeout_ms = 1000.0, 1, 60_000
+        self.seen: list[int] = []
+        self.alter: Callable[[bytes], bytes] = bytes
+        self.is_down = self._is_closed = False
+        self._claim = b""
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self._listener.settimeout(0.01)
+        self.host = f"127.0.0.1:{self._listener.getsockname()[1]}"
+        self._thread = threading.Thread(target=self._run, daemon=True)
+        self._thread.start()
+
+    def close(self) -> None:
+        self._is_closed = True
+        self._thread.join()
+        self._listener.close()
+
+    def cut(self) -> None:
+        self.is_down = True
+        self.peer.shutdown(socket.SHUT_RDWR)
+
+    def _run(self) -> None:
+        while not self._is_closed:
+            with suppress(OSError), self._listener.accept()[0] as peer, peer.makefile("rb") as file:
+                self.peer, answer = peer, self._welcome
+                peer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                while (head := file.read(4)) and not self.is_down:
+                    peer.sendall(answer(Reader(file.read(*INT.unpack(head)))))
+                    answer = self._answer
+
+    def _welcome(self, request: Reader) -> bytes:
+        return jute.buffer(jute.CONNECTED.pack(0, self.timeout_ms, 7) + jute.buffer(bytes(16)))
+
+    def _answer(self, request: Reader) -> bytes:
+        xid, op = request.record(jute.REQUEST)
+        self.seen.append(op)
+        if op == Op.CREATE2:
+            self._claim = request.string() + b"0000000001"
+        bodies = {
+            Op.CREATE2: jute.buffer(self._claim) + STAT,
+            Op.GET_CHILDREN: jute.strings([self._claim.rpartition(b"/")[2]]),
+            Op.GET_DATA: jute.buffer(b"%d" % self.zxid) + STAT,
+            Op.CACHE: INT.pack(3000),
+        }
+        return self.alter(jute.reply(xid, self.zxid, 0, bodies.get(op, STAT))) if xid > 0 else b""
+
+
+@pytest.fixture
+def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
+    with closing(Server()) as made:
+        for module in (cache, client, lock, session, watch):
+            monkeypatch.setattr(module, "now", lambda: made.now_s)
+        yield made
+
+
+@pytest.fixture
+def cell(server: Server) -> Iterator[locks.Cell]:
+    with locks.connect(server.host) as made:
+        yield made
+        server.is_down, server.alter = False, bytes
+
+
+def ping_after(seconds: float, server: Server, cell: locks.Cell) -> None:
+    server.now_s += seconds
+    cell.exists("/")  # wakes the session's thread
+    wait_until(lambda: Op.PING in server.seen, "a ping", step=0.001)
+
+
+def tell(frame: bytes, server: Server, cell: locks.Cell) -> None:
+    server.peer.sendall(frame)
+    cell.exists("/")
+
+
+def test_only_pings_prove_and_from_when_they_were_sent(server: Server, cell: locks.Cell) -> None:
+    held = cell.lock("/a")
+    ping_after(15, server, cell)
+    server.now_s += 5
+    cell.set("/a", b"")
+    assert held.remaining == 40 - 20
+    tell(jute.reply(Xid.PING, 1), server, cell)
+    assert held.remaining == 40 - 5
+
+
+def test_jeopardy_grace_and_loss(server: Server, cell: locks.Cell) -> None:
+    held, changes, failures = cell.lock("/a"), [], []
+    cell.watch("/a", changes.append)
+    server.cut()
+    wait_until(lambda: cell._session._wire is None, "it has noticed")
+    assert held
+    server.now_s += 40
+    assert (bool(held), held.lost.is_set(), cell.state) == (False, False, "jeopardy")
+
+    def write() -> None:
+        with pytest.raises(errors.CellUnavailable) as caught:
+            cell.set("/a", b"")
+        failures.append(caught)
+
+    (writer := threading.Thread(target=write)).start()
+    while writer.is_alive():
+        server.now_s += 20
+        writer.join(0.05)
+    assert failures
+    server.is_down = False
+    wait_until(lambda: held and changes, "the session has survived")
+    assert Op.SET_DATA not in server.seen
+    server.timeout_ms = 0
+    server.peer.shutdown(socket.SHUT_RDWR)
+    assert held.lost.wait(60)
+    with pytest.raises(errors.SessionLost, match="expired"):
+        cell.get("/a")
+    wait_until(lambda: changes == [("unknown", "/a")] * 2, "the watch hears of the end")
+
+
+def test_a_cache_is_empty_once_trust_has_lapsed(server: Server, cell: locks.Cell) -> None:
+    config = cell.cache("/a")
+    assert config["/k"] == config["/j"] == b"1"
+    server.zxid = 2
+    ping_after(2.6, server, cell)
+    assert config["/k"] == b"1"
+    server.now_s += 0.2
+    assert config["/k"] == b"2"
+    tell(jute.reply(Xid.PING, 2), server, cell)
+    assert config["/j"] == b"2"
+    server.zxid = 3
+    assert config["/j"] == b"2"
+    config.close()
+    with pytest.raises(errors.MisuseError):
+        config["/j"]
+
+
+def test_a_reply_that_was_overtaken_is_not_cached(server: Server, cell: locks.Cell) -> None:
+    config = cell.cache("/a")
+    tell(jute.reply(Xid.CACHE, 2, body=jute.strings([b"/a/k"])), server, cell)
+    assert config["/k"] == b"1"
+    assert Op.CONFIRM in server.seen
+    server.zxid = 2
+    assert config["/k"] == b"2"
+
+
+def test_a_slow_callback_has_a_bounded_backlog(server: Server, cell: locks.Cell) -> None:
+    go, changes = threading.Event(), []
+    cell.watch("/a", lambda change: (go.wait(), changes.append(change.kind)))
+    tell(jute.event(jute.Event.CHANGED, b"/a") * (watch.BACKLOG_MAX + 5), server, cell)
+    go.set()
+    wait_until(lambda: "unknown" in changes, "it hears of the gap")
+    assert len(changes) <= 6
+
+
+@pytest.mark.parametrize("size", [-1, 0, 15, wire.FRAME_BYTES_MAX + 1])
+def test_a_frame_of_a_wrong_size(server: Server, cell: locks.Cell, size: int) -> None:
+    server.alter = lambda frame: INT.pack(size)
+    with pytest.raises(errors.FormatError):
+        cell.get("/a")
+    with pytest.raises(errors.OutcomeUnknown):
+        cell.set("/a", b"")
+
+
+def test_damaged_replies(server: Server, cell: locks.Cell, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(session.Session, "_pause", lambda self, seconds: None)
+    random, config = Random(1), cell.cache("/a")
+
+    def damaged(frame: bytes) -> bytes:
+        body = bytearray(frame[4:])
+        body[random.randrange(len(body))] = random.choice([0, 1, 127, 128, 255])
+        return jute.buffer(bytes(body[: random.choice([None, random.randrange(len(body))])]))
+
+    def alter(frame: bytes) -> bytes:
+        notices = [jute.event(2, b"/a/a"), jute.reply(Xid.CACHE, 1, body=jute.strings([b"/a/a"]))]
+        return random.choice(
+            [*[frame] * 3, damaged(frame), damaged(random.choice(notices)) + frame]
+        )
+
+    server.alter = alter
+    uses = [cell.get, cell.children, cell.create, cell.contenders, config.get, config.children]
+    for use in [*uses, lambda path: cell.lock(path, timeout=0).release()] * 100:
+        with suppress(errors.RingleaderError):
+            use("/a")
+    assert cell.state == "safe"
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        *({"path": path} for path in ("", "a", "/a/", "/a/..", "/\ud800", b"/a", "/" + "a" * 4096)),
+        *({"timeout": timeout} for timeout in (-1, math.nan, "1")),
+        *({"data": "text"}, {"data": bytes(2**20 + 1)}, {"delay": 61}, {"like": "etcd"}),
+    ],
+)
+def test_bad_arguments_of_lock(server: Server, cell: locks.Cell, wrong: dict[str, Any]) -> None:
+    with pytest.raises((errors.SettingError, errors.SettingTypeError, errors.LimitError)):
+        cell.lock(**{"path": "/a", **wrong})
+    cell.exists("/")
+    assert Op.CREATE2 not in server.seen
+
+
+def test_hosts() -> None:
+    assert wire.addresses("a, b:1,[::1]:2") == [("a", 2181), ("b", 1), ("::1", 2)]
+    for wrong in ("", [], "a,", "a:0", "a:65536", "a:1/chroot", "::1"):
+        with pytest.raises(errors.SettingError):
+            wire.addresses(wrong)
