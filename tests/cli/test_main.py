@@ -32,6 +32,11 @@ def test_every_command_has_help(run: Run, args: list[str]) -> None:
     assert "Usage: " in result.stdout
 
 
+@pytest.mark.parametrize("group", [[], ["ring"], ["cell"], ["compare"], ["wal"], ["cluster"]])
+def test_no_summary_is_cut_off(run: Run, group: list[str]) -> None:
+    assert "..." not in run(*group, "--help").stdout.partition("Commands:")[2]
+
+
 @pytest.mark.parametrize("package", ["click", "rich"])
 def test_the_command_without_its_extra(start: Start, package: str) -> None:
     code = f"import sys; sys.modules[{package!r}] = None; from ringleader.cli import main; main()"

@@ -13,11 +13,13 @@
     ringleader status --dir DIR                     show a cluster's nodes, shards and leaders
     ringleader bench --at HOST:PORT                 measure a cluster, or any Redis server
     ringleader wal dump|verify DIR                  show or check a node's log
+    ringleader lock PATH -- COMMAND                 run a command while holding a lock
+    ringleader cell ls|get|set|holders|...          show or change the lock service's tree
     ringleader demo                                 show placement, and the loss of a datacenter
 
 Exit codes: 0 success; 1 `simulate` or `wal verify` found an error, or a node has a problem; 2
 refused, with the reason on stderr and nothing changed; 130 interrupted; 141 the reader of the
-output closed it.
+output closed it.  `lock` and `cell` have more: see their help.
 
 Only this package imports click and rich, so `import ringleader` needs only NumPy.
 """

@@ -30,9 +30,11 @@ MODULES = {
     "availability": "rings.availability",
     "balance": "rings.look",
     "bench": "cluster.bench",
+    "cell": "locks.cell",
     "cluster": "cluster.cluster",
     "compare": "rings.compare",
     "demo": "cluster.demo",
+    "lock": "locks.lock",
     "plan": "rings.plan",
     "plot": "rings.look",
     "ring": "rings.ring",
@@ -55,6 +57,9 @@ class App(click.Group):
             return None
         module = importlib.import_module(f"ringleader.cli.{MODULES[cmd_name]}")
         command: click.Command = getattr(module, cmd_name)
+        for each in (command, *getattr(command, "commands", {}).values()):
+            # click wraps a summary that it is given, but cuts off one that it makes itself.
+            each.short_help = " ".join((each.help or "").partition("\n\n")[0].split())
         return command
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -90,4 +95,4 @@ def _discard_stdout() -> None:
 @click.group(cls=App, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__, prog_name="ringleader")
 def app() -> None:
-    """Place keys on nodes, and run a replicated key-value store."""
+    """Place keys on nodes, and run a replicated key-value store and lock service."""

@@ -1,0 +1,1 @@
+"""The commands of the lock service: `lock` and `cell`."""

@@ -1,0 +1,188 @@
+"""`ringleader cell`: looks at the tree of the lock service, and changes it."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from queue import Queue
+from typing import Any
+
+import click
+
+from ringleader.cli.locks.options import Connect, finds_cell
+from ringleader.errors import CellError, OutcomeUnknown, SequencerError, ZnodeNotFound
+from ringleader.limits import CELL_DATA_BYTES_MAX
+from ringleader.locks import Change, claims
+
+EXIT_NO, EXIT_UNKNOWN = 1, 3
+
+_json = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+_version = click.option("--version", type=int, help="Refuse unless the znode has this version.")
+
+
+class _Group(click.Group):
+    def invoke(self, ctx: click.Context) -> Any:
+        try:
+            return super().invoke(ctx)
+        except OutcomeUnknown as error:  # not a refusal, which promises that nothing has changed
+            click.echo(f"Error: {error}", err=True)
+            ctx.exit(EXIT_UNKNOWN)
+
+
+@click.group(cls=_Group)
+def cell() -> None:
+    """Show or change the znodes and locks of the lock service.
+
+    Exit codes: 0 success; 1 `check` says no; 2 refused; 3 a write got no reply, and may have taken
+    effect.
+    """
+
+
+@cell.command()
+@click.argument("path", default="/")
+@_json
+@finds_cell
+def ls(connect: Connect, path: str, as_json: bool) -> None:
+    """List the children of a znode."""
+    with connect() as client:
+        names = client.children(path)
+    for line in [json.dumps(names)] if as_json else names:
+        click.echo(line)
+
+
+@cell.command()
+@click.argument("path")
+@_json
+@finds_cell
+def get(connect: Connect, path: str, as_json: bool) -> None:
+    """Print the data of a znode; with --json also its metadata."""
+    with connect() as client:
+        data, stat = client.read(path)
+    if as_json:
+        click.echo(json.dumps({"data": _text(data), **stat._asdict(), "owner": hex(stat.owner)}))
+    else:
+        click.echo(data, nl=sys.stdout.isatty() and not data.endswith(b"\n"))
+
+
+@cell.command("set")
+@click.argument("path")
+@click.argument("data")
+@_version
+@finds_cell
+def set_(connect: Connect, path: str, data: str, version: int | None) -> None:
+    """Write a znode, or create it.  DATA "-" is standard input."""
+    raw = sys.stdin.buffer.read(CELL_DATA_BYTES_MAX + 1) if data == "-" else os.fsencode(data)
+    with connect() as client:
+        client.set(path, raw, version=version)
+
+
+@cell.command()
+@click.argument("path")
+@click.option("-r", "--recursive", is_flag=True, help="Also all below it, one after the other.")
+@_version
+@finds_cell
+def rm(connect: Connect, path: str, recursive: bool, version: int | None) -> None:
+    """Delete a znode."""
+    if recursive and (path == "/" or version is not None):
+        raise click.UsageError("--recursive takes neither / nor --version.")
+    with connect() as client:
+        paths = [path]
+        for each in paths if recursive else ():
+            with suppress(ZnodeNotFound):
+                paths += [f"{each}/{name}" for name in client.children(each)]
+        for each in reversed(paths[1:]):
+            with suppress(ZnodeNotFound):
+                client.delete(each)
+        client.delete(path, version=version)
+
+
+@cell.command()
+@click.argument("path")
+@click.option("--count", type=click.IntRange(1), help="End after so many changes.")
+@_json
+@finds_cell
+def watch(connect: Connect, path: str, count: int | None, as_json: bool) -> None:
+    """Print a line for each change at or below a path.
+
+    "unknown" says that changes may have been missed.
+    """
+    changes: Queue[Change] = Queue(1000)
+    with connect() as client, client.watch(path, changes.put):
+        click.echo(f"Watching {path}", err=True)
+        for _ in range(count or sys.maxsize):
+            change = changes.get()
+            if client.state == "lost":
+                raise CellError("the session has expired")
+            click.echo(json.dumps(change._asdict()) if as_json else " ".join(change))
+
+
+@cell.command()
+@click.argument("path")
+@_json
+@finds_cell
+def holders(connect: Connect, path: str, as_json: bool) -> None:
+    """Show who holds a lock, and who waits for it."""
+    with connect() as client:
+        queue = client.contenders(path)
+    rows = [(each.state, each.sequencer, hex(each.session), _text(each.data)) for each in queue]
+    _show(("state", "sequencer", "session", "data"), rows, as_json)
+
+
+@cell.command()
+@_json
+@finds_cell
+def sessions(connect: Connect, as_json: bool) -> None:
+    """Show the sessions of all other clients."""
+    with connect() as client:
+        try:
+            lines = client.children(claims.SESSIONS.decode())
+        except ZnodeNotFound:
+            raise CellError("this server is a ZooKeeper, which does not list sessions") from None
+    rows = [
+        (id, " ".join(node), int(timeout_ms), int(ephemerals))
+        for id, *node, timeout_ms, ephemerals in map(str.split, lines)
+        if id != hex(client.session)
+    ]
+    _show(("session", "node", "timeout_ms", "ephemerals"), rows, as_json)
+
+
+@cell.command()
+@click.argument("sequencer")
+@click.argument("path", required=False)
+@click.option("--exclusive", is_flag=True, help="Refuse a shared holder.")
+@_json
+@finds_cell
+def check(
+    connect: Connect, sequencer: str, path: str | None, exclusive: bool, as_json: bool
+) -> None:
+    """Exit with 0 if a sequencer holds its lock, else with 1.
+
+    With PATH, it must be a sequencer of that lock.
+    """
+    holds, words = True, f"{sequencer} holds its lock"
+    with connect() as client:
+        try:
+            client.check(sequencer, path, exclusive=exclusive)
+        except SequencerError as error:
+            holds, words = False, str(error)
+    click.echo(json.dumps({"holds": holds, "reason": words}) if as_json else words)
+    if not holds:
+        sys.exit(EXIT_NO)
+
+
+def _text(data: bytes) -> str:
+    return data.decode(errors="backslashreplace")
+
+
+def _show(headers: Sequence[str], rows: Sequence[Sequence[object]], as_json: bool) -> None:
+    if as_json:
+        click.echo(json.dumps([dict(zip(headers, row, strict=True)) for row in rows]))
+        return
+    # Other clients chose the data: it must not steer the terminal.
+    lines = [[str(x) if str(x).isprintable() else repr(x) for x in row] for row in (headers, *rows)]
+    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+    for line in lines:
+        click.echo("  ".join(map(str.ljust, line, widths)).rstrip())

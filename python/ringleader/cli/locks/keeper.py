@@ -1,0 +1,176 @@
+"""The process between `ringleader lock` and its command.
+
+It is told again and again until when the lock is safe, and ends the command when that time has
+come.  So the command also ends in time if `ringleader lock` is killed or stopped.  The command
+stays in our process group, and so keeps its terminal.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import signal
+import subprocess
+import sys
+import time
+import traceback
+from collections.abc import Callable, Sequence, Set
+from contextlib import suppress
+from multiprocessing.connection import Connection, Pipe
+from pathlib import Path
+
+from ringleader.locks import Held
+from ringleader.locks.session import SAFE
+from ringleader.locks.wire import now
+
+EXIT_LOST, EXIT_CANNOT_RUN, EXIT_NOT_FOUND, EXIT_SIGNAL = 76, 126, 127, 128
+PASSED_ON = ("SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM", "SIGUSR1", "SIGUSR2")
+_STEP_S = 0.02
+_PR_SET_CHILD_SUBREAPER = 36
+
+
+def on_signals(names: Sequence[str], handler: Callable[[int], object]) -> None:
+    for number in map(signal.Signals.__getitem__, names):
+        if signal.getsignal(number) != signal.SIG_IGN:  # what nohup ignores stays ignored
+            signal.signal(number, lambda number, _: handler(number))
+
+
+class Keeper:
+    """Forks, so make it before the session has a thread."""
+
+    def __init__(self, command: Sequence[str]) -> None:
+        self._strangers = _descendants()  # of a shell that this process has replaced
+        self._pipe, other = Pipe()
+        self._pid = os.fork()
+        _adopt_orphans()
+        if self._pid == 0:
+            code = EXIT_CANNOT_RUN
+            try:
+                self._pipe.close()
+                with suppress(EOFError):  # the lock was not acquired
+                    code = _keep(other, command)
+            except Exception:
+                traceback.print_exc()
+            finally:
+                os._exit(code)
+        other.close()
+
+    def run(self, held: Held, timeout_s: float) -> int:
+        """Run the command.  Returns the exit code when it and its children are gone."""
+        signals: list[int] = []
+        on_signals(PASSED_ON, lambda number: None if _was_typed(number) else signals.append(number))
+        with suppress(ConnectionError):
+            # Half of the time between doubt and expiry is the command's, to end by itself.
+            self._pipe.send((held.sequencer, timeout_s * (1 - SAFE) / 2, now() + held.remaining))
+            while not self._pipe.poll(_STEP_S):
+                now_s, left_s = now(), held.remaining  # in this order, a pause does no harm
+                if held.lost.is_set():
+                    self._pipe.send((0.0, 0))
+                elif left_s:
+                    self._pipe.send((now_s + left_s, signals.pop(0) if signals else 0))
+        status = os.waitpid(self._pid, 0)[1]
+        if os.WIFSIGNALED(status):
+            _end_all(0.0, self._strangers)
+        return _exit_code(status)
+
+
+def _keep(pipe: Connection, command: Sequence[str]) -> int:
+    on_signals((*PASSED_ON, "SIGTSTP", "SIGTTIN"), lambda number: None)
+    sequencer, notice_s, safe_until = pipe.recv()
+    environment = {**os.environ, "RINGLEADER_SEQUENCER": sequencer}
+    if now() < safe_until:
+        try:
+            ignored = signal.SIGPIPE, signal.SIGXFSZ  # by Python
+            child = os.posix_spawnp(command[0], list(command), environment, setsigdef=ignored)
+        except OSError as error:
+            _say(f"{command[0]}: {error.strerror}")
+            return EXIT_NOT_FOUND if isinstance(error, FileNotFoundError) else EXIT_CANNOT_RUN
+    try:
+        with suppress(EOFError):
+            while now() < safe_until:
+                if (status := _reap().get(child)) is not None:
+                    return _exit_code(status)
+                wait_s = _STEP_S
+                while pipe.poll(wait_s):
+                    (safe_until, number), wait_s = pipe.recv(), 0
+                    if number:
+                        _signal({child}, number)
+    finally:
+        _end_all(min(now(), safe_until) + notice_s)
+    _say("the lock is lost or in doubt, so the command was ended")
+    return EXIT_LOST
+
+
+def _end_all(kill_s: float, spared: Set[int] = frozenset()) -> None:
+    """Ask all descendants to end, kill them at `kill_s`, and wait until they are gone."""
+    _signal(left := _descendants(spared), signal.SIGTERM)
+    while left:
+        if now() >= kill_s:
+            _signal(left, signal.SIGKILL)
+        time.sleep(_STEP_S)
+        _reap()
+        left = _descendants(spared)
+
+
+def _descendants(spared: Set[int] = frozenset()) -> set[int]:
+    """Not a process group: `timeout`, for one, leaves its group."""
+    children: dict[int, list[int]] = {}
+    for pid, parent in _parents().items():
+        if pid not in spared:
+            children.setdefault(parent, []).append(pid)
+    found = [os.getpid()]
+    for pid in found:
+        found += children.pop(pid, ())
+    return set(found[1:])
+
+
+def _parents() -> dict[int, int]:
+    if sys.platform != "linux":
+        with subprocess.Popen(["ps", "-A", "-opid=", "-oppid="], stdout=subprocess.PIPE) as ps:
+            rows = map(bytes.split, ps.communicate()[0].splitlines())
+        return {int(pid): int(parent) for pid, parent in rows if int(pid) != ps.pid}
+    found = {}
+    for pid in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError, IndexError):  # it has just ended
+            fields = Path("/proc", pid, "stat").read_bytes().rpartition(b")")[2].split()
+            found[int(pid)] = int(fields[1])
+    return found
+
+
+def _adopt_orphans() -> None:
+    """A descendant whose parent ends stays a descendant.  Only Linux can do that."""
+    if sys.platform == "linux":
+        ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, *map(ctypes.c_ulong, (1, 0, 0, 0)))
+
+
+def _reap() -> dict[int, int]:
+    """The status of each child that has ended."""
+    ended = []
+    with suppress(ChildProcessError):
+        while (child := os.waitpid(-1, os.WNOHANG))[0]:
+            ended.append(child)
+    return dict(ended)
+
+
+def _signal(pids: set[int], number: int) -> None:
+    for pid in pids:
+        with suppress(ProcessLookupError, PermissionError):
+            os.kill(pid, number)
+
+
+def _was_typed(number: int) -> bool:
+    """Whether the terminal has probably sent this signal to the command already."""
+    with suppress(OSError), open(os.ctermid(), "rb", buffering=0) as terminal:
+        is_in_front = os.tcgetpgrp(terminal.fileno()) == os.getpgrp()
+        return is_in_front and number in (signal.SIGINT, signal.SIGQUIT)
+    return False
+
+
+def _exit_code(status: int) -> int:
+    code = os.waitstatus_to_exitcode(status)
+    return code if code >= 0 else EXIT_SIGNAL - code
+
+
+def _say(words: str) -> None:
+    with suppress(OSError):
+        print(f"Error: {words}", file=sys.stderr, flush=True)

@@ -1,0 +1,71 @@
+"""`ringleader lock`: runs a command while it holds a lock."""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+from typing import Any
+
+import click
+
+from ringleader.cli.locks.keeper import EXIT_SIGNAL, PASSED_ON, Keeper, on_signals
+from ringleader.cli.locks.options import Connect, duration, finds_cell
+from ringleader.errors import LockTimeout
+from ringleader.locks.lock import NAMES
+
+EXIT_TAKEN = 75
+
+
+@click.command()
+@click.argument("path")
+@click.argument("command", nargs=-1, required=True, metavar="-- COMMAND...")
+@click.option("--shared", is_flag=True, help="Hold it together with other shared holders.")
+@click.option(
+    "--wait", type=duration, metavar="TIME", help="Give up after this time; 0: try only once."
+)
+@click.option(
+    "--delay",
+    type=duration,
+    metavar="TIME",
+    help="If a holder's session expires, the lock stays taken for this time; at most 60s.",
+)
+@click.option("--data", help="What `cell holders` shows.  [default: HOSTNAME:PID]")
+@click.option(
+    "--like",
+    type=click.Choice(list(NAMES)),
+    default="kazoo",
+    show_default=True,
+    help="The library whose locks must respect this one.",
+)
+@finds_cell
+def lock(
+    connect: Connect,
+    path: str,
+    command: tuple[str, ...],
+    wait: float | None,
+    data: str | None,
+    **options: Any,
+) -> None:
+    """Run a command while holding the lock at PATH.
+
+    The command gets RINGLEADER_SEQUENCER in its environment, and the signals of this process.  If
+    the lock is in doubt, the command and its children get SIGTERM, and SIGKILL a sixth of --timeout
+    later, before another can hold the lock.  So do children that outlive the command.
+
+    Exit codes: the command's, or 128 and its signal; 2 refused; 75 not acquired within --wait; 76
+    the lock was lost or in doubt; 126 the command cannot be run; 127 it was not found.
+    """
+    if not hasattr(os, "fork"):
+        raise click.UsageError("This command needs Linux or another Unix.")
+    if not command[0]:
+        raise click.UsageError("The command is empty.")
+    label = os.fsencode(f"{socket.gethostname()}:{os.getpid()}" if data is None else data)
+    keeper = Keeper(command)
+    on_signals(PASSED_ON, lambda number: sys.exit(EXIT_SIGNAL + number))  # withdraws the claim
+    try:
+        with connect() as cell, cell.lock(path, data=label, timeout=wait, **options) as held:
+            sys.exit(keeper.run(held, cell.timeout))
+    except LockTimeout as error:
+        click.echo(error, err=True)
+        sys.exit(EXIT_TAKEN)

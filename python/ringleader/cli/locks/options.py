@@ -1,0 +1,112 @@
+"""How the commands find their cell."""
+
+from __future__ import annotations
+
+import functools
+import os
+import re
+import ssl
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import click
+
+from ringleader import locks
+from ringleader.cli.extras import needed
+from ringleader.errors import ClusterFileError, SettingError
+
+Connect = Callable[[], locks.Cell]
+_UNITS = {"ms": 0.001, "s": 1, "": 1, "m": 60, "h": 3600}
+
+
+def duration(given: str) -> float:
+    """The type of an option that is a time."""
+    parts = re.fullmatch(r"([0-9]*\.?[0-9]+)(ms|s|m|h|)", str(given))
+    if not parts:
+        raise click.BadParameter(f"{given!r} is not a time such as 30s, 500ms or 2m.")
+    return float(parts[1]) * _UNITS[parts[2]]
+
+
+def finds_cell(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the options that name a cell.  The command gets a `Connect` as its first argument."""
+
+    @click.option(
+        "--dir", "directory", metavar="DIR", help="Data directory of a `ringleader up` cluster."
+    )
+    @click.option("--config", "file", metavar="FILE", help="Cluster file of any other cluster.")
+    @click.option("--hosts", metavar="HOST:PORT,...", help="Servers of a cell, or of a ZooKeeper.")
+    @click.option(
+        "--password-env", metavar="NAME", help="Environment variable that contains the password."
+    )
+    @click.option(
+        "--tls-ca",
+        "ca",
+        metavar="FILE",
+        help="Use TLS, and trust this certificate authority; '': the system's authorities.",
+    )
+    @click.option(
+        "--timeout",
+        type=duration,
+        metavar="TIME",
+        default="10s",
+        show_default=True,
+        help="The session's timeout, and how long to try to connect.",
+    )
+    @functools.wraps(command)
+    def found(
+        directory: str | None,
+        file: str | None,
+        hosts: str | None,
+        password_env: str | None,
+        ca: str | None,
+        timeout: float,
+        **others: Any,
+    ) -> None:
+        if [directory, file, hosts].count(None) != 2:
+            raise click.UsageError("Give one of --dir, --config and --hosts.")
+        if password_env is not None and password_env not in os.environ:
+            raise click.UsageError(f"--password-env {password_env}: this variable is not set.")
+        password = None if password_env is None else os.environ[password_env]
+        if hosts is None:
+            hosts, password, ca = _of_cluster(directory, file, password, ca)
+        tls = None if ca is None else _tls(ca)
+        command(lambda: locks.connect(hosts, timeout=timeout, password=password, tls=tls), **others)
+
+    return found
+
+
+def _of_cluster(
+    directory: str | None, file: str | None, password: str | None, ca: str | None
+) -> tuple[str, str | None, str | None]:
+    """The hosts of a cluster's cell, and its password and authority unless they are given."""
+    with needed("node", "reading a cluster file"):
+        from ringleader.node.cluster import local
+        from ringleader.node.cluster.parse import load_config
+
+    path = Path(directory, local.FILE_NAME) if directory is not None else Path(file or "")
+    config = load_config(path, secrets=False) if directory is None else local.found(path.parent)
+    if config.cell is None:
+        raise ClusterFileError(f"{path}: this cluster has no lock service: add a [locks] table")
+    if password is None and (config.password_file or config.password_env):
+        password = load_config(path).password
+    if ca is None and config.tls.clients:
+        ca = config.tls.ca
+    hosts = ",".join(
+        f"[{node.host}]:{node.locks_port}" if ":" in node.host else f"{node.host}:{node.locks_port}"
+        for node in config.nodes
+        if node.name in config.cell.replicas
+    )
+    return hosts, password, ca
+
+
+def _tls(ca: str) -> ssl.SSLContext:
+    if not ca:
+        return ssl.create_default_context()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False  # as in `bench`: a cluster's own authority names nodes
+    try:
+        context.load_verify_locations(ca)
+    except OSError as error:
+        raise SettingError(f"{ca}: cannot read certificates: {error.strerror}") from error
+    return context
