@@ -29,7 +29,7 @@ SUITES = (
     *("tables", "placers", "formats"),
     *("threads", "churn", "hashing", "curve"),
     *("quorum", "log", "raft", "paxos", "groups", "decree", "sim", "wal"),
-    *("frames", "cluster", "wan"),
+    *("frames", "cluster", "locks", "wan"),
 )
 
 

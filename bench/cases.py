@@ -11,7 +11,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache
-from typing import Any
+from typing import Any, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -30,7 +30,10 @@ SAMPLE_KEYS = 20 if SMALL else 200
 LEVELS = kernels.SIMD_LEVELS[: kernels.SIMD_LEVELS.index(kernels.simd_supported()) + 1]
 
 
-def scaled(full: int, small: int) -> int:
+_T = TypeVar("_T")
+
+
+def scaled(full: _T, small: _T) -> _T:
     """`full`, or `small` when the suites only prove that they run."""
     return small if SMALL else full
 

@@ -78,7 +78,7 @@ WAYS = {
 
 #: Suite -> how the titles begin of the cases that the page needs.
 NEEDED = {suite: begins for suites in SHOWN.values() for suite, begins in suites.items()}
-NEEDED |= dict.fromkeys(("curve", "cluster", "wan"), ("",))
+NEEDED |= dict.fromkeys(("curve", "cluster", "locks", "wan"), ("",))
 
 
 def table(head: Row, rows: Iterable[Row]) -> str:
@@ -185,7 +185,11 @@ def as_markdown(runs: Sequence[dict[str, Any]], plot: str | None) -> str:
             parts += [f"## {title}", table(head, rows)]
         if plot and title == "Lookups":
             parts.append(f"![Time for a key against points on the ring, both logarithmic]({plot})")
-    for suite, title in (("cluster", "Whole clusters"), ("wan", "Datacenters apart")):
+    for suite, title in (
+        ("cluster", "Whole clusters"),
+        ("locks", "The lock service"),
+        ("wan", "Datacenters apart"),
+    ):
         rows = [row for case in services(run, "load", suite) for row in load_rows(case)]
         rows += [row for case in services(run, "times", suite) for row in times_rows(case)]
         if rows:

@@ -44,6 +44,7 @@ TITLES = {
 #: Suites of services that run in processes of their own.
 SERVICES = {
     "cluster": "Whole clusters",
+    "locks": "The lock service",
     "wan": "Datacenters apart",
 }
 

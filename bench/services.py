@@ -241,18 +241,29 @@ def pause_after(
     place: Place | None = None,
     gap_seconds: float = 0.06,
 ) -> float:
-    """Seconds from `strike` to the next acknowledged write at `endpoints`, of one key that is
-    written all along, many times in `gap_seconds`: the end of the first pause of so long, since
-    what the leader acknowledged before may still be on its way to the one who asked.
+    """`pause_of` the writes of one key at `endpoints`."""
+    command = [
+        *(str(load_program()), protocol, ",".join(endpoints), str(len(endpoints))),
+        *("0", "probe", str(VALUE_BYTES), "1"),
+    ]
+    return pause_of(command, strike, place, gap_seconds)
+
+
+def pause_of(
+    command: Sequence[str],
+    strike: Callable[[], object],
+    place: Place | None = None,
+    gap_seconds: float = 0.06,
+) -> float:
+    """Seconds from `strike` until the writes of a probe go on.
+
+    The probe prints the time of each acknowledgement.  The result is the end of the first gap of
+    `gap_seconds`, because the old leader's last answers may arrive after the strike.
 
     Raises:
         RuntimeError: no write was acknowledged before it, or none for a long time after, or they
             never paused.
     """
-    command = [
-        *(str(load_program()), protocol, ",".join(endpoints), str(len(endpoints))),
-        *("0", "probe", str(VALUE_BYTES), "1"),
-    ]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     with (place or HERE).popen(command, **pipes) as probe:
         assert probe.stdout is not None
@@ -265,8 +276,8 @@ def pause_after(
             while line := probe.stdout.readline():
                 times.append(float(line))
 
-        until = time.monotonic() + WARM_SECONDS
-        while time.monotonic() < until:
+        until = time.monotonic() + START_SECONDS_MAX
+        while time.monotonic() < (times[0] + WARM_SECONDS if times else until):
             read()
             time.sleep(0.02)
         if not times:
@@ -502,23 +513,31 @@ class Etcd(Members):
         if work.operation == "local":
             everywhere = [self.endpoint(member) for member in range(self.member_count)]
             return run_load("grpc", everywhere, work, count)
-        leader = self._leads()
+        leader = self.leads()
         return run_load("grpc", [self.endpoint(leader)], work, count, place=self.place(leader))
 
-    def _leads(self) -> int:
+    def leads(self) -> int:
         leader = self.leader()
         assert leader is not None, "etcd leads nowhere"
         return leader
 
     def fail_over(self) -> float | None:
-        leader = self._leads()
+        leader = self.leads()
         others = [self.endpoint(m) for m in range(self.member_count) if m != leader]
         pause = pause_after("grpc", others, lambda: self.kill(leader))
-        self.launch(leader)
-        wait_until(
-            lambda: self.status(leader).get("leader"), "etcd's member is back", START_SECONDS_MAX
-        )
+        self.revive(leader)
         return pause
+
+    def revive(self, member: int) -> None:
+        self.launch(member)
+        wait_until(lambda: self.status(member).get("leader"), "etcd is back", START_SECONDS_MAX)
+
+
+def mode_of(port: int) -> str:
+    """The role of a server of ZooKeeper's protocol; "" if it does not serve."""
+    with socket.create_connection(("127.0.0.1", port), 2) as sock, sock.makefile() as answer:
+        sock.sendall(b"srvr")
+        return answer.read().partition("Mode: ")[2].partition("\n")[0]
 
 
 class ZooKeeper(Members):
@@ -552,11 +571,11 @@ class ZooKeeper(Members):
             )
             self.launch(member)
         wait_until(lambda: self.leader() is not None, "ZooKeeper serves", START_SECONDS_MAX)
-        at = [self._at(self._leads())]
+        at = [self.endpoint(self.leads())]
         run_load("zookeeper", at, Work("put", 1, 64), KEYS, operation="fill")
         if not SMALL:
             run_load("zookeeper", at, Work("put", 32, 4), self.warm_count)
-            everywhere = [self._at(member) for member in range(3)]
+            everywhere = [self.endpoint(member) for member in range(3)]
             for operation in ("get", "local"):
                 run_load("zookeeper", everywhere, Work(operation, 32, 4), self.warm_count)  # type: ignore[arg-type]
 
@@ -567,42 +586,36 @@ class ZooKeeper(Members):
             *("org.apache.zookeeper.server.quorum.QuorumPeerMain", "zoo.cfg"),
         ]
 
-    def _at(self, member: int) -> str:
+    def endpoint(self, member: int) -> str:
         return f"127.0.0.1:{self.ports[member]}"
-
-    def _mode(self, member: int) -> str:
-        with socket.create_connection(("127.0.0.1", self.ports[member]), 2) as sock:
-            sock.sendall(b"srvr")
-            said = b""
-            while data := sock.recv(4096):
-                said += data
-        _, found, rest = said.decode().partition("Mode: ")
-        return rest.split("\n", 1)[0] if found else ""
 
     def leader(self) -> int | None:
         for member, process in self._processes.items():
             with suppress(OSError):
-                if process.poll() is None and self._mode(member) == "leader":
+                if process.poll() is None and mode_of(self.ports[member]) == "leader":
                     return member
         return None
 
-    def _leads(self) -> int:
+    def leads(self) -> int:
         leader = self.leader()
         assert leader is not None, "ZooKeeper leads nowhere"
         return leader
 
     def load(self, work: Work, count: int) -> Sample | None:
         if work.operation == "local":
-            return run_load("zookeeper", [self._at(m) for m in range(3)], work, count)
-        return run_load("zookeeper", [self._at(self._leads())], work, count)
+            return run_load("zookeeper", [self.endpoint(m) for m in range(3)], work, count)
+        return run_load("zookeeper", [self.endpoint(self.leads())], work, count)
 
     def fail_over(self) -> float | None:
-        leader = self._leads()
-        others = [self._at(m) for m in range(self.member_count) if m != leader]
+        leader = self.leads()
+        others = [self.endpoint(m) for m in range(self.member_count) if m != leader]
         pause = pause_after("zookeeper", others, lambda: self.kill(leader))
-        self.launch(leader)
-        wait_until(lambda: self._mode(leader), "ZooKeeper's member is back", START_SECONDS_MAX)
+        self.revive(leader)
         return pause
+
+    def revive(self, member: int) -> None:
+        self.launch(member)
+        wait_until(lambda: mode_of(self.ports[member]), "ZooKeeper is back", START_SECONDS_MAX)
 
 
 class RedisAlone(Members):

@@ -36,7 +36,7 @@ def no_load() -> str | None:
 
 
 #: Suites that need more than Python.
-LACKING = {"cluster": no_load, "wan": lambda: no_load() or wan.missing()}
+LACKING = {"cluster": no_load, "locks": no_load, "wan": lambda: no_load() or wan.missing()}
 
 pytestmark = pytest.mark.skipif(kernels.PURE, reason="the suites measure the compiled kernels")
 

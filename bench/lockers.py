@@ -1,0 +1,113 @@
+"""Python clients that take and release locks: the load of bench_locks.py.
+
+    python lockers.py LIBRARY HOSTS THREADS COUNT
+
+Each thread has a session and a lock of its own.  The process says "ready", waits for a line, and
+prints the times at which each thread began and finished each of COUNT locks.  With a COUNT of 0,
+it prints the time of each lock at once, until its input ends.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import random
+import sys
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+#: Takes a lock and releases it.
+Once = Callable[[], None]
+
+
+def ours(hosts: str, path: str, is_probe: bool) -> Once:
+    from ringleader import locks
+
+    cell = locks.connect(hosts)
+
+    def once() -> None:
+        with cell.lock(path):
+            pass
+
+    return once
+
+
+def kazoo(hosts: str, path: str, is_probe: bool) -> Once:
+    from kazoo.client import KazooClient
+
+    at_once = {"max_tries": -1, "delay": 0.01, "backoff": 1}
+    client = KazooClient(hosts, connection_retry=at_once, command_retry=at_once)
+    client.start()
+    lock = client.Lock(path)
+
+    def once() -> None:
+        with lock:
+            pass
+
+    return once
+
+
+def etcd(hosts: str, path: str, is_probe: bool) -> Once:
+    """Its server's own Lock and Unlock.  The messages are so small that they are written here."""
+    import grpc
+
+    own = [("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0)]
+    channel = grpc.insecure_channel(hosts.partition(",")[0], own)
+    number = random.getrandbits(48) | 2**48
+    lease = b"\x10" + bytes(number >> at & 127 | (128 if at < 42 else 0) for at in range(0, 49, 7))
+    channel.unary_unary("/etcdserverpb.Lease/LeaseGrant")(b"\x08\x1e" + lease)  # for 30 s
+    # A request to a dead leader would wait for seconds.
+    lock, unlock = (
+        partial(channel.unary_unary(f"/v3lockpb.Lock/{name}"), timeout=0.1 if is_probe else None)
+        for name in ("Lock", "Unlock")
+    )
+    request = b"\x0a" + bytes([len(path)]) + path.encode() + lease
+
+    def once() -> None:
+        reply = lock(request)
+        unlock(b"\x0a" + reply[reply[1] + 3 :])  # the key follows the header
+
+    return once
+
+
+def repeat(once: Once, count: int) -> list[float]:
+    times = [time.monotonic()]
+    for _ in range(count):
+        once()
+        times.append(time.monotonic())
+    return times
+
+
+def probe(once: Once) -> None:
+    while True:
+        with suppress(Exception):  # each library has its own errors for a lost leader
+            once()
+            print(time.monotonic(), flush=True)
+        time.sleep(0.002)
+
+
+def main(library: str, hosts: str, threads: int, count: int) -> None:
+    logging.disable()
+    connect: Any = {"ours": ours, "kazoo": kazoo, "etcd": etcd}[library]
+    clients = [connect(hosts, f"/lock-{os.getpid()}-{n}", not count) for n in range(threads)]
+    for once in clients:
+        once()
+    if count:
+        print("ready", flush=True)
+        sys.stdin.readline()
+        with ThreadPoolExecutor(threads) as pool:
+            print(json.dumps(list(pool.map(repeat, clients, [count] * threads))), flush=True)
+    else:
+        threading.Thread(target=probe, args=clients, daemon=True).start()
+        sys.stdin.read()
+    os._exit(0)  # the sessions expire by themselves
+
+
+if __name__ == "__main__":
+    main(sys.argv[1], sys.argv[2], int(sys.argv[3]), int(sys.argv[4]))
