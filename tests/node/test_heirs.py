@@ -23,7 +23,7 @@ def heir_of(progress: dict[str, Any], commit: int = 10, **peers: str) -> str | N
     shard = Shard(0, driver, Store(), clock, on_dirty=ignore, on_refused=ignore, on_unknown=ignore)
     node: Any = SimpleNamespace(
         name="a",
-        layout=SimpleNamespace(shards=[SimpleNamespace(replicas=("a", "b", "c", "d"))]),
+        specs={0: SimpleNamespace(replicas=("a", "b", "c", "d"))},
         peers=SimpleNamespace(
             connected=lambda name: peers.get(name) != "gone",
             silent=lambda name: peers.get(name) == "silent",

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from ringleader.node.cluster.config import Limits
+from ringleader.node.cluster.config import Limits, Locks
 from ringleader.node.cluster.parse import load_config, parse_config
 from ringleader.node.monitor.metrics import Metrics
 
@@ -43,7 +43,7 @@ def test_every_key_is_told(page: str) -> None:
     given = {
         "name": "a", "shards": 1, "replicas": 1, "zzz": 1, "nodes": [{"name": "a", "host": "h"}],
     }  # fmt: skip
-    known = {each.name for each in fields(Limits)}
+    known = {each.name for each in (*fields(Limits), *fields(Locks))}
     for wrong in (
         given,
         *({**given, table: {"zzz": 1}} for table in ("timing", "tls", "log")),
@@ -60,6 +60,7 @@ def test_every_key_is_told(page: str) -> None:
 
 
 def test_defaults_of_limits_are_right(page: str) -> None:
+    page = page.partition("## Locks")[0]
     rows = dict(re.findall(r"^\| `(\w+)` \| ([^|]+) \|", page, re.MULTILINE))
     default = Limits()
     for name in ("clients_max", "client_pending_max", "patience_ms"):
@@ -78,6 +79,7 @@ def test_metrics_of_the_table_exist(page: str) -> None:
         "shards": [{"id": 0, "role": "leader", "term": 1, "commit": 1, "applied": 1, "lag": {}}],
         "peers": {"b": {"connected": True, "rtt_ms": 1.0, "level": 1, "messages_dropped": 0}},
         "clients": {"connected": 0, "failed": 0, "failed_authentications": 0, "refused": {"x": 1}},
+        "locks": {"leader": "b"},
         "wal": {"batches": 1, "bytes": 1, "syncs": 1, "segments": 1},
     }
     told = Metrics(lambda: status).page().decode()  # type: ignore[arg-type,return-value]

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import ringleader
-from ringleader.node.cluster.config import ClusterConfig, Limits, NodeConfig, Tls
+from ringleader.node.cluster.config import ClusterConfig, Limits, Locks, NodeConfig, Tls
 from ringleader.node.cluster.parse import parse_config
 from ringleader.node.cluster.tables import Table
 
@@ -24,7 +24,8 @@ PLAIN: dict[str, Any] = {
     "name": "orders",
     "shards": 4,
     "replicas": 3,
-    "nodes": [{"name": f"eu-{n}", "dc": "eu", "host": "h", "port": 7000 + n} for n in range(4)],
+    "nodes": [{"name": f"eu-{n}", "dc": "eu", "host": f"h{n}"} for n in range(4)],
+    "locks": {},
 }
 PEM = {"cert": "pem", "key": "pem", "ca": "pem", "clients": True, "peers": True}
 #: Each key with a value that is not its default, and what else it needs.
@@ -57,15 +58,20 @@ VALUES: dict[str, Any] = {
     "nodes.port": 7999,
     "nodes.peer_port": 7998,
     "nodes.http_port": 7997,
+    "nodes.locks_port": 7996,
     "nodes.weight": 2.0,
     "nodes.bind": "0.0.0.0",
     **{f"limits.{each.name}": each.default + 2**18 for each in fields(Limits)},  # type: ignore[operator]
     "limits.command_args_max": 2**19,
     "limits.command_bytes_max": 2**26 - 1,
     "limits.value_bytes_max": 2**20,
+    **{f"locks.{each.name}": 5000 for each in fields(Locks)},
+    "locks.replicas": 1,
+    "locks.words": "all",
+    "locks.super_file": "secret",
 }
 #: Tables that are read elsewhere than at the top: their keys count, not they.
-TABLES = {"nodes", "timing", "tls", "limits", "log", "round_trips", "wan"}
+TABLES = {"nodes", "timing", "tls", "limits", "locks", "log", "round_trips", "wan"}
 
 
 @pytest.fixture(autouse=True)
