@@ -128,7 +128,8 @@ class Node:
             logger.warning("permissions of the data directory", advice=words)
         self.refetch = Refetch(directory, anew=refetch)
         if refetch:
-            self._begin_anew()
+            self._begin_anew(has_cell=charter.is_founded)
+        charter.incarnation = self.refetch.incarnation
         if (kept := self.refetch.put_log_aside()) is not None:
             self.logger.warning("moved the old log aside", kept=str(kept))
         #: Decides which formats may be written and sent: `level.in_force`.
@@ -261,14 +262,14 @@ class Node:
         is_new = level.is_new_cluster(self.level, self.peers.abouts())
         return self.config.protected_mode and is_new
 
-    def _begin_anew(self) -> None:
-        """Fetch all shards from their other replicas."""
+    def _begin_anew(self, *, has_cell: bool) -> None:
+        """Fetch all groups from their other replicas.  For a later cell, `Charter` decides."""
         if (lonely := self._lonely()) is not None:
             raise SettingError(
                 f"{self.name} cannot fetch {lonely}: it has no other replicas; restore the "
                 "directory from a backup"
             )
-        self.refetch.begin(self.specs)
+        self.refetch.begin(number for number in self.specs if has_cell or number != CELL_GROUP)
         self.logger.warning("fetching all shards from the other replicas")
 
     def _lonely(self) -> str | None:
@@ -626,6 +627,8 @@ class Node:
             self._claim()
             self._begin_at_newest_level()
             self._learn_age()
+            with contextlib.suppress(OSError, RingleaderError):  # `_found_cell` tries again
+                self.locks.charter.hear(self.peers.abouts())
 
     def _learn_age(self) -> None:
         """Remember that the cluster is older than this directory: one day, nobody else may know."""

@@ -4,6 +4,9 @@ Each node shows in its HELLO the set that its cluster file names.  The cell is *
 when all nodes of the cluster show the same set, or a peer has founded it with this set.  The node
 records that before it takes part, and from then on refuses to start with any other set.  A second
 cell would need that node to agree, so there is none.
+
+After --refetch, a node without this record may still have voted in the cell, with the directory
+that it lost.  So it has to fetch the cell, unless it has since seen every peer without one.
 """
 
 from __future__ import annotations
@@ -18,7 +21,8 @@ from ringleader.node.cluster.about import About
 from ringleader.node.cluster.tables import listed
 
 _FIELD = "cell"
-_MISSED = "cell_missed"
+#: The incarnation (`Refetch`) before which this node certainly never voted in a cell; -1: none.
+_FRESH = "cell_fresh"
 
 
 class Charter:
@@ -32,14 +36,16 @@ class Charter:
     """
 
     def __init__(self, directory: Path, replicas: Iterable[str]) -> None:
+        #: `Refetch.incarnation`.  The node sets it.
+        self.incarnation = 0
         self.directory = directory
         self.replicas = sorted(replicas)
         digest = hashlib.sha256(" ".join(self.replicas).encode()).digest()
         self.id = digest[:16] if self.replicas else b""
         fields = identity.read(directory)
         recorded = fields.get(_FIELD)
-        #: It may have voted in the cell with a directory that is lost, and has to fetch it.
-        self.was_missed = _MISSED in fields
+        self._fresh: int = fields.get(_FRESH, 0)
+        self._seen_without: set[str] = set()
         self.is_founded = recorded is not None
         if recorded not in (None, self.replicas):
             now = f"puts it on {listed(self.replicas)}" if self.replicas else "has no [locks]"
@@ -48,16 +54,36 @@ class Charter:
                 f"{now}: restore the cluster file"
             )
 
+    @property
+    def may_have_voted(self) -> bool:
+        """Before the cell is founded here: whether a lost directory may have been part of it."""
+        return self._fresh != self.incarnation
+
     def hear(self, peers: Mapping[str, About | None]) -> None:
-        """Record that peers have a cell which this node's file does not name."""
-        others = (each for each in peers.values() if each and each.cell != self.id)
-        if not self.was_missed and any(each.has_cell for each in others):
-            identity.note(self.directory, {_MISSED: True})
-            self.was_missed = True
+        """Record what the peers prove about this node's past.  Raises as `found`."""
+        if self.is_founded:
+            return
+        self._seen_without |= {name for name, each in peers.items() if each and not each.has_cell}
+        fresh = self._fresh
+        if self._seen_without.issuperset(peers):
+            fresh = self.incarnation
+        elif any(each and each.has_cell and each.cell != self.id for each in peers.values()):
+            fresh = -1  # this node once agreed to that cell
+        if fresh != self._fresh:
+            identity.note(self.directory, {_FRESH: fresh})
+            self._fresh = fresh
 
     def doubts(self, in_force: int, peers: Mapping[str, About | None]) -> list[str]:
         """The reasons why the cell cannot be founded yet; [] if it can."""
-        if any(each and each.cell == self.id and each.has_cell for each in peers.values()):
+        founders = {
+            n for n, each in peers.items() if each and each.has_cell and each.cell == self.id
+        }
+        if self.may_have_voted:
+            # The cell may be brand new.  If a majority chose to fetch it, nobody could serve them.
+            founders -= self._seen_without
+            if founders and len(self.replicas) == 1 and self.replicas[0] not in peers:
+                return ["its only replica lost its data: restore the directory from a backup"]
+        if founders:
             return []
         found = []
         for name, about in peers.items():
@@ -77,5 +103,5 @@ class Charter:
         Raises:
             IdentityError, OSError: that failed; nothing has changed.
         """
-        identity.note(self.directory, {_FIELD: self.replicas, _MISSED: None})
+        identity.note(self.directory, {_FIELD: self.replicas, _FRESH: None})
         self.is_founded = True

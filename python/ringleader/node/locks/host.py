@@ -70,7 +70,7 @@ class Host:
         self.charter.hear(self.peers.abouts())
         if not self.charter.replicas or self.waiting:
             return False
-        if self.charter.was_missed and self.is_replica:
+        if self.charter.may_have_voted and self.is_replica:
             refetch.add(CELL_GROUP)
         self.charter.found()
         self.peers.announce()
@@ -131,7 +131,7 @@ class Host:
             return None
         port = self.config.node(self.peers.name).locks_port
         if self.shard is None or self.cell is None:
-            return LocksStatus(port=port, waiting=self.waiting or "this node has no replica yet")
+            return LocksStatus(port=port, waiting=self.waiting or "its replica has not begun")
         shard, machine, floor = self.shard, self.cell.machine, self.cell.floor
         return LocksStatus(
             port=port,
