@@ -11,6 +11,8 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from dataclasses import replace
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +24,7 @@ from hypothesis import strategies as st
 from ringleader.cli.cluster.histogram import Histogram, upper_us
 from ringleader.cli.cluster.load import Load, Plan, key_of, owners_of, prepared
 from ringleader.cli.cluster.resp import RespError
-from ringleader.cli.cluster.status import state_of
+from ringleader.cli.cluster.status import locks_lines, state_of
 from ringleader.cli.tables import console
 from ringleader.errors import LocalClusterError
 from ringleader.node.cluster import local
@@ -38,10 +40,10 @@ FAKE = str(Path(__file__).parent / "fake_nodes")
 
 @pytest.fixture
 def base_port() -> int:
-    """Of 3 * 100 ports below those that the system gives out, free now."""
-    for base in range(20_000 + os.getpid() % 40 * 100, 32_000, 300):
+    """Of 4 * 100 ports below those that the system gives out, free now."""
+    for base in range(20_000 + os.getpid() % 25 * 400, 32_000, 400):
         try:
-            for port in (base, base + 1, base + 2, base + 100, base + 200):
+            for port in (base + block + at for block in (0, 100, 200, 300) for at in range(3)):
                 with socket.socket() as probe:
                     probe.bind(("127.0.0.1", port))
         except OSError:
@@ -195,6 +197,40 @@ def test_up_runs_shows_and_stops(
         os.kill(seen["nodes"][0]["pid"], 0)
 
 
+def greeting(process: subprocess.Popen[bytes]) -> list[str]:
+    """What `up` prints at its start."""
+    lines = map(bytes.decode, process.stdout or ())
+    return list(takewhile(lambda line: "ringleader status" not in line, lines))
+
+
+def test_up_prints_a_line_that_takes_a_lock(start: Callable[..., Any], base_port: int) -> None:
+    """With real nodes, and a window that is narrower than the line."""
+    env = {**os.environ, "PYTHONPATH": str(Path(local.__file__).parents[3]), "COLUMNS": "60"}
+    process = start("-m", "ringleader", "up", "--dir", "c", "--base-port", str(base_port), env=env)
+    (line,) = (each for each in greeting(process) if "KazooClient" in each)
+    assert f"127.0.0.1:{base_port + 300}" in line
+    out, error = start("-i").communicate(line.encode(), timeout=60)
+    assert out.strip() == b"True", error
+    process.terminate()
+    assert process.wait(60) == 0
+
+
+def test_the_directory_of_an_earlier_up_gets_no_lock_service(
+    start: Callable[..., Any], base_port: int, tmp_path: Path, run: Run
+) -> None:
+    lines = local.written(local.Options(base_port=base_port)).splitlines(keepends=True)
+    earlier = "".join(line for line in lines if "locks" not in line)
+    (tmp_path / "cluster.toml").write_text(earlier)
+    env = {**os.environ, "PYTHONPATH": f"{FAKE}:{Path(local.__file__).parents[3]}"}
+    process = start("-m", "ringleader", "up", "--dir", ".", env=env)
+    assert "kazoo" not in "".join(greeting(process))
+    result = run("status", "--dir", ".", "--check", "--json", "--timeout", "60")
+    assert (result.exit_code, json.loads(result.stdout)["locks"]) == (0, None)
+    assert (tmp_path / "cluster.toml").read_text() == earlier
+    process.terminate()
+    assert process.wait(60) == 0
+
+
 def test_a_node_that_fails_at_the_start_ends_up(
     start: Callable[..., Any], base_port: int, fakes: None
 ) -> None:
@@ -319,7 +355,9 @@ def test_a_low_limit_of_files_lowers_that_of_clients(
     assert serve._with_files(config) is config
     monkeypatch.setattr(serve, "_allow_open_files", lambda wanted: 1000)
     others = serve.OTHER_FILES + 4 * len(config.nodes)
-    assert serve._with_files(config).limits.clients_max == 1000 - others
+    shared = serve._with_files(config)
+    assert shared.limits.clients_max + shared.locks.clients_max == 1000 - others
+    assert serve._with_files(replace(config, locks=None)).limits.clients_max == 1000 - others
     assert "serves at most 732 clients, not the 10000" in capsys.readouterr().err
     monkeypatch.setattr(serve, "_allow_open_files", lambda wanted: 50)
     assert serve._with_files(config).limits.clients_max == 1
@@ -351,7 +389,7 @@ def test_status_of_nothing(run: Run, refused: Refused, tmp_path: Path, base_port
     result = run("status", "--config", "c/cluster.toml", "--json")
     assert result.exit_code == 0
     seen = json.loads(result.stdout)
-    assert set(seen) == {"nodes", "shards"}
+    assert set(seen) == {"nodes", "shards", "locks"}
     assert [node["alive"] for node in seen["nodes"]] == [False] * 3
     assert [shard["leader"] for shard in seen["shards"]] == [None] * 6
 
@@ -379,7 +417,7 @@ def test_answers_are_put_together(tmp_path: Path) -> None:
 
 
 def test_a_node_whose_disk_hangs_is_not_well(tmp_path: Path) -> None:
-    config = local.prepared(tmp_path, local.Options(shards=1))
+    config = replace(local.prepared(tmp_path, local.Options(shards=1)), locks=None)
     well: dict[str, Any] = {
         "ready": True,
         "shards": [{"id": 0, "role": "leader", "leader": "us-1"}],
@@ -391,6 +429,31 @@ def test_a_node_whose_disk_hangs_is_not_well(tmp_path: Path) -> None:
     assert not is_serving(seen)
     assert [state_of(node) for node in seen["nodes"]].count("disk hangs") == 1
     assert "the disk has not answered for 7 s: log" in [node["trouble"] for node in seen["nodes"]]
+
+
+def test_the_status_of_the_lock_service(tmp_path: Path) -> None:
+    config = local.prepared(tmp_path, local.Options(shards=1))
+
+    def says(leader: str | None, term: int = 2, **more: str) -> Any:
+        locks = {"leader": leader, "term": term, "zxid": 9, "znodes": 1200, "sessions": 3, **more}
+        return {"ready": True, "shards": [{"id": 0, "role": "leader"}], "locks": locks}
+
+    answers = {"eu-1": says("eu-1", 1), "us-1": says("us-1"), "ap-1": says("us-1")}
+    seen = merged(config, answers)
+    assert is_serving(seen)
+    assert locks_lines(seen["locks"]) == (
+        "lock service at 127.0.0.1:7300,127.0.0.1:7301,127.0.0.1:7302: "
+        "leader us-1, znodes 1,200, sessions 3"
+    )
+    for answer, words in (
+        (says(None), "it knows no leader"),
+        (says(None, waiting="ap-1 is not connected"), "ap-1 is not connected"),
+        (says("us-1", failed="no space"), "no space"),
+        ("refused", "no answer"),
+    ):
+        seen = merged(config, answers | {"eu-1": answer})
+        assert not is_serving(seen)
+        assert locks_lines(seen["locks"]).endswith(f"eu-1: {words}")
 
 
 def test_reads_are_timed_in_each_datacenter(

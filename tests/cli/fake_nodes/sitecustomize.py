@@ -48,6 +48,14 @@ def run(config: Any, name: str, directory: Any, **options: Any) -> int:
                 }
                 for shard in config.layout.of(name)
             ],
+            "locks": config.cell
+            and {
+                "leader": config.cell.replicas[0],
+                "term": 1,
+                "zxid": 0,
+                "znodes": 4,
+                "sessions": 0,
+            },
             "peers": {n.name: {"rtt_ms": 1.5} for n in config.nodes if n.name != name},
             "clients": {"connected": 0},
             "wal": {},

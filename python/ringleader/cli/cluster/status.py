@@ -25,7 +25,7 @@ EXIT_UNWELL = 1
 @click.option(
     "--check",
     is_flag=True,
-    help="Exit with 1 unless all nodes are ready and all shards have leaders.",
+    help="Exit with 1 unless all nodes, shards and the lock service are ready.",
 )
 @click.option(
     "--timeout",
@@ -76,10 +76,21 @@ def show(out: Console, seen: dict[str, Any]) -> None:
     out.print()
     out.print(shards_table(seen))
     out.print()
+    if seen["locks"]:
+        out.print(locks_lines(seen["locks"]))
     out.print(level_line(seen))
     for node in seen["nodes"]:
         if node["trouble"]:
             out.print(f"{node['name']}: {node['trouble']}")
+
+
+def locks_lines(locks: dict[str, Any]) -> str:
+    """The lock service, and a line for each replica that does not serve."""
+    state = "no leader"
+    if locks["leader"]:
+        state = "leader {leader}, znodes {znodes:,}, sessions {sessions:,}".format_map(locks)
+    troubles = (f"    {name}: {why}" for name, why in locks["troubles"].items())
+    return "\n".join([f"lock service at {locks['hosts']}: {state}", *troubles])
 
 
 def level_line(seen: dict[str, Any]) -> str:

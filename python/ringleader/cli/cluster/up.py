@@ -166,8 +166,23 @@ async def _run(out: Console, cluster: LocalCluster) -> int:
             break
         await asyncio.sleep(0.1)
     out.print(f"Ready after {time.monotonic() - begun:.1f} s.")
+    if seen["locks"]:
+        # Not indented, and not in the live view, which would cut it: it has to survive pasting.
+        out.print("\nTo take a lock, paste this into Python (pip install kazoo):")
+        out.print(kazoo_line(config, seen["locks"]["hosts"]), end="\n\n", soft_wrap=True)
     await _watch(out, cluster, seen)
     return 0
+
+
+def kazoo_line(config: ClusterConfig, hosts: str) -> str:
+    """One line of Python that takes a lock."""
+    imports, args = "from kazoo.client import KazooClient", repr(hosts)
+    if config.password:
+        imports += "; from getpass import getpass"
+        args += ", auth_data=[('digest', 'default:' + getpass())]"
+    if config.tls.clients:
+        args += f", use_ssl=True, ca={config.tls.ca or config.tls.cert!r}"
+    return f"{imports}; zk = KazooClient({args}); zk.start(); zk.Lock('/job').acquire()"
 
 
 async def _watch(out: Console, cluster: LocalCluster, seen: dict[str, Any]) -> None:

@@ -4,11 +4,16 @@
                 "ready", "failed", "waiting", "started", "version", "level", "knows", "shards",
                 "leads", "peers", "clients", "wal", "disk_warning", "trouble"}],
      "shards": [{"id", "slots", "replicas", "leader", "term", "commit", "applied", "lag", "keys",
-                 "bytes"}]}
+                 "bytes"}],
+     "locks": {"replicas", "hosts", "leader", "term", "zxid", "znodes", "bytes", "sessions",
+               "troubles"}}
 
 A shard's numbers come from its leader.  If no leader answers, `leader` is None, and the numbers are
 those of its most advanced replica.  `lag` is the number of entries that each other replica lacks.
 If a node does not answer, its `version`, `level` and `knows` are None.
+
+`locks` is None without a `[locks]` table.  `hosts` is what ZooKeeper clients connect to, and
+`troubles` has the reason for each replica that does not serve.
 """
 
 from __future__ import annotations
@@ -23,7 +28,7 @@ import msgspec
 from ringleader.limits import STATUS_BYTES_MAX
 from ringleader.node.cluster.config import ClusterConfig, NodeConfig
 from ringleader.node.cluster.level import FIRST
-from ringleader.node.monitor.health import NodeStatus
+from ringleader.node.monitor.health import LocksStatus, NodeStatus
 
 #: Seconds to wait for a node's answer.
 ANSWER_SECONDS = 2.0
@@ -164,11 +169,46 @@ def merged(
                 "bytes": best.get("bytes"),
             }
         )
-    return {"nodes": nodes, "shards": shards}
+    return {"nodes": nodes, "shards": shards, "locks": _locks(config, answers)}
+
+
+def _locks(config: ClusterConfig, answers: Mapping[str, NodeStatus | str]) -> dict[str, Any] | None:
+    if config.cell is None:
+        return None
+    said: dict[str, LocksStatus] = {}
+    troubles = {}
+    for name in config.cell.replicas:
+        answer = answers.get(name, "")
+        if isinstance(answer, str):
+            troubles[name] = "no answer"
+        elif not (own := answer.get("locks")):
+            troubles[name] = "it runs with a cluster file that gives it no replica"
+        elif why := own.get("failed") or own.get("waiting"):
+            troubles[name] = why
+        else:
+            said[name] = own
+            if not own.get("leader"):
+                troubles[name] = "it knows no leader"
+    leaders = [name for name in said if said[name].get("leader") == name]
+    best = max(leaders or said, key=lambda n: (said[n]["term"], said[n]["zxid"]), default="")
+    numbers = said.get(best, {})
+    return {
+        "replicas": list(config.cell.replicas),
+        "hosts": ",".join(
+            (f"[{node.host}]" if ":" in node.host else node.host) + f":{node.locks_port}"
+            for node in config.nodes
+            if node.name in config.cell.replicas
+        ),
+        "leader": best if leaders else None,
+        **{key: numbers.get(key) for key in ("term", "zxid", "znodes", "bytes", "sessions")},
+        "troubles": troubles,
+    }
 
 
 def is_serving(status: Mapping[str, Any]) -> bool:
-    """Whether every node is ready, every disk responds, and every shard has a leader."""
+    """Whether every node is ready, every disk responds, and every group has a leader."""
+    if (locks := status.get("locks")) and (locks["troubles"] or locks["leader"] is None):
+        return False
     return all(
         node["ready"] and not node["waiting"] and not node["disk_warning"]
         for node in status["nodes"]
