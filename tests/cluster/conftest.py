@@ -3,6 +3,7 @@
 RINGLEADER_KILLS=100               cycles of kill -9 under load (5)
 RINGLEADER_NEMESIS_SECONDS=600     kills, stops, cuts and heals (15)
 RINGLEADER_CONNECTIONS=10000       connections at once (1000)
+RINGLEADER_OUTAGE_SECONDS=600      all nodes of the lock service are down (0)
 RINGLEADER_CLUSTER_SEED=7          which nodes, which moments (1)
 
 RINGLEADER_KILLS=100 make test ARGS="tests/cluster/test_crashes.py"
@@ -27,6 +28,7 @@ class Asked:
     kills: int
     nemesis_seconds: float
     connections: int
+    outage_seconds: float
     seed: int
 
 
@@ -36,6 +38,7 @@ def asked() -> Asked:
         int(os.environ.get("RINGLEADER_KILLS", "5")),
         float(os.environ.get("RINGLEADER_NEMESIS_SECONDS", "15")),
         int(os.environ.get("RINGLEADER_CONNECTIONS", "1000")),
+        float(os.environ.get("RINGLEADER_OUTAGE_SECONDS", "0")),
         int(os.environ.get("RINGLEADER_CLUSTER_SEED", "1")),
     )
 

@@ -67,6 +67,7 @@ class Node:
     port: int
     peer_port: int
     http_port: int
+    locks_port: int
     directory: Path
     log: Path
     process: subprocess.Popen[bytes] | None = None
@@ -198,7 +199,7 @@ class Cluster:
         _living.append(self)
         self.directory.mkdir(parents=True, exist_ok=True)
         count = sum(self.dcs.values())
-        ports = iter(free_ports(3 * count))
+        ports = iter(free_ports(4 * count))
         for dc, size in self.dcs.items():
             for number in range(size):
                 name = f"{dc}-{number + 1}"
@@ -206,6 +207,7 @@ class Cluster:
                     name,
                     dc,
                     self.network.host(dc, number) if self.network else "127.0.0.1",
+                    next(ports),
                     next(ports),
                     next(ports),
                     next(ports),
@@ -230,9 +232,10 @@ class Cluster:
             **changes,
         }
         lines = [f"{key} = {_toml(value)}" for key, value in top.items()]
+        newer = ["locks_port"] if "locks" in top else []  # earlier releases refuse the key
         for node in self.nodes.values():
             lines += ["", "[[nodes]]"]
-            for key in ("name", "dc", "host", "port", "peer_port", "http_port"):
+            for key in ("name", "dc", "host", "port", "peer_port", "http_port", *newer):
                 lines.append(f"{key} = {_toml(getattr(node, key))}")
         self.config.write_text("\n".join(lines) + "\n")
 
