@@ -33,7 +33,7 @@ BUILT   := $(VENV)/.built
 BENCH   := .venv-bench
 BENCH_READY := $(BENCH)/.ready
 
-.PHONY: help build demo test quick bench compared docs lint clean
+.PHONY: help build demo test quick kazoo bench compared docs lint clean
 
 help:
 	@sed -n '1,12s/^# \{0,1\}//p' Makefile
@@ -48,6 +48,10 @@ test: $(BUILT)
 
 quick: $(BUILT)
 	RINGLEADER_QUICK=1 $(VENV)/bin/python -m pytest -q -n auto --dist worksteal -m "not slow" $(ARGS)
+
+kazoo: $(BUILT)
+	$(VENV)/bin/python -m pip install --quiet --group kazoo
+	$(VENV)/bin/python tests/kazoo_suite.py $(ARGS)
 
 bench: $(BENCH_READY)
 	$(BENCH)/bin/python -m bench $(ARGS)
