@@ -384,9 +384,12 @@ CELL_REQUEST_BYTES_MAX: Final = CELL_DATA_BYTES_MAX + 2**10
 CELL_PATH_BYTES_MAX: Final = 4096
 CELL_ACL_BYTES_MAX: Final = 2**14
 CELL_MULTI_MAX: Final = 10_000
+#: In one multi: sequencers, and the bytes of its different ACLs.  Both take long to check.
+CELL_SEQUENCERS_MAX: Final = 8
+CELL_MULTI_ACL_BYTES_MAX: Final = 2**16
 #: The names in one directory: what a Java client reads in one reply.
 CELL_LISTING_BYTES_MAX: Final = 1_000_000
-#: The reply to a multiRead.
+#: The reply to multiRead and getEphemerals.
 CELL_REPLY_BYTES_MAX: Final = 2**21
 #: A setWatches request, and so the watched paths of a connection.
 CELL_WATCH_BYTES_MAX: Final = 2**24

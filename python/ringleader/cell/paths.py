@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 
 def split(path: bytes) -> tuple[bytes, bytes]:
@@ -21,3 +21,15 @@ def upwards(path: bytes) -> Iterator[bytes]:
         yield path
         path = path.rpartition(b"/")[0]
     yield b"/"
+
+
+def covering(path: bytes, subtrees: Collection[bytes]) -> list[bytes]:
+    """Those of the subtrees that hold the path."""
+    # Going up copies and hashes a long path at each step.  A comparison is far cheaper.
+    if len(subtrees) > path.count(b"/") * (2 + len(path) // 256):
+        return [each for each in upwards(path) if each in subtrees]
+    return [
+        each
+        for each in filter(path.startswith, subtrees)
+        if each in (path, b"/") or path.startswith(b"/", len(each))
+    ]

@@ -43,9 +43,9 @@ class Reads:
         self.watches = table
         self._handlers: dict[int, Callable[[int, Reader, Watcher], bytes]] = {
             Op.EXISTS: self._exists,
-            Op.GET_DATA: self._data,
-            Op.GET_CHILDREN: self._children,
-            Op.GET_CHILDREN2: self._children,
+            Op.GET_DATA: self._get,
+            Op.GET_CHILDREN: self._get,
+            Op.GET_CHILDREN2: self._get,
             Op.GET_ACL: self._acl,
             Op.SYNC: lambda op, reader, client: jute.buffer(reader.string()),
             Op.MULTI_READ: self._multi,
@@ -97,7 +97,8 @@ class Reads:
     def _watch(self, client: Watcher, path: bytes, kind: int) -> None:
         if path.startswith(_BELOW_OWN):
             raise Refused(Code.BAD_ARGUMENTS)  # it would never fire
-        self.watches.add(client, requests.checked(path), kind)
+        self.watches.check_room(client, {requests.checked(path)})
+        self.watches.add(client, [path], kind)
 
     # --- reads ----------------------------------------------------------------------------------
 
@@ -107,18 +108,15 @@ class Reads:
             self._watch(client, path, watches.DATA)
         return self.machine.tree.stat(path, self._find(path))
 
-    def _data(self, op: int, reader: Reader, client: Watcher) -> bytes:
-        path, watch = reader.string(), reader.flag()
-        node = self._readable(path, client)
-        if watch:
-            self._watch(client, path, watches.DATA)
-        return jute.buffer(node.data) + self.machine.tree.stat(path, node)
+    def _get(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        return self._read(op, reader.string(), reader.flag(), client)
 
-    def _children(self, op: int, reader: Reader, client: Watcher) -> bytes:
-        path, watch, tree = reader.string(), reader.flag(), self.machine.tree
-        node = self._readable(path, client)
+    def _read(self, op: int, path: bytes, watch: bool, client: Watcher) -> bytes:
+        node, tree = self._readable(path, client), self.machine.tree
         if watch:
-            self._watch(client, path, watches.CHILDREN)
+            self._watch(client, path, watches.DATA if op == Op.GET_DATA else watches.CHILDREN)
+        if op == Op.GET_DATA:
+            return jute.buffer(node.data) + tree.stat(path, node)
         names = self._sessions() if path == claims.SESSIONS else tree.children.get(path, ())
         return jute.strings(names) + (tree.stat(path, node) if op == Op.GET_CHILDREN2 else b"")
 
@@ -135,12 +133,18 @@ class Reads:
         return rights.shown(node.acl, client.who) + self.machine.tree.stat(path, node)
 
     def _multi(self, op: int, reader: Reader, client: Watcher) -> bytes:
-        body = bytearray()
+        asked = []
         for part in requests.parts(reader):
             if part not in (Op.GET_DATA, Op.GET_CHILDREN):
                 raise FormatError(f"operation {part} cannot be part of a multiRead")
+            asked.append((part, reader.string(), reader.flag()))
+        requests.check_sequencers(path for _, path, _ in asked)
+        nodes = (self.machine.tree.nodes.get(each[1].removeprefix(claims.DELAY)) for each in asked)
+        requests.check_acls({node.acl for node in nodes if node})
+        body = bytearray()
+        for part, path, watch in asked:
             try:
-                body += jute.PART.pack(part, False, Code.OK) + self.answer(part, reader, client)
+                body += jute.PART.pack(part, False, Code.OK) + self._read(part, path, watch, client)
             except Refused as refusal:
                 body += jute.failed_part(refusal.code)
             if len(body) > CELL_REPLY_BYTES_MAX:
@@ -149,12 +153,15 @@ class Reads:
 
     def _ephemerals(self, op: int, reader: Reader, client: Watcher) -> bytes:
         prefix, own = reader.string(), self.machine.tree.ephemerals.get(client.session, ())
-        return jute.strings([path for path in own if path.startswith(prefix)])
+        found = [path for path in own if path.startswith(prefix)]
+        if sum(map(len, found)) > CELL_REPLY_BYTES_MAX:
+            raise Refused(Code.BAD_ARGUMENTS, "reply of getEphemerals")
+        return jute.strings(found)
 
     def _descendants(self, op: int, reader: Reader, client: Watcher) -> bytes:
         path = reader.string()
         self._readable(path, client)
-        return INT.pack(sum(each != path for each in self.machine.tree.subtree(path)))
+        return INT.pack(self.machine.tree.descendants(path))
 
     def _who(self, op: int, reader: Reader, client: Watcher) -> bytes:
         body = INT.pack(len(client.who))
@@ -188,15 +195,21 @@ class Reads:
         for _ in _LISTS[: 3 if op == Op.SET_WATCHES else None]:
             if (count := reader.int32()) > self.watches.watches_max:
                 raise Refused(Code.BAD_ARGUMENTS, "locks.watches_max")
-            lists.append([requests.checked(reader.string()) for _ in range(count)])
-        self.watches.check_room(client, {path for each in lists for path in each})
+            lists.append([reader.string() for _ in range(count)])
+        # Like ZooKeeper, we do not look into these paths.  A watch on an invalid one never fires.
+        wanted = set[bytes]().union(*lists)
+        if max(map(len, wanted), default=0) > CELL_PATH_BYTES_MAX:
+            raise Refused(Code.BAD_ARGUMENTS, "length of a path")
+        self.watches.check_room(client, wanted)
+        nodes = self.machine.tree.nodes
         for place, listed in enumerate(lists):
+            kind, unchanged = _LISTS[place], []
             for path in listed:
-                node, kind = self.machine.tree.nodes.get(path), _LISTS[place]
-                if missed := _missed(node, kind, seen, existed=place != 1):
+                if missed := _missed(nodes.get(path), kind, seen, existed=place != 1):
                     client.tell(jute.event(missed, path))
                 else:
-                    self.watches.add(client, path, kind)
+                    unchanged.append(path)
+            self.watches.add(client, unchanged, kind)
         return b""
 
 

@@ -5,20 +5,22 @@ Bytes that are no request raise `FormatError`.  A request that cannot succeed is
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from ringleader.cell import commands as c
-from ringleader.cell import rights
+from ringleader.cell import quotas, rights
 from ringleader.cell.commands import Identities, Refused
 from ringleader.errors import FormatError
 from ringleader.limits import (
     CELL_DATA_BYTES_MAX,
+    CELL_MULTI_ACL_BYTES_MAX,
     CELL_MULTI_MAX,
     CELL_PATH_BYTES_MAX,
     CELL_REQUEST_BYTES_MAX,
+    CELL_SEQUENCERS_MAX,
 )
-from ringleader.locks import jute
+from ringleader.locks import claims, jute
 from ringleader.locks.jute import Code, Op, Reader
 
 _CREATES = frozenset((Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL))
@@ -65,47 +67,75 @@ def operation(op: int, reader: Reader, who: Identities) -> c.Operation:
     if op in (Op.CACHE, Op.UNCACHE):
         return c.Cache(checked(reader.string()), op == Op.CACHE)
     if op == Op.SET_ACL:
-        path, acl, version = reader.string(), rights.read(reader, who), reader.int32()
-        return c.SetAcl(checked(path), _valid(acl), version)
-    return _part(op, reader, who)
+        path, acl, version = reader.string(), rights.take(reader), reader.int32()
+        return c.SetAcl(checked(path), _valid(acl, who), version)
+    return _finished(_part(op, reader), who)
 
 
 def _multi(reader: Reader, who: Identities) -> c.Multi:
-    found: list[c.Part] = []
-    acl_bytes = 0
+    found = []
     for op in parts(reader):
+        found.append(part := _part(op, reader))
+        if op == Op.CREATE2 and type(part) is c.Create:
+            part.wants_stat = False  # as in ZooKeeper 3.8
+    creates = [part for part in found if type(part) is c.Create]
+    check_acls({part.acl for part in creates})
+    if sum(bool(quotas.subject(part.path, quotas.LIMITS)) for part in creates) > 1:
+        raise Refused(Code.BAD_ARGUMENTS, "quotas of a multi")  # each counts its whole subtree
+    check_sequencers(part.path for part in found if type(part) is c.Check)
+    acl_bytes = 0
+    for place, part in enumerate(found):
         try:
-            part = _part(op, reader, who)
+            _finished(part, who)
         except Refused as refusal:
-            part = c.Fail(refusal.code)
-        found.append(part)
+            found[place:] = [c.Fail(refusal.code)] * (len(found) - place)
+            break
         # The scheme "auth" makes an ACL longer than it was sent.
-        acl_bytes += len(part.acl) if isinstance(part, c.Create) else 0
+        acl_bytes += len(part.acl) if type(part) is c.Create else 0
         if acl_bytes > CELL_REQUEST_BYTES_MAX:
             raise Refused(Code.BAD_ARGUMENTS, "ACLs of a multi")
     return c.Multi(found)
 
 
-def _part(op: int, reader: Reader, who: Identities) -> c.Part:
-    """Reads all fields before it refuses, so that a multi can go on with its next part."""
+def check_acls(acls: set[bytes]) -> None:
+    if sum(map(len, acls)) > CELL_MULTI_ACL_BYTES_MAX:
+        raise Refused(Code.BAD_ARGUMENTS, "ACLs of a multi")
+
+
+def check_sequencers(paths: Iterable[bytes]) -> None:
+    if sum(path.startswith(claims.HELD) for path in paths) > CELL_SEQUENCERS_MAX:
+        raise Refused(Code.BAD_ARGUMENTS, "sequencers of a multi")
+
+
+def _part(op: int, reader: Reader) -> c.Part:
+    """The fields as they were sent."""
     path = reader.string()
     if op == Op.SET_DATA:
-        data, version = _data(reader), reader.int32()
-        return c.SetData(checked(path), data, version)
+        return c.SetData(path, _data(reader), reader.int32())
     if op in (Op.DELETE, Op.CHECK):
-        version = reader.int32()
-        return (c.Delete if op == Op.DELETE else c.Check)(checked(path), version)
+        return (c.Delete if op == Op.DELETE else c.Check)(path, reader.int32())
     if op not in _CREATES:
         raise FormatError(f"operation {op} cannot be part of a multi")
-    data, acl, mode = _data(reader), rights.read(reader, who), reader.int32()
+    data, acl, mode = _data(reader), rights.take(reader), reader.int32()
     ttl_ms = reader.int64() if op == Op.CREATE_TTL else 0
     if mode not in _MODES:
-        raise Refused(Code.BAD_ARGUMENTS)
+        return c.Fail(Code.BAD_ARGUMENTS)
     kind, is_sequential = _MODES[mode]
     if not (0 < ttl_ms <= _TTL_MS_MAX if kind == c.TTL else ttl_ms <= 0):
-        raise Refused(Code.BAD_ARGUMENTS)
-    checked(path + b"0000000000" if is_sequential else path)
-    return c.Create(path, data, _valid(acl), kind, is_sequential, max(0, ttl_ms), op != Op.CREATE)
+        return c.Fail(Code.BAD_ARGUMENTS)
+    return c.Create(path, data, acl, kind, is_sequential, max(0, ttl_ms), op != Op.CREATE)
+
+
+def _finished(part: c.Part, who: Identities) -> c.Part:
+    """The same part, with its path checked, and its ACL as it is kept."""
+    if isinstance(part, c.Fail):
+        raise Refused(part.code)
+    if type(part) is c.Create:
+        checked(part.path + b"0000000000" if part.is_sequential else part.path)
+        part.acl = _valid(part.acl, who)
+    else:
+        checked(part.path)
+    return part
 
 
 def _data(reader: Reader) -> bytes | None:
@@ -115,7 +145,8 @@ def _data(reader: Reader) -> bytes | None:
     return data
 
 
-def _valid(acl: bytes | None) -> bytes:
+def _valid(given: bytes, who: Identities) -> bytes:
+    acl = given and rights.kept(given, who)
     if acl is None:
         raise Refused(Code.INVALID_ACL)
     return acl

@@ -13,6 +13,7 @@ from functools import lru_cache
 from typing import Final, TypeAlias
 
 from ringleader.cell.commands import Identities, Refused
+from ringleader.errors import FormatError
 from ringleader.limits import CELL_ACL_BYTES_MAX
 from ringleader.locks import jute
 from ringleader.locks.jute import Code, Reader
@@ -29,6 +30,7 @@ SUPER: Final = b"super:"
 
 #: Permissions, scheme, id.
 Entry: TypeAlias = tuple[int, bytes, bytes]
+_ENTRIES_MAX = CELL_ACL_BYTES_MAX // 16  # no valid entry is shorter
 
 
 def digest(credential: bytes) -> bytes:
@@ -43,21 +45,30 @@ def encode(entries: Collection[Entry]) -> bytes:
     )
 
 
-def read(reader: Reader, who: Identities) -> bytes | None:
-    """The ACL in a request, as it is kept; None if it is invalid or too long."""
-    if reader.data.startswith(jute.OPEN_ACL, reader.at):
+def take(reader: Reader) -> bytes:
+    """The bytes of the ACL in a request.
+
+    Raises:
+        Refused: it is too long.  The rest of the request cannot be read.
+    """
+    start = reader.at
+    if reader.data.startswith(jute.OPEN_ACL, start):
         reader.at += len(jute.OPEN_ACL)
         return OPEN
-    start = reader.at
-    given = _read_entries(reader)
-    if reader.at - start > CELL_ACL_BYTES_MAX:
-        return None
+    for _ in range(reader.int32()):
+        reader.int32(), reader.buffer(), reader.buffer()
+        if reader.at - start > CELL_ACL_BYTES_MAX:
+            raise Refused(Code.INVALID_ACL, "length of an ACL")
+    return reader.data[start : reader.at]
+
+
+@lru_cache(maxsize=256)
+def kept(given: bytes, who: Identities) -> bytes | None:
+    """An ACL from `take`, as it is kept; None if it is invalid, or becomes too long."""
+    own = [each.partition(b":") for each in who if each.startswith((b"digest:", b"x509:"))]
     entries: list[Entry] = []
-    for may, scheme, id in dict.fromkeys(given):
-        if scheme == b"auth":  # stands for whoever asks
-            own = [each.partition(b":") for each in who if each.startswith((b"digest:", b"x509:"))]
-            if not own:
-                return None
+    for may, scheme, id in dict.fromkeys(_entries(given)):
+        if scheme == b"auth" and own and len(entries) < _ENTRIES_MAX:  # stands for whoever asks
             entries += [(may, each[0], each[2]) for each in own]
         elif _is_valid(scheme, id):
             entries.append((may, scheme, id))
@@ -67,8 +78,13 @@ def read(reader: Reader, who: Identities) -> bytes | None:
     return acl if entries and len(acl) <= CELL_ACL_BYTES_MAX else None
 
 
-def _read_entries(reader: Reader) -> list[Entry]:
-    return [(reader.int32(), reader.string(), reader.string()) for _ in range(reader.int32())]
+def _entries(acl: bytes) -> list[Entry]:
+    """A damaged ACL grants nothing.  To raise would stop every replica at the same write."""
+    reader = Reader(acl)
+    try:
+        return [(reader.int32(), reader.string(), reader.string()) for _ in range(reader.int32())]
+    except FormatError:
+        return []
 
 
 def _is_valid(scheme: bytes, id: bytes) -> bool:
@@ -95,7 +111,7 @@ def _network(text: bytes) -> ipaddress.IPv4Network | ipaddress.IPv6Network | Non
 def _granted(acl: bytes, who: Identities) -> int:
     granted = 0
     addresses = [_network(each[3:]) for each in who if each.startswith(b"ip:")]
-    for may, scheme, id in _read_entries(Reader(acl)):
+    for may, scheme, id in _entries(acl):
         network = _network(id) if scheme == b"ip" else None
         is_inside = network and any(each and each[0] in network for each in addresses)
         if is_inside or scheme == b"world" or scheme + b":" + id in who:
@@ -120,6 +136,6 @@ def shown(acl: bytes, who: Identities) -> bytes:
     return encode(
         [
             (may, scheme, id.partition(b":")[0] + b":x" if scheme == b"digest" else id)
-            for may, scheme, id in _read_entries(Reader(acl))
+            for may, scheme, id in _entries(acl)
         ]
     )

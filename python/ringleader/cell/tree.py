@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from copy import copy
 from functools import partial
 from typing import Final, TypeAlias
+
+from msgspec.structs import replace
 
 from ringleader.cell import paths, quotas, rights
 from ringleader.cell.commands import (
@@ -74,7 +76,7 @@ class Tree:
 
     zxid, now       of the write that is being applied; the machine advances them.
     changes         what that write has done so far; the machine takes them.
-    children        path -> names; only for znodes that have children.
+    children        path -> name -> czxid; only for znodes that have children.
     listing_bytes   path -> the size of these names in a reply.
     ephemerals      session -> paths.
     timed           the paths of containers and TTL znodes.
@@ -93,8 +95,8 @@ class Tree:
         self.zxid = 0
         self.now = 0
         self.changes: list[Change] = []
-        self.nodes: dict[bytes, Znode] = {}
-        self.children: dict[bytes, dict[bytes, None]] = {}
+        self.nodes = nodes
+        self.children: dict[bytes, dict[bytes, int]] = {}
         self.listing_bytes: dict[bytes, int] = {}
         self.ephemerals: dict[int, dict[bytes, None]] = {}
         self.timed: dict[bytes, None] = {}
@@ -102,15 +104,7 @@ class Tree:
         self.used: dict[bytes, tuple[int, int]] = {}
         self.size = 0
         self._undo: list[Callable[[], object]] | None = None
-        for path, node in nodes.items():
-            parent, name = paths.split(path)
-            if path != b"/" and not (
-                name and parent in self.nodes and paths.join(parent, name) == path
-            ):
-                raise FormatError(f"the znode {path!r} has no parent")
-            self._link(path, node)
-        if not all(path in nodes for path in BUILT_IN):
-            raise FormatError("a built-in znode is missing")
+        self._index_all()
 
     # --- reading --------------------------------------------------------------------------------
 
@@ -127,13 +121,18 @@ class Tree:
             node.pzxid,
         )  # fmt: skip
 
-    def subtree(self, path: bytes) -> Iterator[bytes]:
-        """The path and all its descendants."""
-        ahead = [path] if path in self.nodes else []
+    def descendants(self, path: bytes) -> int:
+        """How many znodes are below this one."""
+        children, count = self.children, 0
+        ahead = [path] if path in children else []
         while ahead:
-            yield (path := ahead.pop())
-            if path in self.children:
-                ahead += map(paths.join(path, b"").__add__, self.children[path])
+            names = children[above := ahead.pop()]
+            count += len(names)
+            if 16 * count > len(children):  # it is cheaper to look at all directories
+                prefix = paths.join(path, b"")
+                return sum(len(v) for k, v in children.items() if k.startswith(prefix) or k == path)
+            ahead += filter(children.__contains__, map(paths.join(above, b"").__add__, names))
+        return count
 
     def is_due(self, path: bytes, now_ms: int) -> bool:
         """Whether this is a container or a TTL znode whose time is over."""
@@ -151,11 +150,19 @@ class Tree:
         above = self._link(path, node)
         if self._undo is not None:
             self._undo.append(partial(self._unlink, path))
+        if subject := quotas.subject(path, quotas.LIMITS):
+            self.used[subject] = self._usage(subject)
+            if self._undo is not None:
+                self._undo.append(partial(self.used.pop, subject))
         self.changes.append((Event.CREATED, path, node.acl))
         self._note_children(above).sequence += 1
 
     def remove(self, path: bytes) -> None:
         node = self.nodes[path]
+        if self.used and (subject := quotas.subject(path, quotas.LIMITS)):
+            used = self.used.pop(subject)
+            if self._undo is not None:
+                self._undo.append(partial(self.used.__setitem__, subject, used))
         above = self._unlink(path)
         if self._undo is not None:
             self._undo.append(partial(self._link, path, node))
@@ -185,7 +192,7 @@ class Tree:
         """The znode, for a change of its fields."""
         node = self.nodes[path]
         if self._undo is not None:
-            self._undo.append(partial(self._put_back, path, copy(node)))
+            self._undo.append(partial(self._put_back, path, replace(node)))
         return node
 
     @contextmanager
@@ -211,24 +218,61 @@ class Tree:
 
     def _put_back(self, path: bytes, old: Znode) -> None:
         new, self.nodes[path] = self.nodes[path], old
-        more = len(old.data or b"") - len(new.data or b"")
-        self._count(path, 0, more, len(old.acl) - len(new.acl))
+        if old.data is not new.data or old.acl is not new.acl:
+            more = len(old.data or b"") - len(new.data or b"")
+            self._count(path, 0, more, len(old.acl) - len(new.acl))
 
     # --- indexes --------------------------------------------------------------------------------
+
+    def _index_all(self) -> None:
+        """As `_link` for each znode, but faster: the node stands still meanwhile."""
+        nodes = self.nodes
+        if not all(path in nodes and nodes[path].kind == PERSISTENT for path in BUILT_IN):
+            raise FormatError("a built-in znode is missing")
+        found: defaultdict[bytes, dict[bytes, int]] = defaultdict(dict)
+        for path, node in nodes.items():
+            above, slash, name = path.rpartition(b"/")
+            if slash and name:
+                found[above][name] = node.czxid
+            elif path != b"/":
+                raise FormatError(f"{path!r} is no path")
+            if node.kind != PERSISTENT:
+                self._index_of(node)[path] = None
+            self.size += len(path) + len(node.acl) + len(node.data or b"")
+        subjects, limits = [], quotas.LIMITS[1:]
+        for above, names in found.items():
+            path = above or b"/"
+            if above == b"/" or path not in nodes or nodes[path].kind in (EPHEMERAL, PLACEHOLDER):
+                raise FormatError(f"the znodes in {path!r} have no parent")
+            self.children[path] = names
+            self.listing_bytes[path] = sum(map(len, names)) + len(names) * NAME_OVERHEAD
+            if limits in names:
+                subjects.append(quotas.subject(above + quotas.LIMITS, quotas.LIMITS))
+        for subject in sorted(filter(None, subjects), reverse=True):  # inner ones first
+            self.used[subject] = self._usage(subject)
+
+    def _usage(self, subtree: bytes) -> tuple[int, int]:
+        """Counts what `used` is to hold for a new quota."""
+        znodes = size = 0
+        ahead = [subtree] if subtree in self.nodes else []
+        for path in ahead:
+            if known := self.used.get(path):
+                znodes, size = znodes + known[0], size + known[1]
+                continue
+            znodes, size = znodes + 1, size + len(self.nodes[path].data or b"")
+            if path in self.children:
+                ahead.extend(map((path + b"/").__add__, self.children[path]))
+        return znodes, size
 
     def _link(self, path: bytes, node: Znode) -> bytes:
         """Returns the parent's path."""
         self.nodes[path] = node
         above, name = paths.split(path)
-        if name:
-            self.children.setdefault(above, {})[name] = None
-            self.listing_bytes[above] = self.listing_bytes.get(above, 0) + len(name) + NAME_OVERHEAD
+        self.children.setdefault(above, {})[name] = node.czxid
+        self.listing_bytes[above] = self.listing_bytes.get(above, 0) + len(name) + NAME_OVERHEAD
         if node.kind != PERSISTENT:
             self._index_of(node)[path] = None
         self._count(path, 1, len(node.data or b""), len(path) + len(node.acl))
-        if subject := quotas.subject(path, quotas.LIMITS):
-            sizes = [len(self.nodes[each].data or b"") for each in self.subtree(subject)]
-            self.used[subject] = len(sizes), sum(sizes)
         return above
 
     def _unlink(self, path: bytes) -> bytes:
@@ -245,8 +289,6 @@ class Tree:
             if node.kind == EPHEMERAL and not index:
                 del self.ephemerals[node.owner]
         self._count(path, -1, -len(node.data or b""), -len(path) - len(node.acl))
-        if self.used:
-            self.used.pop(quotas.subject(path, quotas.LIMITS), None)
         return above
 
     def _index_of(self, node: Znode) -> dict[bytes, None]:
@@ -257,6 +299,6 @@ class Tree:
     def _count(self, path: bytes, znodes: int, data_bytes: int, other_bytes: int) -> None:
         self.size += data_bytes + other_bytes
         if self.used:
-            for above in paths.upwards(path):
-                if used := self.used.get(above):
-                    self.used[above] = used[0] + znodes, used[1] + data_bytes
+            for above in paths.covering(path, self.used):
+                used = self.used[above]
+                self.used[above] = used[0] + znodes, used[1] + data_bytes

@@ -45,7 +45,7 @@ class Watches:
     def __init__(self, watches_max: int) -> None:
         self.watches_max = watches_max
         self.by_path: dict[bytes, dict[Watcher, int]] = {}
-        self.by_watcher: dict[Watcher, set[bytes]] = {}
+        self.by_watcher: dict[Watcher, dict[bytes, None]] = {}
         self._bytes: dict[Watcher, int] = {}
         #: The recursive ones again, so that a change need not look at others above it.
         self._recursive: dict[bytes, dict[Watcher, None]] = {}
@@ -56,8 +56,8 @@ class Watches:
 
     def check_room(self, watcher: Watcher, wanted: set[bytes]) -> None:
         """Refuse more paths than a client could name again after it reconnects."""
-        own = self.by_watcher.get(watcher, set())
-        new = wanted - own
+        own = self.by_watcher.get(watcher, {})
+        new = wanted.difference(own)
         count = len(own) + len(new)
         size = self._bytes.get(watcher, 0) + sum(map(len, new)) + count * NAME_OVERHEAD
         if count > self.watches_max or size > CELL_WATCH_BYTES_MAX:
@@ -66,23 +66,28 @@ class Watches:
     def kinds(self, watcher: Watcher, path: bytes) -> int:
         return self.by_path.get(path, {}).get(watcher, 0)
 
-    def add(self, watcher: Watcher, path: bytes, kind: int) -> None:
-        before = self.kinds(watcher, path)
-        if not before:
-            self.check_room(watcher, {path})
-            self.by_watcher.setdefault(watcher, set()).add(path)
-            self._bytes[watcher] = self._bytes.get(watcher, 0) + len(path)
-        self.by_path.setdefault(path, {})[watcher] = before | kind
-        if kind == RECURSIVE:
-            self._recursive.setdefault(path, {})[watcher] = None
+    def add(self, watcher: Watcher, wanted: list[bytes], kind: int) -> None:
+        """Call `check_room` first."""
+        if not wanted:
+            return
+        size = self._bytes.get(watcher, 0)
+        for path in wanted:
+            here = self.by_path.setdefault(path, {})
+            if watcher in here:
+                here[watcher] |= kind
+            else:
+                here[watcher] = kind
+                size += len(path)
+            if kind == RECURSIVE:
+                self._recursive.setdefault(path, {})[watcher] = None
+        self._bytes[watcher] = size
+        self.by_watcher.setdefault(watcher, {}).update(dict.fromkeys(wanted))
 
     def remove(self, watcher: Watcher, path: bytes, kinds: int) -> None:
         """The watcher must have some watch on this path."""
         here = self.by_path[path]
         if here[watcher] & kinds & RECURSIVE:
-            del self._recursive[path][watcher]
-            if not self._recursive[path]:
-                del self._recursive[path]
+            self._remove_recursive(watcher, path)
         here[watcher] &= ~kinds
         if here[watcher]:
             return
@@ -90,28 +95,42 @@ class Watches:
         if not here:
             del self.by_path[path]
         self._bytes[watcher] -= len(path)
-        self.by_watcher[watcher].remove(path)
+        del self.by_watcher[watcher][path]
         if not self.by_watcher[watcher]:
             del self.by_watcher[watcher], self._bytes[watcher]
 
+    def _remove_recursive(self, watcher: Watcher, path: bytes) -> None:
+        del self._recursive[path][watcher]
+        if not self._recursive[path]:
+            del self._recursive[path]
+
     def forget(self, watcher: Watcher) -> None:
-        for path in list(self.by_watcher.get(watcher, ())):
-            self.remove(watcher, path, ANY)
+        self._bytes.pop(watcher, None)
+        for path in self.by_watcher.pop(watcher, ()):
+            here = self.by_path.pop(path)
+            if here.pop(watcher) & RECURSIVE:
+                self._remove_recursive(watcher, path)
+            if here:
+                self.by_path[path] = here
 
     def fire(self, changes: list[Change]) -> None:
-        """Send the events: one for each change and watcher, however many watches it has."""
+        """Send the events: one for each change and watcher that may read the znode."""
+        # One write can change a directory thousands of times.  Its watchers are searched once.
+        left: dict[tuple[int, bytes], list[Watcher]] = {}
         for event, path, acl in changes:
             fired = _FIRED_BY[event]
-            told = {each: None for each, has in self.by_path.get(path, {}).items() if has & fired}
-            for watcher in told:
-                self.remove(watcher, path, fired & (DATA | CHILDREN))
+            told: dict[Watcher, None] = {}
+            if here := self.by_path.get(path):
+                among = left.get((event, path), here)
+                left[event, path] = [each for each in among if here.get(each, 0) & fired]
+                for watcher in left[event, path]:
+                    told[watcher] = None
+                    self.remove(watcher, path, fired & (DATA | CHILDREN))
             if self._recursive and fired & RECURSIVE:
-                for above in paths.upwards(path):
-                    for watcher in self._recursive.get(above, ()):
-                        # It did not name this path, so it may not know that it exists.
-                        if rights.allows(acl, watcher.who, rights.READ):
-                            told[watcher] = None
+                for above in paths.covering(path, self._recursive):
+                    told.update(self._recursive[above])
             if told:
                 frame = jute.event(event, path)
                 for watcher in told:
-                    watcher.tell(frame)
+                    if rights.allows(acl, watcher.who, rights.READ):
+                        watcher.tell(frame)

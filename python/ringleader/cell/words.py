@@ -9,6 +9,7 @@ from ringleader.cell.speaker import Floor, Speaker
 #: Clients decide by this number what to try.
 _VERSION = "3.8.0-ringleader"
 _LINES_MAX = 10_000
+_PATH_SHOWN = 512
 
 
 def answer(floor: Floor, word: bytes) -> bytes:
@@ -86,7 +87,8 @@ def _dump(floor: Floor) -> list[str]:
     ephemerals = floor.machine.tree.ephemerals
     lines = [f"Sessions with Ephemerals ({len(ephemerals)}):"]
     for session, paths in ephemerals.items():
-        lines += [f"{session:#x}:", *(f"\t{path.decode()}" for path in paths)]
+        lines.append(f"{session:#x}:")
+        lines += ["\t" + path[:_PATH_SHOWN].decode(errors="replace") for path in paths]
         if len(lines) > _LINES_MAX:
             return [*lines[:_LINES_MAX], "..."]
     return lines

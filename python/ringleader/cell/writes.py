@@ -6,7 +6,7 @@ from ringleader.cell import commands as c
 from ringleader.cell import holders, paths, quotas, rights
 from ringleader.cell.commands import Bounds, Identities, Refused
 from ringleader.cell.tree import BUILT_IN, NAME_OVERHEAD, Tree, Znode
-from ringleader.limits import CELL_DELAY_MS_MAX, CELL_LISTING_BYTES_MAX
+from ringleader.limits import CELL_DELAY_MS_MAX, CELL_LISTING_BYTES_MAX, CELL_MULTI_ACL_BYTES_MAX
 from ringleader.locks import claims, jute
 from ringleader.locks.jute import Code, Op
 
@@ -26,6 +26,9 @@ class Writes:
         self.tree = tree
         self.bounds = bounds
         self.met = ""
+        #: The different ACLs that a multi has checked so far, and their bytes.
+        self._acls: set[bytes] | None = None
+        self._acl_bytes = 0
 
     def run(self, op: c.Part | c.SetAcl | c.Multi, session: int, who: Identities) -> bytes:
         if type(op) is c.SetData:
@@ -50,15 +53,18 @@ class Writes:
             return jute.buffer(path) + (stat if op.wants_stat else b"")
         above = paths.split(path)[0]
         parent = tree.get(above)
-        rights.require(parent.acl, who, rights.CREATE)
+        self._require(parent.acl, who, rights.CREATE)
         if op.is_sequential:
             path += b"%010d" % parent.sequence
         if path in tree.nodes or path == claims.OWN:
             raise Refused(Code.NODE_EXISTS)
         if parent.kind in (c.EPHEMERAL, c.PLACEHOLDER):
             raise Refused(Code.NO_CHILDREN_FOR_EPHEMERALS)
+        stem, slash, name = path.rpartition(b"/")
+        if not (slash and name) or stem == b"/":  # no snapshot with such a znode would open
+            raise Refused(Code.BAD_ARGUMENTS)
         owner = session if op.kind == c.EPHEMERAL else 0
-        name_bytes = len(paths.split(path)[1]) + NAME_OVERHEAD
+        name_bytes = len(name) + NAME_OVERHEAD
         if len(tree.nodes) - len(BUILT_IN) >= self.bounds.znodes_max:
             raise self.beyond("locks.znodes_max")
         if owner and len(tree.ephemerals.get(owner, ())) >= self.bounds.ephemerals_max:
@@ -78,7 +84,7 @@ class Writes:
             return b""
         if path in BUILT_IN:
             raise Refused(Code.BAD_ARGUMENTS)
-        rights.require(tree.get(paths.split(path)[0]).acl, who, rights.DELETE)
+        self._require(tree.get(paths.split(path)[0]).acl, who, rights.DELETE)
         _check_version(op.version, tree.get(path).version)
         if path in tree.children:
             raise Refused(Code.NOT_EMPTY)
@@ -90,7 +96,7 @@ class Writes:
         if path.startswith(_DELAYS):
             return self._set_delay(path, op.data, who)
         node = tree.get(path)
-        rights.require(node.acl, who, rights.WRITE)
+        self._require(node.acl, who, rights.WRITE)
         _check_version(op.version, node.version)
         if (more := len(op.data or b"") - len(node.data or b"")) > 0:
             self._check_room(path, 0, more, 0)
@@ -99,7 +105,7 @@ class Writes:
 
     def _set_acl(self, op: c.SetAcl, who: Identities) -> bytes:
         node = self.tree.get(op.path)
-        rights.require(node.acl, who, rights.ADMIN)
+        self._require(node.acl, who, rights.ADMIN)
         _check_version(op.version, node.aversion)
         if (more := len(op.acl) - len(node.acl)) > 0:
             self._check_room(op.path, 0, 0, more)
@@ -108,7 +114,7 @@ class Writes:
 
     def _set_delay(self, path: bytes, text: bytes | None, who: Identities) -> bytes:
         lock = path.removeprefix(claims.DELAY)
-        rights.require(self.tree.get(lock).acl, who, rights.WRITE)
+        self._require(self.tree.get(lock).acl, who, rights.WRITE)
         if not (text and len(text) < 10 and text.isdigit() and int(text) <= CELL_DELAY_MS_MAX):
             raise Refused(Code.BAD_ARGUMENTS)
         self.tree.edit(lock).delay_ms = int(text)
@@ -117,13 +123,14 @@ class Writes:
     def _check(self, op: c.Check, who: Identities) -> bytes:
         is_sequencer = op.path.startswith(claims.HELD)
         node = holders.held(self.tree, op.path) if is_sequencer else self.tree.get(op.path)
-        rights.require(node.acl, who, rights.READ)
+        self._require(node.acl, who, rights.READ)
         _check_version(op.version, node.version)
         return b""
 
     def _multi(self, op: c.Multi, session: int, who: Identities) -> bytes:
         """A failed multi is no error of the request: its parts say what went wrong."""
         results = []
+        self._acls, self._acl_bytes = set(), 0
         try:
             with self.tree.atomically():
                 for part in op.parts:
@@ -137,16 +144,26 @@ class Writes:
                 jute.failed_part(refusal.code),
                 jute.failed_part(Code.NOT_TRIED) * (len(op.parts) - len(results) - 1),
             ]
+        self._acls = None
         return b"".join(results) + jute.END
+
+    def _require(self, acl: bytes, who: Identities, wanted: int) -> None:
+        if not acl:
+            return
+        if self._acls is not None and acl not in self._acls:
+            self._acls.add(acl)
+            self._acl_bytes += len(acl)
+            if self._acl_bytes > CELL_MULTI_ACL_BYTES_MAX:
+                raise self.beyond("ACLs of a multi")
+        rights.require(acl, who, wanted)
 
     def _check_room(self, path: bytes, znodes: int, data_bytes: int, other_bytes: int) -> None:
         tree = self.tree
         if tree.size + data_bytes + other_bytes > self.bounds.bytes_max:
             raise self.beyond("locks.bytes_max")
-        for above in paths.upwards(path) if tree.used else ():
-            if above in tree.used:
-                limits = tree.nodes[quotas.ROOT + above + quotas.LIMITS].data
-                quotas.check(limits or b"", tree.used[above], (znodes, data_bytes))
+        for above in paths.covering(path, tree.used) if tree.used else ():
+            limits = tree.nodes[quotas.ROOT + above + quotas.LIMITS].data
+            quotas.check(limits or b"", tree.used[above], (znodes, data_bytes))
 
     def beyond(self, bound: str) -> Refused:
         """The refusal for a bound.  Not QUOTA_EXCEEDED: that code ends kazoo before 2.10."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 from struct import Struct
+from struct import error as StructError
 from typing import Any, Final, NamedTuple
 
 from ringleader.errors import FormatError
@@ -128,6 +129,7 @@ END: Final = PART.pack(Op.ERROR, True, -1)
 PASSWORD_BYTES: Final = 16
 
 _FRAMED_REPLY = Struct(">iiqi")
+_unpack_int = INT.unpack_from
 _NULL = INT.pack(-1)
 _CONNECTED_STATE = INT.pack(3)
 _BAD_IN_PATH = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff]|/\.{0,2}(?:/|\Z)")
@@ -166,7 +168,9 @@ OPEN_ACL: Final = INT.pack(1) + INT.pack(31) + buffer(b"world") + buffer(b"anyon
 def is_path(path: bytes) -> bool:
     """Whether ZooKeeper takes this as a path."""
     text = path.decode(errors="replace")
-    return text == "/" or (text[:1] == "/" and not _BAD_IN_PATH.search(text))
+    if "/." not in text and text.isascii() and text.isprintable():  # several times as fast
+        return text == "/" or (text[:1] == "/" and text[-1] != "/" and "//" not in text)
+    return text[:1] == "/" and not _BAD_IN_PATH.search(text)
 
 
 class Reader:
@@ -190,7 +194,11 @@ class Reader:
         return layout.unpack_from(self.data, at)
 
     def int32(self) -> int:
-        value: int = self.record(INT)[0]
+        try:
+            value: int = _unpack_int(self.data, self.at)[0]
+        except StructError:
+            raise FormatError("a frame ends inside a number") from None
+        self.at += 4
         return value
 
     def int64(self) -> int:
@@ -202,7 +210,7 @@ class Reader:
         return value
 
     def buffer(self) -> bytes | None:
-        (size,) = self.record(INT)
+        size = self.int32()
         if size == -1:
             return None
         at = self.at
