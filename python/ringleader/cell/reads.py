@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterator
 
 from msgspec.structs import replace
 
@@ -28,6 +29,9 @@ _MODES = {0: watches.PERSISTENT, 1: watches.RECURSIVE}
 #: The lists of `setWatches2`, in order; `setWatches` has three.  The second is of missing znodes.
 _LISTS = (watches.DATA, watches.DATA, watches.CHILDREN, watches.PERSISTENT, watches.RECURSIVE)
 _BELOW_OWN = claims.OWN + b"/"
+#: These go through `Reads.set_watches` before they are answered, so many paths at a time.
+SET_WATCHES = (Op.SET_WATCHES, Op.SET_WATCHES2)
+_SLICE = 1_000
 
 
 def needs_sync(op: int, frame: bytes) -> bool:
@@ -55,8 +59,7 @@ class Reads:
             Op.ADD_WATCH: self._add_watch,
             Op.CHECK_WATCHES: self._find_watches,
             Op.REMOVE_WATCHES: self._find_watches,
-            Op.SET_WATCHES: self._set_watches,
-            Op.SET_WATCHES2: self._set_watches,
+            **dict.fromkeys(SET_WATCHES, lambda op, reader, client: b""),
         }
 
     def answer(self, op: int, reader: Reader, client: Watcher) -> bytes:
@@ -188,29 +191,38 @@ class Reads:
             self.watches.remove(client, path, kinds)
         return b""
 
-    def _set_watches(self, op: int, reader: Reader, client: Watcher) -> bytes:
-        """A client has reconnected.  Its watches fire at once if it missed their change."""
-        seen = reader.int64()
-        lists = []
-        for _ in _LISTS[: 3 if op == Op.SET_WATCHES else None]:
-            if (count := reader.int32()) > self.watches.watches_max:
-                raise Refused(Code.BAD_ARGUMENTS, "locks.watches_max")
-            lists.append([reader.string() for _ in range(count)])
-        # Like ZooKeeper, we do not look into these paths.  A watch on an invalid one never fires.
-        wanted = set[bytes]().union(*lists)
-        if max(map(len, wanted), default=0) > CELL_PATH_BYTES_MAX:
-            raise Refused(Code.BAD_ARGUMENTS, "length of a path")
+    def set_watches(self, op: int, reader: Reader, client: Watcher) -> Iterator[bool]:
+        """A client has reconnected.  Its watches fire at once if it missed their change.
+
+        There can be very many, so this yields True wherever others may have a turn.  It raises as
+        `answer` does, and then has set no watch.
+        """
+        seen, most = reader.int64(), self.watches.watches_max
+        slices: deque[tuple[int, list[bytes]]] = deque()
+        wanted: set[bytes] = set()
+        for place in range(3 if op == Op.SET_WATCHES else len(_LISTS)):
+            count = reader.int32()
+            for left in range(count, 0, -_SLICE):
+                # As in ZooKeeper, an invalid path is no error.  Its watch never fires.
+                listed = [reader.string() for _ in range(min(left, _SLICE))]
+                wanted.update(listed)
+                if max(count, len(wanted)) > most:
+                    raise Refused(Code.BAD_ARGUMENTS, "locks.watches_max")
+                if max(map(len, listed)) > CELL_PATH_BYTES_MAX:
+                    raise Refused(Code.BAD_ARGUMENTS, "length of a path")
+                slices.append((place, listed))
+                yield True
         self.watches.check_room(client, wanted)
-        nodes = self.machine.tree.nodes
-        for place, listed in enumerate(lists):
-            kind, unchanged = _LISTS[place], []
+        while slices:
+            yield True
+            place, listed = slices.popleft()
+            kind, nodes, unchanged = _LISTS[place], self.machine.tree.nodes, []
             for path in listed:
                 if missed := _missed(nodes.get(path), kind, seen, existed=place != 1):
                     client.tell(jute.event(missed, path))
                 else:
                     unchanged.append(path)
             self.watches.add(client, unchanged, kind)
-        return b""
 
 
 def _missed(node: Znode | None, kind: int, seen: int, *, existed: bool) -> int:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from msgspec.structs import replace
@@ -103,6 +103,7 @@ class Speaker:
         self._request_bytes = 0
         self._written = self._applied = 0
         self._synced = -1
+        self._watching: Iterator[bool] | None = None
         floor.speakers[self] = floor.strangers[self] = None
 
     @property
@@ -300,6 +301,10 @@ class Speaker:
             elif op == Op.AUTH:
                 if started:
                     return  # earlier reads must not get its rights
+            elif op in reads.SET_WATCHES:
+                if started or (outcome := self._set_watches(op, frame)) is None:
+                    return
+                code = outcome
             elif len(started) - (self._written - self._applied) >= limits.CELL_STARTED_READS_MAX:
                 return
             elif round > self._synced and reads.needs_sync(op, frame):
@@ -316,6 +321,19 @@ class Speaker:
             elif waiting and floor.group.now_s() > until_s:
                 self.wake()
                 return
+
+    def _set_watches(self, op: int, frame: bytes) -> int | None:
+        """Do one step of this request.  Returns its code when it is done."""
+        reader, code = Reader(frame, jute.REQUEST.size), Code.OK
+        self._watching = self._watching or self.floor.reads.set_watches(op, reader, self)
+        try:
+            if next(self._watching, False):
+                self.wake()
+                return None
+        except Refused as refusal:
+            code = self._counted(refusal)
+        self._watching = None
+        return code
 
     def _send(self, op: int, frame: bytes) -> int:
         """Send a write to the log.  Returns 0, or the code that refuses it."""
@@ -422,6 +440,7 @@ class Speaker:
         floor.caches.waiting.pop(self.flush, None)
         floor.courier.forget(self)
         floor.reads.watches.forget(self)
+        self._watching = None
         if not self._is_admitted:
             self._abandon(self.attachment)
         if reason:
