@@ -54,7 +54,7 @@ class Caches:
         """The sessions that may have cached what changed, each with its changes."""
         found: dict[int, list[Change]] = {}
         for change in changes:
-            for above in paths.upwards(change[1]):
+            for above in paths.covering(change[1], self.machine.cached):
                 for session in self.machine.cached.get(above, ()):
                     found.setdefault(session, []).append(change)
         return found
