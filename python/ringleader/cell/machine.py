@@ -137,6 +137,13 @@ class Machine:
         tree.zxid, tree.now = saved.zxid, saved.now
         if not tree.ephemerals.keys() <= {each.id for each in saved.sessions}:
             raise FormatError("an ephemeral znode has no session")
+        for field in ("id", "attachment", "secret"):
+            if len({getattr(each, field) for each in saved.sessions}) < len(saved.sessions):
+                raise FormatError(f"two sessions have the same {field}")
+        for each in saved.sessions:
+            is_past = 0 < each.id - SESSION_BASE <= each.attachment <= saved.zxid
+            if not is_past or len(set(each.caches)) < len(each.caches):
+                raise FormatError(f"the session {each.id:#x} is invalid")
         self._load(tree, saved.term, saved.bounds, saved.sessions)
         self.observer.on_restore()
 
