@@ -354,6 +354,9 @@ class Speaker:
 
     def on_write(self, code: int, body: bytes, hold: Hold | None) -> None:
         """This connection's oldest write has run."""
+        if self._applied == self._written:
+            self.close("write of another connection")  # only a faulty peer proposes that
+            return
         self.floor.courier.delivered(self)
         self._applied += 1
         self._reply(code, body, hold)
