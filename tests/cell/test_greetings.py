@@ -1,0 +1,122 @@
+"""Connecting: sessions, read-only mode, the password, and four-letter words."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+from cell import frames as f
+from cell.lone import Client, Lone
+
+from ringleader.cell import commands as c
+from ringleader.locks import jute
+from ringleader.locks.jute import Code, Op
+
+WORDS = b"ruok srvr envi isro stat mntr conf cons dump wchs wchp".split()
+
+
+def test_a_reconnect_gives_the_same_session_or_none(lone: Lone, ann: Client) -> None:
+    ann.do(f.create("/e", mode=f.EPHEMERAL))
+    for wrong in ((ann.session, bytes(16)), (ann.session + 1, ann.password), (-1, b"")):
+        refused = lone.connect(*wrong)
+        assert (refused.timeout_ms, refused.password, refused.is_closed) == (0, bytes(16), True)
+    assert not ann.is_closed
+    back = lone.connect(ann.session, ann.password, read_only=None)  # as old clients greet
+    assert (ann.is_closed, back.is_read_only) == (True, None)
+    assert back.stat("/e").owner == back.session == ann.session
+    lone.expire(back)
+    assert lone.connect(ann.session, ann.password).timeout_ms == 0
+    assert not lone.connect().has("/e")
+
+
+def test_when_the_data_went_back_a_new_session_is_welcome(lone: Lone, ann: Client) -> None:
+    assert lone.connect(ann.session, ann.password, seen=10**6).password == bytes(16)
+    assert lone.connect(seen=10**6).has("/")
+
+
+def test_a_late_expiry_is_void(lone: Lone, ann: Client, bob: Client) -> None:
+    back = lone.connect(ann.session, ann.password)
+    lone.term = 2
+    lone.settle()
+    lone.propose([c.Expire(ann.speaker.attachment, 2), c.Expire(bob.speaker.attachment, 1)])
+    back.do(f.put("/"))
+    bob.do(f.put("/"))
+
+
+def test_time_that_the_leader_stood_still_does_not_count(lone: Lone, ann: Client) -> None:
+    lone.wait(1)
+    lone.seconds += 600
+    lone.wait(1)
+    assert lone.connect(ann.session, ann.password).session == ann.session
+
+
+def test_read_only_mode(lone: Lone) -> None:
+    lone.is_stuck = True
+    lone.wait(3)
+    assert lone.word(b"isro") == "ro"
+    assert lone.connect().is_closed
+    reader = lone.connect(read_only=True)
+    assert (reader.is_read_only, reader.has("/")) == (True, True)
+    for request in (f.put("/"), f.exists("/ringleader/held/x-1/lock")):
+        assert reader.code(request) == Code.NOT_READ_ONLY
+    lone.is_stuck = False
+    lone.wait(1)
+    assert (reader.is_closed, lone.word(b"isro")) == (True, "rw")
+
+
+@pytest.mark.parametrize("read_only", [False, True])
+def test_without_the_password_there_is_no_data(read_only: bool) -> None:
+    lone = Lone(password=b"sesame")
+    owner = lone.connect()
+    owner.do(f.auth("default:sesame"), f.create("/a", b"secret"))
+    before, random = lone.contents(), Random(1)
+    lone.is_stuck = read_only
+    lone.wait(3)
+    stranger = lone.connect(read_only=read_only)
+    stranger.do(f.auth("ann:sesame"), f.auth("super:"), f.auth("", "ip"))
+    ops = {*range(-12, 110), Op.CACHE, Op.UNCACHE} - {Op.PING, Op.AUTH, Op.CLOSE}
+    requests = [f.pack(op, "/a", 1) for op in ops]
+    requests += [f.random_request(random, ["/a"]) for _ in range(100)]
+    stranger.send(*requests)
+    assert stranger.received == jute.reply(1, stranger.zxid, Code.NO_AUTH) * len(requests)
+    stranger.received.clear()
+    stranger.send(f.auth("default:wrong"), f.auth("default:sesame"), f.get("/a"))
+    assert [code for code, _ in stranger.replies()] == [Code.AUTH_FAILED]
+    assert stranger.is_closed
+    assert (lone.contents(), lone.cell.watches.count) == (before, 0)
+    assert list(lone.machine.sessions) == [owner.session]
+    assert b"default" not in b"".join(lone.log)
+
+
+def test_each_connection_shows_the_password_again() -> None:
+    lone = Lone(password=b"sesame")
+    first = lone.connect()
+    first.do(f.auth("default:sesame"), f.put("/", bytes(100_000)))
+    second = lone.connect(first.session, first.password)
+    assert second.code(f.get("/")) == Code.NO_AUTH
+    assert second.code(f.put("/", bytes(100_000))) is None
+
+
+@pytest.mark.parametrize(
+    ("password", "all_words", "count"), [(b"x", True, 4), (b"", False, 7), (b"", True, 10)]
+)
+def test_which_words_are_answered(password: bytes, all_words: bool, count: int) -> None:
+    lone = Lone(password=password, all_words=all_words)
+    assert [word for word in WORDS if "whitelist" not in lone.word(word)] == WORDS[:count]
+
+
+def test_what_words_say() -> None:
+    lone = Lone(all_words=True)
+    ann = lone.connect()
+    ann.do(f.create("/é", mode=f.EPHEMERAL), f.get("/", True))
+    for word, text in {
+        b"ruok": "imok",
+        b"envi": "zookeeper.version=3.8.0",
+        b"srvr": "Mode: standalone\nNode count: 5\n",
+        b"mntr": "zk_ephemerals_count\t1\n",
+        b"conf": "maxSessionTimeout=60000",
+        b"cons": f"/127.0.0.1(sid={ann.session:#x},to=30000)",
+        b"dump": f"{ann.session:#x}:\n\t/é\n",
+        b"wchs": "Total watches:1",
+    }.items():
+        assert text in lone.word(word)
