@@ -179,3 +179,12 @@ def test_only_hard_quotas_refuse(ann: Client) -> None:
     assert ann.data(f"{QUOTA}/zookeeper_stats") == b"count=2,bytes=5"
     assert not ann.failures(f.delete("/a/b"), f.create("/a/c"))
     ann.do(f.delete(f"{QUOTA}/zookeeper_limits"), f.create("/a/d"))
+
+
+@pytest.mark.parametrize("others", [0, 100])
+def test_a_new_quota_counts_what_is_there(ann: Client, others: int) -> None:
+    ann.do(*(f.create(path, b"12") for path in ("/a", "/ab", "/a/b", "/a/b/c", "/a/d")))
+    ann.do(f.create(QUOTA), f.create(f"{QUOTA}/b"), *(f.create(f"/{n}") for n in range(others)))
+    for name in ("b/zookeeper_limits", "zookeeper_limits", "zookeeper_stats"):
+        ann.do(f.create(f"{QUOTA}/{name}"))
+    assert ann.data(f"{QUOTA}/zookeeper_stats") == b"count=4,bytes=8"

@@ -260,8 +260,12 @@ class Tree:
                 znodes, size = znodes + known[0], size + known[1]
                 continue
             znodes, size = znodes + 1, size + len(self.nodes[path].data or b"")
-            if path in self.children:
-                ahead.extend(map((path + b"/").__add__, self.children[path]))
+            names = self.children.get(path, ())
+            if 16 * (len(ahead) + len(names)) > len(self.nodes):  # it is cheaper to look at all
+                prefix = subtree + b"/"
+                below = [len(v.data or b"") for k, v in self.nodes.items() if k.startswith(prefix)]
+                return 1 + len(below), len(self.nodes[subtree].data or b"") + sum(below)
+            ahead.extend(map((path + b"/").__add__, names))
         return znodes, size
 
     def _link(self, path: bytes, node: Znode) -> bytes:
