@@ -395,6 +395,8 @@ CELL_REPLY_BYTES_MAX: Final = 2**21
 CELL_WATCH_BYTES_MAX: Final = 2**24
 #: All identities of a connection.  Each of its writes carries them.
 CELL_IDENTITY_BYTES_MAX: Final = 2**11
+#: Levels of a path with a quota.  A write pays for each quota above it.
+CELL_QUOTA_DEPTH_MAX: Final = 8
 CELL_DELAY_MS_MAX: Final = 60_000
 #: How long an empty container stays.
 CELL_CONTAINER_MS: Final = 60_000

@@ -105,6 +105,12 @@ def test_acls(ann: Client) -> None:
     refused(ann, f.multi(*(f.get(f"/{n}") for n in range(5)), op=Op.MULTI_READ))
 
 
+def test_depth_of_quotas(ann: Client) -> None:
+    ann.do(*(f.create("/zookeeper/quota" + "/a" * depth) for depth in range(1, 10)))
+    ann.do(f.create(f"/zookeeper/quota{'/a' * 8}/zookeeper_limits"))
+    refused(ann, f.create(f"/zookeeper/quota{'/a' * 9}/zookeeper_limits"))
+
+
 def test_identities_cannot_blow_up_the_log(ann: Client) -> None:
     ann.do(f.auth("a" * 1900 + ":b"))
     refused(ann, f.multi(*[f.create("/a", acl=f.acl((31, "auth:")))] * 600))

@@ -108,6 +108,17 @@ def test_a_lost_disk_never_votes_in_the_cell(tmp_path: Path) -> None:
         assert cluster.client(b).holds(sequencer)
 
 
+def test_either_of_two_nodes_can_lose_its_disk(tmp_path: Path) -> None:
+    with CellCluster(tmp_path / "c", dcs={"eu": 2}, settings={"locks": {}}) as cluster:
+        names = cluster.whole()
+        sequencer = cluster.client(*names).take("/job")
+        for name in names:
+            lose_disk(cluster, name)
+            refetch(cluster, name)
+            wait_until_well(cluster)
+            assert cluster.client(name).holds(sequencer)
+
+
 def test_a_refetch_without_the_table_makes_no_voter(tmp_path: Path) -> None:
     with CellCluster(tmp_path / "c") as cluster:
         cluster.write_config(locks={})

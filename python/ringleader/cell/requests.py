@@ -17,6 +17,7 @@ from ringleader.limits import (
     CELL_MULTI_ACL_BYTES_MAX,
     CELL_MULTI_MAX,
     CELL_PATH_BYTES_MAX,
+    CELL_QUOTA_DEPTH_MAX,
     CELL_REQUEST_BYTES_MAX,
     CELL_SEQUENCERS_MAX,
 )
@@ -132,6 +133,8 @@ def _finished(part: c.Part, who: Identities) -> c.Part:
         raise Refused(part.code)
     if type(part) is c.Create:
         checked(part.path + b"0000000000" if part.is_sequential else part.path)
+        if quotas.subject(part.path, quotas.LIMITS).count(b"/") > CELL_QUOTA_DEPTH_MAX:
+            raise Refused(Code.BAD_ARGUMENTS, "depth of a quota")
         part.acl = _valid(part.acl, who)
     else:
         checked(part.path)

@@ -38,8 +38,8 @@ def test_the_table_adds_a_cell_and_keeps_the_identity() -> None:
     assert with_it.identity() == without.identity()
 
 
-@pytest.mark.parametrize(("nodes", "count"), [(1, 1), (2, 1), (3, 3), (4, 3), (5, 5), (9, 5)])
-def test_the_default_is_odd_and_at_most_five(nodes: int, count: int) -> None:
+@pytest.mark.parametrize(("nodes", "count"), [(1, 1), (2, 2), (3, 3), (4, 3), (5, 5), (9, 5)])
+def test_the_default_number_of_replicas(nodes: int, count: int) -> None:
     assert len(replicas(parse_config(table(nodes, locks={})))) == count
 
 

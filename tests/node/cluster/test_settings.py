@@ -17,8 +17,6 @@ from ringleader.node.cluster.tables import Table
 
 SOURCE = Path(ringleader.__file__).parent
 CONFIG = [SOURCE / "node" / "cluster" / name for name in ("config.py", "parse.py")]
-#: What `ClusterConfig` keeps for the file that it writes, and for nobody else.
-ONLY_WRITTEN = {"password_env"}
 
 PLAIN: dict[str, Any] = {
     "name": "orders",
@@ -139,7 +137,7 @@ def test_somebody_reads_each_setting() -> None:
     kinds = (ClusterConfig, Limits, Tls, NodeConfig)
     settings = {each.name for kind in kinds for each in fields(kind)}
     assert len(settings) > 40
-    assert settings - used == ONLY_WRITTEN
+    assert not settings - used
 
 
 def read_in(tree: ast.AST, kind: type[ast.Attribute] | type[ast.Name]) -> set[str]:

@@ -90,7 +90,7 @@ class Locks:
     """The settings of the lock service.
 
     Attributes:
-        replicas: nodes of its cell; 0: five, or the largest odd number that there is.
+        replicas: nodes of its cell; 0: five, or as many as are of use.
         cache_ms: how long a dead cache delays a write.
         words: "all": also answer the four-letter words that show sessions and paths.
         super_file: has the password of the user "super", whom no ACL restricts.
@@ -236,7 +236,9 @@ class ClusterConfig:
         if self.locks is None:
             return None
         placed = [node.placed for node in self.nodes if node.weight > 0]
-        count = self.locks.replicas or min(CELL_REPLICAS, (len(placed) - 1) | 1)
+        # Two nodes both get a replica: a single one could not be fetched after a lost disk.
+        most = 2 if len(placed) == 2 else (len(placed) - 1) | 1
+        count = self.locks.replicas or min(CELL_REPLICAS, most)
         (group,) = Layout.of_nodes(placed, 1, count, self.leaders).shards
         return replace(group, number=CELL_GROUP, slots=range(0))
 
