@@ -54,7 +54,8 @@ class Cell(Observer):
     def receive(self, node: str, message: c.Message) -> None:
         """A message from a replica."""
         if isinstance(message, c.Do):
-            self.group.propose(message.commands)
+            if self.machine.term:  # the first `Lead` brings the bounds; then all is sent again
+                self.group.propose(message.commands)
         elif isinstance(message, c.News):
             self.tracker.hear(node, message)
         elif isinstance(message, c.Confirmed):
