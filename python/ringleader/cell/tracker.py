@@ -23,7 +23,7 @@ class Tracker:
         self._until_s: dict[int, float] = {}
         #: Attachments whose `Expire` may be on its way.  Their news is refused.
         self._doomed: set[int] = set()
-        self._attended_s = group.now_s()
+        self._confirmed_s = group.now_s()
         #: Placeholder and its czxid -> when its delay ends.  Followers keep this too, so that an
         #: election does not start the delay again.
         self._delays: dict[tuple[bytes, int], float] = {}
@@ -53,6 +53,8 @@ class Tracker:
         if not self._is_in_office():
             return
         now_s = self.group.now_s()
+        self._excuse_stall(now_s)
+        self._confirmed_s = now_s
         refused = []
         for attachment in news.attachments:
             session = self.machine.attached.get(attachment)
@@ -62,12 +64,16 @@ class Tracker:
                 self._until_s[attachment] = now_s + session.timeout_ms / 1000
         self.group.send(node, c.Confirmed(news.round, self.machine.tree.zxid, refused))
 
+    def _excuse_stall(self, now_s: float) -> None:
+        """A leader confirms at least its own news.  If not, it stood still or had no quorum, so
+        that nobody could be heard."""
+        if now_s - self._confirmed_s > max(CELL_STALL_S, self.settings.election_s):
+            self._until_s.clear()
+
     def attend(self) -> None:
         """Propose what is due.  Called every `CELL_NEWS_S`, which also repeats what was lost."""
         now_s, tree = self.group.now_s(), self.machine.tree
-        if now_s - self._attended_s > max(CELL_STALL_S, self.settings.election_s):
-            self._until_s.clear()  # nobody could be heard
-        self._attended_s = now_s
+        self._excuse_stall(now_s)
         known, self._delays = self._delays, {}
         for path in tree.placeholders:
             node = tree.nodes[path]
