@@ -17,12 +17,14 @@ class Tracker:
         self.settings = settings
         self.machine = machine
         self.group = group
-        #: The term in which the next two fields were filled.
+        #: The term in which the next three fields were filled.
         self._term = -1
         #: Attachment -> when it expires.
         self._until_s: dict[int, float] = {}
         #: Attachments whose `Expire` may be on its way.  Their news is refused.
         self._doomed: set[int] = set()
+        #: Encoded commands that are still due -> when they were first proposed, and when last.
+        self._proposed_s: dict[bytes, tuple[float, float]] = {}
         self._confirmed_s = group.now_s()
         #: Placeholder and its czxid -> when its delay ends.  Followers keep this too, so that an
         #: election does not start the delay again.
@@ -34,7 +36,7 @@ class Tracker:
         """As a new leader, propose `Lead`."""
         leader, term = self.group.leadership()
         if leader == self.settings.name and term > self.machine.term:
-            self.group.propose([c.Lead(term, self.settings.bounds)])
+            self._propose([c.Lead(term, self.settings.bounds)], self.group.now_s())
 
     def _is_in_office(self) -> bool:
         """Whether this replica leads, and no earlier leader can expire a session any more."""
@@ -42,7 +44,7 @@ class Tracker:
             return False
         if self._term != self.machine.term:
             self._term = self.machine.term
-            self._until_s, self._doomed = {}, set()
+            self._until_s, self._doomed, self._proposed_s = {}, set(), {}
         return True
 
     def hear(self, node: str, news: c.News) -> None:
@@ -71,7 +73,7 @@ class Tracker:
             self._until_s.clear()
 
     def attend(self) -> None:
-        """Propose what is due.  Called every `CELL_NEWS_S`, which also repeats what was lost."""
+        """Propose what is due.  Called every `CELL_NEWS_S`."""
         now_s, tree = self.group.now_s(), self.machine.tree
         self._excuse_stall(now_s)
         known, self._delays = self._delays, {}
@@ -80,9 +82,21 @@ class Tracker:
             key = path, node.czxid
             self._delays[key] = known.get(key, now_s + node.life_ms / 1000)
         if self._is_in_office():
-            self.group.propose([*self._expiries(now_s), *self._reaps(now_s)])
+            self._propose([*self._expiries(now_s), *self._reaps(now_s)], now_s)
         else:
             self.announce()
+
+    def _propose(self, due: list[c.Command], now_s: float) -> None:
+        """Repeat a command ever more rarely.  Copies would clog a slow log, so that clients could
+        not attach, and still more sessions would expire."""
+        known, self._proposed_s = self._proposed_s, {}
+        patience_s = self.settings.election_s / 2
+        for command in due:
+            first_s, last_s = known.get(key := c.encode(command), (now_s, now_s))
+            if key not in known or now_s - last_s > last_s - first_s + patience_s:
+                last_s = now_s
+                self.group.propose([command])
+            self._proposed_s[key] = first_s, last_s
 
     def _expiries(self, now_s: float) -> list[c.Expire]:
         attached, until_s = self.machine.attached, self._until_s
