@@ -46,7 +46,7 @@ MAY_IMPORT: dict[str, set[str]] = {
         "__init__",  # the version, which a node tells
     },
     "shardsim": {"limits", "consensus", "sim", "node"},
-    "cellsim": {"errors", "limits", "consensus", "storage", "sim", "node", "cell", "locks"},
+    "cellsim": {"errors", "limits", "consensus", "sim", "shardsim", "node", "cell", "locks"},
     "availability": {"errors", "limits", "placement"},
     "cli": {
         "errors",

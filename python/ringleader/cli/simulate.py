@@ -82,10 +82,10 @@ class _Numbers(click.ParamType[tuple[int, ...]]):
 )
 @click.option(
     "--machine",
-    type=click.Choice(("map", "store")),
+    type=click.Choice(("map", "store", "cell")),
     default="map",
     show_default=True,
-    help="Replicated state machine: a small map, or a node's store with its shards and clients.",
+    help="Replicated state machine: a small map, a node's store, or the lock service's cell.",
 )
 @click.option(
     "--seeds",
@@ -214,6 +214,10 @@ def simulate(
 def _scenario(machine: str) -> Scenario | None:
     if machine == "map":
         return None
+    if machine == "cell":
+        from ringleader.cellsim.scenario import Cells
+
+        return Cells()
     from ringleader.shardsim.scenario import Shards
 
     return Shards()

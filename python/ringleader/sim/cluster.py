@@ -127,8 +127,7 @@ class SimNode:
         self.fuse = -1
         self.fuse_down_us = 0
         self.power = True
-        self.rejected = 0
-        self.ticks = 0
+        self.rejected = self.ticks = 0
         self.waiting: dict[Pending, None] = {}
 
     @property
@@ -190,6 +189,7 @@ class SimNode:
         self.busy = False
         self.ticker = Ticker(self.clock, cluster.profile.tick_us, self.tick)
         self.checker.after(self.id, self.core)
+        cluster.on_start(self)
 
     def stop(self) -> None:
         """Kill the process at once."""
@@ -617,6 +617,7 @@ class Cluster:
             self.checker.coverage["groups with flexible quorums"] += 1
         #: Each is called once, after the next election.
         self.on_leader: list[Callable[[None], None]] = []
+        self.on_start: Callable[[SimNode], None] = lambda _: None
         self.trace = self.checker.trace
         self.digest_words: list[int] = []
         self._digest = hashlib.blake2b(digest_size=16)
@@ -632,8 +633,7 @@ class Cluster:
         #: The members that clients know.
         self.members = self._with_data(self.initial)
         election_us = self.config.election_ticks * profile.tick_us
-        self.election_us = election_us
-        self.disk_restart_us = election_us
+        self.election_us = self.disk_restart_us = election_us
         #: Time limit for a healed group to make progress.
         self.patience_us = 10_000_000 + 60 * election_us
         #: The other groups of the nodes, where a `RaftGroups` runs them.

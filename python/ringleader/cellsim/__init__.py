@@ -1,0 +1,13 @@
+"""The lock service under the simulator: `ringleader simulate --machine cell`.
+
+    mirror      a second, plain tree with sessions
+    truth       what the log says has happened; `RULES` lists all that is checked
+    replica     the real `Shard`, `CellGroup` and `Cell` on a simulated node, and their sockets
+    wire        requests as ZooKeeper's bytes
+    session     a client's connection, pings, watches and cache; it checks every reply
+    clients     what clients do: lock, write, read, check sequencers, hang and die
+    scenario    `Cells`, and the faults that it adds
+
+The cell's own messages share the links of the consensus group, with all their faults.  ACLs,
+quotas, bounds and read-only mode are not simulated.
+"""

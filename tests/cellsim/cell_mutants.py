@@ -1,0 +1,164 @@
+"""Mistakes in the lock service, put in one by one: the simulator must find each.
+
+    python tests/cellsim/cell_mutants.py [NAME ...]     search from seed 1 on, and record the seeds
+
+A mistake replaces a text that occurs once in a function.  Only the rule that it is about counts as
+finding it.  Odd seeds run on Raft, even ones on Multi-Paxos.
+"""
+
+from __future__ import annotations
+import __future__
+
+import inspect
+import json
+import sys
+import textwrap
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from ringleader.cell import holders, reads
+from ringleader.cell.caches import Caches
+from ringleader.cell.courier import Courier
+from ringleader.cell.machine import Machine
+from ringleader.cell.service import Cell
+from ringleader.cell.speaker import Speaker
+from ringleader.cell.stream import Stream
+from ringleader.cell.tracker import Tracker
+from ringleader.cellsim.scenario import Cells
+from ringleader.cellsim.session import Session
+from ringleader.sim.runner import SECOND, Settings, run
+
+SEEDS = range(1, 201)
+RECORD = Path(__file__).with_suffix(".json")
+#: Invariants that find a mistake without a rule of `cellsim.truth.RULES`.
+MIRROR, LIVENESS, HISTORY = "invariant 5", "invariant 12", "invariant 13"
+
+
+def settings(seed: int, **more: Any) -> Settings:
+    usual = {"profile": "lan-3", "duration_us": 4 * SECOND, "clients": 4}
+    return Settings(seed, consensus="raft" if seed % 2 else "paxos", **usual | more)
+
+
+class Mutant(NamedTuple):
+    found_by: str
+    function: Any
+    old: str
+    new: str
+    faults: str = "all"
+
+    @contextmanager
+    def put_in(self) -> Iterator[None]:
+        function, sound = self.function, self.function.__code__
+        source = inspect.getsource(function)
+        assert source.count(self.old) == 1, f"{source.count(self.old)} times in {function}"
+        source = textwrap.dedent(source.replace(self.old, self.new))
+        made: dict[str, Any] = {}
+        flags = __future__.annotations.compiler_flag
+        exec(compile(source, "<mutant>", "exec", flags), function.__globals__, made)
+        function.__code__ = made[function.__name__].__code__
+        try:
+            yield
+        finally:
+            function.__code__ = sound
+
+    def search(self, seeds: Iterable[int]) -> tuple[int, str] | None:
+        """The first seed that finds it, and what it says."""
+        with self.put_in():
+            for seed in seeds:
+                chosen = settings(seed, faults=self.faults)
+                failure = run(chosen, scenario=Cells([self.found_by])).failure
+                if failure and (
+                    f"rule {self.found_by}:" in failure.text
+                    or self.found_by == f"invariant {failure.number}"
+                ):
+                    return seed, failure.text
+        return None
+
+
+_UNCERTAIN = (
+    Tracker.hear,
+    "self.group.when_current(partial(self._confirm, node, news))",
+    "self._confirm(node, news)",
+)
+_BEHIND = Courier.settle, "answer.zxid > self.machine.tree.zxid", "False"
+
+# fmt: off
+MUTANTS = {
+    "older-by-name": Mutant("holders", holders.holders, "nodes[claim].czxid", "claim.name"),
+    "check-on-own-replica": Mutant("sequencer", reads.needs_sync, " or claims.HELD in frame", ""),
+    "claim-stays": Mutant(
+        "remains", Machine._end, "self.tree.remove(path)",
+        "self.tree.nodes[paths.split(path)[0]].delay_ms or self.tree.remove(path)"),
+    "no-placeholder": Mutant(
+        "delay", Machine._expire, "holders.delay_locks(self.tree, session.id)", "pass"),
+    "half-the-delay": Mutant("delay", Tracker.attend, "life_ms / 1000", "life_ms / 2000"),
+    "ephemeral-after-the-end": Mutant(
+        "remains", Machine._write, "self.attached.get(write.attachment)",
+        "self.attached.get(write.attachment)\n"
+        "        old = vars(self).setdefault('old', {}).setdefault(write.attachment, session)\n"
+        "        if old and old.id not in self.sessions: session = old"),
+    "attach-compares-nothing": Mutant(
+        "S1", Machine._attach, "session.attachment == command.replaces", "True"),
+    "expired-says-a-late-replica": Mutant(
+        "S1", Speaker._greet, "0 < self.session < 2 * SESSION_BASE", "known"),
+    "write-skips-a-gap": Mutant(
+        "S2", Machine._write, "!= session.written + 1", "<= session.written"),
+    "write-runs-twice": Mutant(
+        "S2", Machine._write, "!= session.written + 1", "> session.written + 1"),
+    "pong-from-behind": Mutant("S3", *_BEHIND),
+    "confirm-without-lease": Mutant("S4", *_UNCERTAIN),
+    "expire-ignores-term": Mutant("S4", Machine._expire, " and command.term == self.term", ""),
+    "expire-ignores-attachment": Mutant(
+        "S4", Machine._expire, "self.attached.get(command.attachment)",
+        "self.attached.get(at := command.attachment) or self.sessions.get(SESSION_BASE + at)"),
+    "expire-at-a-third": Mutant("belief", Tracker._confirm, "/ 1000", "/ 3000"),
+    "let-go-at-whole-timeout": Mutant("S5", Speaker.on_confirmed, " * LET_GO", ""),
+    "silent-clients-stay": Mutant(
+        "S5", Cell._attend, 'each.close("no confirmed news")', "pass"),
+    "replies-first": Mutant(
+        "S6", Cell.on_write, "if self.watches.by_path:",
+        "writer = writer and writer.on_write(code, body, hold)\n        if self.watches.by_path:"),
+    "restore-keeps-clients": Mutant(
+        "S6", Cell.on_restore, 'self.close_all("replica was behind")', "pass"),
+    "sync-without-lease": Mutant("S7", *_UNCERTAIN),
+    "sync-by-old-round": Mutant("S7", Speaker._start, "round > self._synced", "self._synced < 0"),
+    "sync-does-nothing": Mutant(HISTORY, reads.needs_sync, "op == Op.SYNC or ", ""),
+    "C1-restore-forgets-caches": Mutant("cache", Machine._load, "in session.caches", "in ()"),
+    "C2-one-path-only": Mutant("cache", Speaker.invalidate, "in changes", "in changes[:1]"),
+    "C2-old-confirmation-counts": Mutant("cache", Caches.is_over, ">= hold.zxid", "> 0"),
+    "C3-no-hold": Mutant("cache", Stream.write, "caches.is_over(hold)", "True"),
+    "C3-half-the-hold": Mutant("cache", Caches.hold, "/ 1000", "/ 2000"),
+    "C4-pong-from-behind": Mutant("cache", *_BEHIND),
+    "C4-client-trusts-too-long": Mutant("cache", Session.read_cache, "* 900", "* 1800"),
+    "C5-invalidation-with-old-zxid": Mutant(
+        "cache", Speaker.invalidate, "tree.zxid", "tree.zxid - 1"),
+    "C5-client-caches-overtaken": Mutant(
+        "cache", Session._on_read, "zxid < it.invalidated", "False"),
+    "restore-forgets-term": Mutant(MIRROR, Machine.restore, "saved.term", "0"),
+    "open-before-the-bounds": Mutant(MIRROR, Cell.receive, "if self.machine.term:", "if True:"),
+    # With all faults, a run ends with a new leader, which gets everything again.
+    "never-sent-again": Mutant(
+        LIVENESS, Courier.attend, "self._outbox += parcel.commands", "pass", "network"),
+    "due-znodes-stay": Mutant(LIVENESS, Tracker._reaps, "list(tree.timed)", "[]"),
+}
+# fmt: on
+
+
+def recorded() -> dict[str, int]:
+    return json.loads(RECORD.read_text())
+
+
+def main(names: list[str]) -> int:
+    seeds = recorded()
+    for name in names or MUTANTS:
+        seeds[name], text = MUTANTS[name].search(SEEDS) or (0, "NOT FOUND")
+        print(f"{name}: seed {seeds[name]}: {text.splitlines()[0][:160]}", flush=True)
+    seeds = {name: seeds.get(name, 0) for name in MUTANTS}
+    RECORD.write_text(json.dumps(seeds, indent=2) + "\n")
+    return int(not all(seeds.values()))
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,119 @@
+"""The lock service in the simulator: its rules hold, and each mistake is found."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+from cellsim.cell_mutants import MUTANTS, SEEDS, recorded, settings
+from click.testing import CliRunner
+
+from ringleader.cell.commands import Expire, Lead
+from ringleader.cellsim.scenario import Cells
+from ringleader.cellsim.truth import RULES
+from ringleader.cli.simulate import simulate
+from ringleader.sim.cluster import Cluster, draw_config
+from ringleader.sim.profiles import FAULTS, MS, PROFILES, SECOND
+from ringleader.sim.runner import Report, Settings, Total, run
+
+MUST_HAPPEN = (
+    *(f"void {kind} commands" for kind in ("Open", "Attach", "Write", "Expire", "Reap", "Lead")),
+    *(f"{kind} reaped" for kind in ("placeholders", "containers", "TTL znodes")),
+    *(f"clients that {verb}" for verb in ("hang", "die", "reconnect", "stall")),
+    *(f"sessions {verb}" for verb in ("expired", "closed", "moved")),
+    *(f"replies held until caches {verb}" for verb in ("confirmed", "lapsed")),
+    *(f"sequencers {verb}" for verb in ("accepted", "refused")),
+    "cached reads",
+    "clients told of their session's end",
+    "events",
+    "locks taken",
+    "reads of a replica that is behind",
+    "replies overtaken by an invalidation",
+    "snapshots restored",
+)
+
+
+def sound(chosen: Settings) -> Report:
+    report = run(chosen, scenario=Cells())
+    assert report.failure is None, f"{chosen.command} --machine cell\n{report.failure.text}"
+    return report
+
+
+def test_the_rules_hold_and_everything_happens() -> None:
+    total = Total()
+    finders = [settings(seed, faults=MUTANTS[name].faults) for name, seed in recorded().items()]
+    for chosen in dict.fromkeys([*map(settings, range(1, 31)), *finders]):
+        total.add(sound(chosen))
+    assert [name for name in MUST_HAPPEN if not total.coverage[f"cell: {name}"]] == []
+    assert total.coverage["cell: leaders"] > 2 * total.runs
+    assert total.coverage["operations checked"] > 10 * total.runs
+    assert not total.coverage["histories undecided"]
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_five_nodes_far_apart_and_one_alone(seed: int) -> None:
+    sound(settings(seed, profile="wan-3dc", duration_us=15 * SECOND))
+    sound(settings(seed, nodes=1))
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_without_faults_nobody_is_disturbed(seed: int) -> None:
+    coverage = sound(settings(seed, faults="none")).coverage
+    for name in ("sessions expired", "sessions moved", "replies held until caches lapsed"):
+        assert f"cell: {name}" not in coverage
+
+
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+def test_steady_clocks_that_jump_break_only_promises_about_time(consensus: str) -> None:
+    clock = replace(FAULTS["all"].clock, jump_every_us=500 * MS, jump_us=(MS, 2 * SECOND))
+    faults, lan = replace(FAULTS["all"], clock=clock), PROFILES["lan-3"]
+    Cluster(lan, faults, 1, consensus=consensus, scenario=Cells(), duration_us=4 * SECOND).run()
+
+
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+def test_a_leader_without_a_quorum_expires_nobody(consensus: str) -> None:
+    lan, faults = PROFILES["lan-3"], FAULTS["none"]
+    config = draw_config(lan, faults, Random(1), consensus)
+    config = replace(config, pre_vote=True, check_quorum=False, lease=False)  # it stays leader
+    cluster = Cluster(
+        lan, faults, 1, consensus=consensus, scenario=Cells(), config=config, duration_us=4 * SECOND
+    )
+    cluster.clock.at(SECOND, lambda _: cluster.network.partition([1], [2], [3]))
+    cluster.run()
+    assert not cluster.checker.coverage["cell: sessions expired"]
+
+
+@pytest.mark.parametrize("seed", [20, 116])
+def test_a_slow_log_recovers(seed: int) -> None:
+    """These logs take one entry in a round trip.  Copies of `Expire` and `Lead` clogged them."""
+    sound(Settings(seed, consensus="paxos"))
+
+
+@pytest.mark.parametrize("kind", [Lead, Expire])
+def test_a_leader_repeats_a_command_ever_more_rarely(kind: type) -> None:
+    cluster = Cluster(PROFILES["lan-3"], FAULTS["none"], 1, scenario=Cells(), clients=1, nodes=1)
+    world, lost = cluster.workload.world, []
+    world.replicas[1].group.passes = lambda it: type(it) is not kind or lost.append(it)
+    cluster.clock.run(SECOND)
+    world.sessions[0].hangs_until_us = 20 * SECOND
+    cluster.clock.run(10 * SECOND)
+    assert 3 <= len(lost) <= 10
+
+
+def test_a_seed_is_one_run_also_on_the_command_line() -> None:
+    chosen = settings(3)
+    result = CliRunner().invoke(simulate, [*chosen.command.split()[2:], "--machine", "cell"])
+    assert result.exit_code == 0, result.output
+    assert sound(chosen).digest in result.output
+
+
+def test_each_rule_has_a_mistake() -> None:
+    assert RULES.keys() <= {mutant.found_by for mutant in MUTANTS.values()}
+
+
+@pytest.mark.parametrize("name", MUTANTS)
+def test_a_mistake_is_found(name: str) -> None:
+    """A change of the cell can change its runs.  Then this searches, until cell_mutants.py has
+    recorded the new seeds."""
+    assert MUTANTS[name].search([recorded()[name], *SEEDS])
