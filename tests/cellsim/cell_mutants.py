@@ -108,7 +108,7 @@ MUTANTS = {
     "write-runs-twice": Mutant(
         "S2", Machine._write, "!= session.written + 1", "> session.written + 1"),
     "pong-from-behind": Mutant("S3", *_BEHIND),
-    "confirm-without-lease": Mutant("S4", *_UNCERTAIN),
+    "confirm-without-lease": Mutant("S4", *_UNCERTAIN, "network"),
     "expire-ignores-term": Mutant("S4", Machine._expire, " and command.term == self.term", ""),
     "expire-ignores-attachment": Mutant(
         "S4", Machine._expire, "self.attached.get(command.attachment)",
@@ -122,9 +122,9 @@ MUTANTS = {
         "writer = writer and writer.on_write(code, body, hold)\n        if self.watches.by_path:"),
     "restore-keeps-clients": Mutant(
         "S6", Cell.on_restore, 'self.close_all("replica was behind")', "pass"),
-    "sync-without-lease": Mutant("S7", *_UNCERTAIN),
+    "sync-without-lease": Mutant("S7", *_UNCERTAIN, "network"),
     "sync-by-old-round": Mutant("S7", Speaker._start, "round > self._synced", "self._synced < 0"),
-    "sync-does-nothing": Mutant(HISTORY, reads.needs_sync, "op == Op.SYNC or ", ""),
+    "sync-does-nothing": Mutant(HISTORY, reads.needs_sync, "op == Op.SYNC or ", "", "network"),
     "C1-restore-forgets-caches": Mutant("cache", Machine._load, "in session.caches", "in ()"),
     "C2-one-path-only": Mutant("cache", Speaker.invalidate, "in changes", "in changes[:1]"),
     "C2-old-confirmation-counts": Mutant("cache", Caches.is_over, ">= hold.zxid", "> 0"),
