@@ -176,6 +176,7 @@ class News(Record, tag=2):
 
     round: Natural
     attachments: list[Natural]
+    has_clients: bool = True
 
 
 class Confirmed(Record, tag=3):

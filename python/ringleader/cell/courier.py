@@ -64,6 +64,7 @@ class Courier:
         self._heard: dict[Client, int] = {}
         self._syncs: dict[Client, tuple[int, Callable[[int], None]]] = {}
         self._wants_round = False
+        self._has_clients = True
         self._in_touch_s = group.now_s()
 
     @property
@@ -76,6 +77,7 @@ class Courier:
     def deliver(self, client: Client | None, command: c.Open | c.Attach | c.Write) -> None:
         """Send a command, again and again until it is `delivered`.  Without a client, only once."""
         self._outbox.append(command)
+        self._has_clients = True
         if client is not None:
             if client not in self._parcels:
                 self._parcels[client] = _Parcel()
@@ -121,9 +123,10 @@ class Courier:
         if self._wants_round:
             self._begin_round({})
 
-    def attend(self) -> None:
+    def attend(self, *, has_clients: bool) -> None:
         """Send the news, and commands that may have been lost.  Called every `CELL_NEWS_S`."""
         now_s, election_s = self.group.now_s(), self.settings.election_s
+        self._has_clients = has_clients
         for parcel in self._parcels.values():
             if parcel.since_s is None:
                 parcel.since_s, parcel.patience_s = now_s, _RETRY * election_s
@@ -139,7 +142,7 @@ class Courier:
         self._round += 1
         self._wants_round = False
         self._rounds[number] = _Round(self.group.now_s(), pings)
-        self._tell_leader(c.News(number, [client.attachment for client in pings]))
+        self._tell_leader(c.News(number, [each.attachment for each in pings], self._has_clients))
 
     def _tell_leader(self, message: c.Message) -> None:
         leader, _ = self.group.leadership()

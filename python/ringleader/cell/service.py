@@ -31,6 +31,8 @@ class Cell(Observer):
         self.watches = Watches(settings.watches_max)
         reads = Reads(machine, self.watches)
         self.floor = Floor(settings, machine, group, self.courier, self.caches, reads, self._word)
+        #: Nodes that said that they have no clients: nobody there waits for a commit.
+        self.unused: set[str] = set()
         self._leadership: object = None
         self._attend_s = 0.0
         machine.observer = self
@@ -54,9 +56,11 @@ class Cell(Observer):
     def receive(self, node: str, message: c.Message) -> None:
         """A message from a replica."""
         if isinstance(message, c.Do):
+            self.unused.discard(node)
             if self.machine.term:  # the first `Lead` brings the bounds; then all is sent again
                 self.group.propose(message.commands)
         elif isinstance(message, c.News):
+            (self.unused.discard if message.has_clients else self.unused.add)(node)
             self.tracker.hear(node, message)
         elif isinstance(message, c.Confirmed):
             self.courier.on_confirmed(message)
@@ -119,7 +123,7 @@ class Cell(Observer):
         floor.connecting = {
             token: each for token, each in floor.connecting.items() if now_s <= each.until_s
         }
-        self.courier.attend()
+        self.courier.attend(has_clients=bool(floor.speakers))
         self.tracker.attend()
         self.caches.attend()
 

@@ -58,7 +58,7 @@ from ringleader.node.redis.requests import RequestLimits
 from ringleader.node.redis.server import ClientSettings, Server
 from ringleader.node.shards import rejoin
 from ringleader.node.shards.rejoin import Pair, Rejoining, Returning
-from ringleader.node.shards.replica import driver_of
+from ringleader.node.shards.replica import ShardTransport, driver_of
 from ringleader.node.shards.router import Router
 from ringleader.node.shards.routing import Topology
 from ringleader.node.shards.shard import Shard
@@ -403,7 +403,9 @@ class Node:
         """Start a replica.  `members` is its group until the log says otherwise."""
         number, is_cell = spec.number, spec.number == CELL_GROUP
         machine = CellMachine() if is_cell else Store()
-        driver = driver_of(self.config, spec, members, self.wal.group(number), self.peers, machine)
+        transport = self.locks if is_cell else ShardTransport(self.peers, number)
+        storage = self.wal.group(number)
+        driver = driver_of(self.config, self.name, spec, members, storage, transport, machine)
         self.clock.drivers.append(driver)
         shard = self.groups[number] = Shard(
             number,
@@ -547,6 +549,7 @@ class Node:
         self._schedule_turn()
 
     def _on_disk(self) -> None:
+        self._turn_due = True  # it follows at once
         self._try(self.disk.poll)
         self._turn()
 

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from ringleader.cell.commands import Bounds
 from ringleader.cell.group import Settings
 from ringleader.cell.service import Cell
+from ringleader.consensus.message import Message
+from ringleader.consensus.paxos.messages import Accept
+from ringleader.consensus.raft.messages import AppendEntries
 from ringleader.errors import FormatError
 from ringleader.limits import CELL_GROUP
 from ringleader.node.cluster.charter import Charter
@@ -25,6 +28,13 @@ from ringleader.node.shards.shard import Shard
 MARK: Final = b"\xc1"
 #: `attend` is called this often.
 PERIOD_S: Final = 1.0
+
+
+def _is_notice(message: Message) -> bool:
+    """Whether it only announces a commit."""
+    if not isinstance(message, (AppendEntries, Accept)):
+        return False
+    return message.block is None and not message.round
 
 
 class Host:
@@ -99,6 +109,13 @@ class Host:
         if self.is_replica:
             own = self.config.node(self.peers.name)
             await self.port.start(own.listen, own.locks_port)
+
+    def send(self, messages: Sequence[Message]) -> None:
+        """The cell's `Transport`.  A node without clients learns of a commit from the next batch or
+        heartbeat, so it gets no message that says nothing else."""
+        if self.cell is not None and (unused := self.cell.unused):
+            messages = [each for each in messages if not (each.to in unused and _is_notice(each))]
+        self.peers.send(CELL_GROUP, messages)
 
     def _send(self, peer: str, data: bytes) -> None:
         self.peers.send_data(peer, MARK + data)

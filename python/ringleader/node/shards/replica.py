@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from functools import partial
 from typing import Any
 
-from ringleader.consensus.driver import Driver, StateMachine, Storage
+from ringleader.consensus.driver import Driver, StateMachine, Storage, Transport
 from ringleader.consensus.paxos.config import Config as PaxosConfig
 from ringleader.consensus.paxos.core import MultiPaxos
 from ringleader.consensus.raft.config import Config as RaftConfig
@@ -23,19 +22,24 @@ from ringleader.node.cluster.layout import ShardLayout
 from ringleader.node.peers.peers import Peers
 
 
-class _GroupTransport:
-    """The `consensus.driver.Transport` of one group."""
+class ShardTransport:
+    """The `consensus.driver.Transport` of one shard."""
 
     def __init__(self, peers: Peers, number: int) -> None:
-        self.send = partial(peers.send, number)
+        self.peers = peers
+        self.number = number
+
+    def send(self, messages: Sequence[Any]) -> None:
+        self.peers.send(self.number, messages)
 
 
 def driver_of(
     config: ClusterConfig,
+    name: str,
     spec: ShardLayout,
     members: Sequence[str],
     storage: Storage,
-    peers: Peers,
+    transport: Transport,
     machine: StateMachine,
 ) -> Driver:
     """Recover a replica from its storage.  `members` is its group until the log says otherwise."""
@@ -60,14 +64,14 @@ def driver_of(
     }
     core: Raft | MultiPaxos
     if config.consensus == "raft":
-        core = Raft(peers.name, members, config=RaftConfig(**settings), **state)
+        core = Raft(name, members, config=RaftConfig(**settings), **state)
     else:
         paxos = PaxosConfig(**settings, window=PAXOS_WINDOW)
-        core = MultiPaxos(peers.name, members, config=paxos, aside=recovered.aside, **state)
+        core = MultiPaxos(name, members, config=paxos, aside=recovered.aside, **state)
     return Driver(
         core,
         storage,
-        _GroupTransport(peers, spec.number),
+        transport,
         machine,
         forward=False,
         snapshot_bytes=SHARD_SNAPSHOT_BYTES_MIN,
