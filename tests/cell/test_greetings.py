@@ -43,6 +43,20 @@ def test_a_late_expiry_is_void(lone: Lone, ann: Client, bob: Client) -> None:
     bob.do(f.put("/"))
 
 
+def test_no_ping_is_answered_while_an_expiry_is_on_its_way(
+    lone: Lone, ann: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    proposed: list[c.Command] = []
+    monkeypatch.setattr(lone, "propose", proposed.extend)
+    ann.speaker.until_s += 60  # as on a node whose clock is slow
+    ann.is_silent = True
+    lone.wait(3)
+    assert c.Expire(ann.speaker.attachment, 1) in proposed
+    ann.is_silent = False
+    lone.wait(1)
+    assert (ann.is_closed, ann.received) == (False, b"")
+
+
 def test_time_that_the_leader_stood_still_does_not_count(lone: Lone, ann: Client) -> None:
     lone.wait(1)
     lone.seconds += 600

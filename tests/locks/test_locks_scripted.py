@@ -153,6 +153,19 @@ def test_a_cache_is_empty_once_trust_has_lapsed(server: Server, cell: locks.Cell
         config["/j"]
 
 
+def test_a_cache_is_trusted_from_when_the_ping_was_sent(server: Server, cell: locks.Cell) -> None:
+    config = cell.cache("/a")
+    assert config["/k"] == b"1"
+    server.zxid = 2
+    ping_after(1, server, cell)
+    server.now_s += 1.5
+    tell(jute.reply(Xid.PING, 1), server, cell)
+    server.now_s += 1.1
+    assert config["/k"] == b"1"
+    server.now_s += 0.2  # 2.8 s after the ping, 1.3 s after its answer
+    assert config["/k"] == b"2"
+
+
 def test_a_reply_that_was_overtaken_is_not_cached(server: Server, cell: locks.Cell) -> None:
     config = cell.cache("/a")
     tell(jute.reply(Xid.CACHE, 2, body=jute.strings([b"/a/k"])), server, cell)
