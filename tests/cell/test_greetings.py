@@ -102,6 +102,20 @@ def test_without_the_password_there_is_no_data(read_only: bool) -> None:
     assert b"default" not in b"".join(lone.log)
 
 
+def test_strangers_cannot_use_up_the_sessions_by_reconnecting() -> None:
+    lone = Lone(password=b"sesame", bounds=c.Bounds(sessions_max=2))
+    for _ in range(2):
+        first = lone.connect()
+        lone.connect(first.session, first.password).close()
+        first.close()
+        lone.settle()
+    assert not lone.machine.sessions
+    reader = lone.connect()
+    reader.do(f.auth("default:sesame"), f.get("/"))
+    for _ in range(2):
+        assert lone.connect(reader.session, reader.password).session == reader.session
+
+
 def test_each_connection_shows_the_password_again() -> None:
     lone = Lone(password=b"sesame")
     first = lone.connect()

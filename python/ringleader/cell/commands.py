@@ -85,7 +85,7 @@ class Check(Record, tag=5):
 
 
 class Fail(Record, tag=6):
-    """An invalid part of a multi.  An earlier part may fail first."""
+    """An invalid part of a multi.  An earlier part may fail first.  With OK: an empty write."""
 
     code: Int32
 

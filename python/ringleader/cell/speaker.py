@@ -191,7 +191,7 @@ class Speaker:
         else:
             known = floor.machine.sessions.get(self.session)
             id = self.session if 0 < self.session < 2 * SESSION_BASE else 0
-            replaces = known.attachment if known else 0
+            replaces = known.attachment if known and self._may_move(known) else 0
             self._greeting = c.Attach(token, settings.name, _hashed(self._password), id, replaces)
         self.state = CONNECTING
         if floor.courier.is_cut_off:
@@ -205,7 +205,9 @@ class Speaker:
         floor, greeting = self.floor, self._greeting
         assert greeting is not None
         if isinstance(greeting, c.Attach) and session and session.token != greeting.token:
-            if self.state == CONNECTING and greeting.replaces != session.attachment:
+            if self.state == CONNECTING and not self._may_move(session):
+                self.close("not authenticated")  # not "expired": its proof may be on its way
+            elif self.state == CONNECTING and greeting.replaces != session.attachment:
                 # This replica was behind.
                 self._greeting = replace(greeting, replaces=session.attachment)
                 floor.courier.forget(self)
@@ -260,6 +262,20 @@ class Speaker:
         if attachment and isinstance(self._greeting, c.Open):
             self.floor.courier.deliver(None, c.Write(attachment, 1, (), c.Close()))
             self.floor.group.wake()
+
+    def _may_move(self, session: Session) -> bool:
+        """A stranger's session stays on its first connection, or it would escape `_abandon`."""
+        is_unused = session.id == SESSION_BASE + session.attachment and not session.written
+        return not (is_unused and self.floor.settings.password)
+
+    def _prove(self) -> bool:
+        """A new session has shown the password.  An empty write tells `_may_move` on all nodes."""
+        is_new = self.state == ATTACHED and isinstance(self._greeting, c.Open) and not self._written
+        if not (is_new and self._is_admitted and self.floor.settings.password):
+            return False
+        self._written = 1
+        self.floor.courier.deliver(self, c.Write(self.attachment, 1, (), c.Fail(Code.OK)))
+        return True
 
     def on_confirmed(self, sent_s: float, pings: int) -> None:
         self.until_s = max(self.until_s, sent_s + self.timeout_ms / 1000 * LET_GO)
@@ -375,6 +391,8 @@ class Speaker:
                 if not self._authenticate(Reader(frame, jute.REQUEST.size)):
                     code, self.state = Code.AUTH_FAILED, ENDING
                     self.floor.closed["failed authentication"] += 1
+                elif self._prove():
+                    return  # the write's reply answers it
             elif not code:
                 if op in requests.WRITES:
                     return
