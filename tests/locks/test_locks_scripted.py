@@ -175,6 +175,14 @@ def test_a_reply_that_was_overtaken_is_not_cached(server: Server, cell: locks.Ce
     assert config["/k"] == b"2"
 
 
+@pytest.mark.parametrize("key", ["/ringleader/held/x-1/a", "/zookeeper/quota/a/zookeeper_stats"])
+def test_what_the_server_makes_up_is_not_cached(server: Server, cell: locks.Cell, key: str) -> None:
+    everything = cell.cache("/")
+    assert everything[key] == b"1"
+    server.zxid = 2
+    assert everything[key] == b"2"
+
+
 def test_a_slow_callback_has_a_bounded_backlog(server: Server, cell: locks.Cell) -> None:
     go, changes = threading.Event(), []
     cell.watch("/a", lambda change: (go.wait(), changes.append(change.kind)))

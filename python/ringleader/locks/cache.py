@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import TypeVar, overload
 
 from ringleader.errors import MisuseError, ZnodeNotFound
-from ringleader.locks import calls
+from ringleader.locks import calls, claims
 from ringleader.locks.calls import Call
 from ringleader.locks.jute import Code, Op
 from ringleader.locks.session import Session
@@ -18,6 +18,8 @@ from ringleader.locks.wire import now
 REPLIES_MAX = 250_000
 #: The share of `cache_ms` for which a ping is trusted.  The rest is for clocks that drift.
 _TRUST = 0.9
+#: Sequencers, sessions and the usage of quotas change without an invalidation.
+_MADE_UP = (claims.OWN + b"/", b"/zookeeper/quota/")
 
 _T = TypeVar("_T")
 _Callback = TypeVar("_Callback", bound=Callable[[], object])
@@ -91,6 +93,8 @@ class Cache(Subscription):
         return self._trusted_until > now() < self._session.safe_until
 
     def _keep(self, call: Call) -> None:
+        if call.path.startswith(_MADE_UP):
+            return
         if len(self._replies) >= REPLIES_MAX:
             self._replies.clear()
         is_current = self._is_trusted() and call.zxid >= self._stale_zxid  # C5
