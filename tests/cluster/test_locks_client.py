@@ -185,8 +185,9 @@ def test_threads_and_kazoo_exclude_each_other(hosts: str, cell: locks.Cell, path
 @on_both
 @pytest.mark.parametrize("like", ["kazoo", "curator", "curator-rw"])
 def test_shared_locks_and_sequencers(cell: locks.Cell, path: str, like: Any) -> None:
+    sharing: Any = "curator-rw" if like == "curator" else like
     with ThreadPoolExecutor() as pool:
-        with cell.lock(path, shared=True), cell.lock(path, shared=True, like=like) as reader:
+        with cell.lock(path, shared=True), cell.lock(path, shared=True, like=sharing) as reader:
             writer = pool.submit(cell.lock, path, like=like)
             wait_until(lambda: states(cell, path) == ["holds", "holds", "waits"], "it waits")
             with pytest.raises(errors.LockTimeout):

@@ -230,6 +230,7 @@ def test_damaged_replies(server: Server, cell: locks.Cell, monkeypatch: pytest.M
         *({"path": path} for path in ("", "a", "/a/", "/a/..", "/\ud800", b"/a", "/" + "a" * 4096)),
         *({"timeout": timeout} for timeout in (-1, math.nan, "1")),
         *({"data": "text"}, {"data": bytes(2**20 + 1)}, {"delay": 61}, {"like": "etcd"}),
+        {"like": "curator", "shared": True},
     ],
 )
 def test_bad_arguments_of_lock(server: Server, cell: locks.Cell, wrong: dict[str, Any]) -> None:

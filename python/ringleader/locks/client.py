@@ -125,7 +125,8 @@ class Cell:
         Args:
             path: the lock's znode.  It is created if it is missing, and stays.
             data: what `contenders` shows of this client.
-            shared: hold it together with other shared holders.
+            shared: hold it together with other shared holders.  kazoo's `WriteLock` waits for
+                them, but its `Lock` does not.
             timeout: raise `LockTimeout` after so many seconds; 0: try once.
             delay: after a holder's session *expires*, the lock stays taken for so many seconds, at
                 most 60.  The lock keeps this setting for all holders, until one gives another.
@@ -134,6 +135,8 @@ class Cell:
         """
         if like not in NAMES:
             raise errors.SettingError(f"like must be one of {', '.join(NAMES)}, not {like!r}")
+        if shared and like == "curator":
+            raise errors.SettingError("Curator's mutex ignores shared holders: use curator-rw")
         until_s = math.inf if timeout is None else now() + seconds("timeout", timeout, 0, math.inf)
         delay_ms = None
         if delay is not None:

@@ -15,9 +15,9 @@ from ringleader.locks.session import STEP_S, Session
 from ringleader.locks.wire import now
 
 #: The names of exclusive and of shared claims, around a random part.
-NAMES = {
+NAMES: dict[str, tuple[bytes, ...]] = {
     "kazoo": (b"%b__lock__", b"%b__rlock__"),
-    "curator": (b"_c_%b-lock-", b"_c_%b-__READ__"),
+    "curator": (b"_c_%b-lock-",),
     "curator-rw": (b"_c_%b-__WRIT__", b"_c_%b-__READ__"),
 }
 
