@@ -148,3 +148,15 @@ def test_what_words_say() -> None:
         b"wchs": "Total watches:1",
     }.items():
         assert text in lone.word(word)
+
+
+def test_the_leader_knows_which_nodes_have_no_clients(lone: Lone) -> None:
+    lone.wait(0.25)
+    assert lone.cell.unused == {"a"}
+    ann = lone.connect()
+    assert not lone.cell.unused, "at once, or the client would wait for a heartbeat"
+    lone.wait(1)
+    assert not lone.cell.unused
+    ann.speaker.close()
+    lone.wait(0.25)
+    assert lone.cell.unused == {"a"}
