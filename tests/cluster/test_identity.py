@@ -108,6 +108,7 @@ def test_a_node_that_is_not_in_the_config(tmp_path: Path) -> None:
         first = cluster.nodes["eu-1"]
         cluster.nodes["eu-9"] = Node(
             *("eu-9", "eu", first.host, first.port, first.peer_port, first.http_port),
+            first.locks_port,
             cluster.directory / "eu-9",
             cluster.directory / "eu-9.log",
         )
