@@ -68,7 +68,6 @@ ONLY_BYTES = "CPython, only making those bytes objects"
 WAYS = {
     "bulk_u64": {"ringleader, AVX2 forced", "ringleader, plain C forced"},
     "raft": {
-        "ringleader, commit with the next entries",
         "ringleader, Driver",
         ONLY_BYTES,
         "ringleader, each command a bytes object",
