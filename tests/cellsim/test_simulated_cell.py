@@ -51,6 +51,12 @@ def test_the_rules_hold_and_everything_happens() -> None:
     assert not total.coverage["histories undecided"]
 
 
+def test_the_leader_stays_while_the_others_still_need_its_vote() -> None:
+    """It had left a joint configuration with a lost member.  They had not heard of that yet."""
+    report = sound(Settings(1546, profile="lan-3", duration_us=4 * SECOND, clients=4))
+    assert report.coverage["leaders that could not be spared"]
+
+
 @pytest.mark.parametrize("seed", [1, 2])
 def test_five_nodes_far_apart_and_one_alone(seed: int) -> None:
     sound(settings(seed, profile="wan-3dc", duration_us=15 * SECOND))

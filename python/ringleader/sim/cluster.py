@@ -776,17 +776,17 @@ class Cluster:
         return bool(membership.joint)
 
     def _can_spare(self, leader: SimNode) -> bool:
-        """Whether the other members can elect and commit without the leader, under both the current
-        and the pending membership.
+        """Whether the other members can elect and commit without the leader, under the current and
+        the pending membership, and under an older one that a voter still has.
 
         With witnesses, this needs a full replica that is in step (docs/design/raft.md). A replica
         whose disk was recently slow is not.
         """
         core = leader.core
         membership = core.membership
-        return all(
-            self._keeps_quorum(each, leader.id) for each in (membership, core.memberships[-1][1])
-        ) and (
+        known = [n.core.membership for n in map(self.nodes.get, membership.voters) if n and n.up]
+        known += membership, core.memberships[-1][1]
+        return all(self._keeps_quorum(each, leader.id) for each in known) and (
             not membership.witnesses
             or any(
                 core.progress[voter].in_step
