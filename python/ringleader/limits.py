@@ -419,6 +419,8 @@ CELL_OUTPUT_BYTES_MAX: Final = 2**26
 #: One turn takes so many requests of a connection, and starts none after this time.
 CELL_TURN_REQUESTS: Final = 128
 CELL_TURN_S: Final = 0.005
+#: A setWatches up to this size is answered in one turn, and so from one state.
+CELL_TURN_WATCH_BYTES: Final = 2**12
 #: How often nodes send news, and the leader looks for what is due: at so many containers and TTL
 #: znodes, for about so many removals.
 CELL_NEWS_S: Final = 0.1

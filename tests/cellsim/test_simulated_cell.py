@@ -51,6 +51,11 @@ def test_the_rules_hold_and_everything_happens() -> None:
     assert not total.coverage["histories undecided"]
 
 
+def test_a_few_watches_are_set_again_at_one_zxid() -> None:
+    """A znode was created again between the event of its deletion and the reply."""
+    sound(settings(8406))
+
+
 def test_the_leader_stays_while_the_others_still_need_its_vote() -> None:
     """It had left a joint configuration with a lost member.  They had not heard of that yet."""
     report = sound(Settings(1546, profile="lan-3", duration_us=4 * SECOND, clients=4))

@@ -339,13 +339,14 @@ class Speaker:
                 return
 
     def _set_watches(self, op: int, frame: bytes) -> int | None:
-        """Do one step of this request.  Returns its code when it is done."""
+        """Do this request, or one step of a long one.  Returns its code when it is done."""
         reader, code = Reader(frame, jute.REQUEST.size), Code.OK
         self._watching = self._watching or self.floor.reads.set_watches(op, reader, self)
         try:
-            if next(self._watching, False):
-                self.wake()
-                return None
+            for _ in self._watching:
+                if len(frame) > limits.CELL_TURN_WATCH_BYTES:
+                    self.wake()
+                    return None
         except Refused as refusal:
             code = self._counted(refusal)
         self._watching = None
