@@ -83,7 +83,7 @@ NODE_MAY_IMPORT: dict[str, set[str]] = {
     "locks": {"cluster", "shards", "peers", "monitor", "accept", "tls"},
     "redis": {"cluster", "shards", "store", "accept", "replies"},
 }
-NODE_ASSEMBLY = {"__init__", "certificates", "node", "serve", "views"}
+NODE_ASSEMBLY = {"__init__", "certificates", "node", "observer", "serve", "views"}
 #: What each layer may import from outside the standard library.
 OUTSIDE: dict[str, set[str]] = {
     "_native": {"numpy", "typing_extensions"},  # stubs: no run-time import

@@ -51,6 +51,7 @@ from ringleader.node.locks.group import CellMachine, ignore
 from ringleader.node.monitor.health import HealthServer, NodeStatus
 from ringleader.node.monitor.logs import Logger
 from ringleader.node.monitor.metrics import Metrics
+from ringleader.node.observer import Observer
 from ringleader.node.peers.codec import Request
 from ringleader.node.peers.peer import Responder
 from ringleader.node.peers.peers import Peers
@@ -179,6 +180,7 @@ class Node:
             self.clock,
             config.limits.patience_ms / 1000,
         )
+        self.observer = Observer(self.router, self.peers)
         self._dirty: list[Shard] = []
         #: Shards to flush after `SHARD_GATHER_S`.
         self._late: set[Shard] = set()
@@ -732,7 +734,7 @@ class Node:
     def status(self) -> NodeStatus:
         """The node's status, as plain values."""
         service = self.server.service
-        return NodeStatus(
+        return self.observer.status() | NodeStatus(
             name=self.name,
             dc=self.dc,
             pid=os.getpid(),

@@ -71,7 +71,16 @@ def status(
 
 
 def show(out: Console, seen: dict[str, Any]) -> None:
-    """Print the result of `watch`."""
+    """Print the result of `watch`, beginning with what is wrong."""
+    from ringleader.node.monitor.watch import problems
+
+    lines = [(words, "red") for words in problems(seen)]
+    for node in seen["nodes"]:
+        lines += [(f"{node['name']}: warning: {words}", "yellow") for words in node["warnings"]]
+    for words, style in lines:
+        out.print(words, style=style, soft_wrap=True)
+    if lines:
+        out.print()
     out.print(nodes_table(seen))
     out.print()
     out.print(shards_table(seen))
@@ -79,9 +88,6 @@ def show(out: Console, seen: dict[str, Any]) -> None:
     if seen["locks"]:
         out.print(locks_lines(seen["locks"]))
     out.print(level_line(seen))
-    for node in seen["nodes"]:
-        if node["trouble"]:
-            out.print(f"{node['name']}: {node['trouble']}")
 
 
 def locks_lines(locks: dict[str, Any]) -> str:
@@ -115,7 +121,11 @@ def state_of(node: dict[str, Any]) -> str:
         return "waiting"
     if node["disk_warning"]:
         return "disk hangs"
-    return "ready" if node["ready"] else "starting"
+    if not node["ready"]:
+        return "starting"
+    if node["cut_off"]:
+        return "no leaders"
+    return "degraded" if node["problems"] else "ready"
 
 
 def worst_lag(seen: dict[str, Any]) -> dict[str, int]:

@@ -1,7 +1,8 @@
 """A node's HTTP port for monitoring.
 
     GET /live       200 while the node's event loop runs
-    GET /health     200, or 503 and the reasons, one per line
+    GET /ready      200 if the node works and reaches a leader, or 503 and the reasons, one per line
+    GET /health     200 if it works and each of its shards has a leader, or 503 and the reasons
     GET /status     the node's `status()` as JSON, which `ringleader status` collects
     GET /metrics    metrics for Prometheus
 
@@ -14,7 +15,7 @@ Each connection has one request.  Its size, its time, and the number of connecti
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
 from typing import Any, TypedDict, cast
 
@@ -99,6 +100,7 @@ class NodeStatus(TypedDict, total=False):
         ready: whether it accepts commands: it has recovered, and is not stopping.
         failed: why the node has stopped for good, or None.
         waiting: why it does not take part in all its shards, or None.
+        cut_off: whether it reaches the leader of no shard at all.
         consensus: "raft" or "paxos".
         shards: the shards of which it has a replica.
         locks: its replica of the lock service, or None.
@@ -125,6 +127,7 @@ class NodeStatus(TypedDict, total=False):
     ready: bool
     failed: str | None
     waiting: str | None
+    cut_off: bool
     consensus: str
     shards: list[ShardStatus]
     locks: LocksStatus | None
@@ -137,8 +140,13 @@ class NodeStatus(TypedDict, total=False):
     disk_silent_s: float
 
 
-def troubles(status: NodeStatus) -> list[str]:
-    """The reasons not to send commands to this node now; [] if there are none."""
+def listed(numbers: Sequence[int]) -> str:
+    """The first of these shards, for a message."""
+    return ", ".join(map(str, numbers[:16])) + (", ..." if len(numbers) > 16 else "")
+
+
+def faults(status: NodeStatus) -> list[str]:
+    """What is wrong with this node itself, whatever the others do."""
     found = []
     if failed := status.get("failed"):
         found.append(f"failed: {failed}")
@@ -150,14 +158,32 @@ def troubles(status: NodeStatus) -> list[str]:
         found.append(warning)
     if (locks := status.get("locks")) and locks.get("failed"):
         found.append(f"the lock service failed: {locks['failed']}")
-    without = []
+    stopped: dict[str, list[int]] = {}
     for shard in status.get("shards", []):
         if reason := shard.get("failed"):
-            found.append(f"shard {shard['id']} failed: {reason}")
-        elif shard.get("leader") is None:
-            without.append(shard["id"])
-    if without:
-        named = ", ".join(map(str, without[:16])) + (", ..." if len(without) > 16 else "")
+            stopped.setdefault(reason, []).append(shard["id"])
+    return found + [f"shard {listed(numbers)} failed: {why}" for why, numbers in stopped.items()]
+
+
+def leaderless(status: NodeStatus) -> list[int]:
+    """The node's working replicas that know no leader."""
+    return [
+        shard["id"]
+        for shard in status.get("shards", [])
+        if not (shard.get("leader") or shard.get("role") == "leader" or shard.get("failed"))
+    ]
+
+
+def unready(status: NodeStatus) -> list[str]:
+    """Why clients should use another node.  One shard without a leader is no reason: no other node
+    could serve it either."""
+    return faults(status) + (["it reaches no shard's leader"] if status.get("cut_off") else [])
+
+
+def troubles(status: NodeStatus) -> list[str]:
+    """What is wrong with this node or one of its shards."""
+    found = faults(status)
+    if named := listed(leaderless(status)):
         found.append(f"no known leader for shard {named}: check that most of its replicas are up")
     return found
 
@@ -221,8 +247,8 @@ class HealthServer:
         match path.partition("?")[0]:
             case "/live":
                 return HTTPStatus.OK, TEXT, b"ok\n"
-            case "/health":
-                if found := troubles(self._looked_up()):
+            case "/ready" | "/health" as page:
+                if found := (unready if page == "/ready" else troubles)(self._looked_up()):
                     words = "".join(f"{each}\n" for each in found)
                     return HTTPStatus.SERVICE_UNAVAILABLE, TEXT, words.encode()
                 return HTTPStatus.OK, TEXT, b"ok\n"
@@ -231,7 +257,7 @@ class HealthServer:
             case "/metrics" if self._metrics is not None:
                 return HTTPStatus.OK, PROMETHEUS, self._metrics()
             case _:
-                known = b"/live\n/health\n/status\n/metrics\n"
+                known = b"/live\n/ready\n/health\n/status\n/metrics\n"
                 return HTTPStatus.NOT_FOUND, TEXT, b"not found; the paths are:\n" + known
 
 

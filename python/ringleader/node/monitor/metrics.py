@@ -27,7 +27,7 @@ from prometheus_client.metrics_core import (
 )
 
 from ringleader.limits import METRICS_SECONDS_MIN, REASONS_MAX
-from ringleader.node.monitor.health import NodeStatus
+from ringleader.node.monitor.health import NodeStatus, unready
 
 #: Kinds of commands: writes; linearizable reads; READONLY reads; about the connection or cluster.
 KINDS = ("write", "read", "stale_read", "other")
@@ -149,7 +149,7 @@ class _Collector:
         labels = ("name", "dc", "version", "consensus")
         about.add_metric([], {key: str(status.get(key, "")) for key in labels})
         yield about
-        yield _gauge("ready", "1 if the node accepts commands.", bool(status.get("ready")))
+        yield _gauge("ready", "1 if the node works and reaches a leader.", not unready(status))
         yield _gauge("failed", "1 if the node has stopped for good.", bool(status.get("failed")))
         yield _gauge(
             "waiting",

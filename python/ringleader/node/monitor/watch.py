@@ -2,7 +2,8 @@
 
     {"nodes": [{"name", "dc", "zone", "pid", "host", "port", "peer_port", "http_port", "alive",
                 "ready", "failed", "waiting", "started", "version", "level", "knows", "shards",
-                "leads", "peers", "clients", "wal", "disk_warning", "trouble"}],
+                "leads", "peers", "clients", "wal", "disk_warning", "trouble", "cut_off",
+                "problems", "warnings"}],
      "shards": [{"id", "slots", "replicas", "leader", "term", "commit", "applied", "lag", "keys",
                  "bytes"}],
      "locks": {"replicas", "hosts", "leader", "term", "zxid", "znodes", "bytes", "sessions",
@@ -11,6 +12,7 @@
 A shard's numbers come from its leader.  If no leader answers, `leader` is None, and the numbers are
 those of its most advanced replica.  `lag` is the number of entries that each other replica lacks.
 If a node does not answer, its `version`, `level` and `knows` are None.
+A node's `problems` make `ringleader status --check` fail; its `warnings` do not.
 
 `locks` is None without a `[locks]` table.  `hosts` is what ZooKeeper clients connect to, and
 `troubles` has the reason for each replica that does not serve.
@@ -28,7 +30,7 @@ import msgspec
 from ringleader.limits import STATUS_BYTES_MAX
 from ringleader.node.cluster.config import ClusterConfig, NodeConfig
 from ringleader.node.cluster.level import FIRST
-from ringleader.node.monitor.health import LocksStatus, NodeStatus
+from ringleader.node.monitor.health import LocksStatus, NodeStatus, faults, leaderless, listed
 
 #: Seconds to wait for a node's answer.
 ANSWER_SECONDS = 2.0
@@ -103,7 +105,7 @@ def merged(
 ) -> dict[str, Any]:
     """The result of `watch`, from each node's status, or the reason why there is none."""
     by_shard: dict[int, list[tuple[str, Mapping[str, Any]]]] = {}
-    nodes = []
+    nodes: list[dict[str, Any]] = []
     for node in config.nodes:
         answer = answers.get(node.name, "was not asked")
         status: NodeStatus = {} if isinstance(answer, str) else answer
@@ -129,6 +131,8 @@ def merged(
                 "level": status.get("level", FIRST) if status else None,
                 "knows": status.get("knows", FIRST) if status else None,
                 "shards": len(config.layout.of(node.name)),
+                "cut_off": bool(status.get("cut_off")),
+                "warnings": _warnings(status),
                 "leads": sum(s.get("role") == "leader" for s in status.get("shards", [])),
                 "peers": status.get("peers", {}),
                 "clients": status.get("clients", {}),
@@ -169,7 +173,34 @@ def merged(
                 "bytes": best.get("bytes"),
             }
         )
+    led = {layout.number for layout in config.layout.shards if shards[layout.number]["leader"]}
+    for node, entry in zip(config.nodes, nodes, strict=True):
+        entry["problems"] = _problems(config, node.name, answers, led)
     return {"nodes": nodes, "shards": shards, "locks": _locks(config, answers)}
+
+
+def _problems(
+    config: ClusterConfig, name: str, answers: Mapping[str, NodeStatus | str], led: set[int]
+) -> list[str]:
+    """Of one node.  A peer that is down, or a shard that nobody leads, is not this node's fault."""
+    status = answers.get(name, "was not asked")
+    if isinstance(status, str):
+        return [status if status.startswith("no answer") else f"no answer: {status}"]
+    found = faults(status)
+    for other, peer in status.get("peers", {}).items():
+        if peer.get("connected") is False and not isinstance(answers.get(other, ""), str):
+            found.append(f"not connected to {other}: {peer.get('trouble') or 'connecting'}")
+    held = {shard.get("id") for shard in status.get("shards", [])}
+    if lacking := [spec.number for spec in config.layout.of(name) if spec.number not in held]:
+        found.append(f"it lacks shard {listed(lacking)}")
+    if unheard := [number for number in leaderless(status) if number in led]:
+        found.append(f"it does not hear the leader of shard {listed(unheard)}")
+    return found
+
+
+def _warnings(status: NodeStatus) -> list[str]:
+    found = [status.get("timing_warning")]
+    return [each for each in found if each]
 
 
 def _locks(config: ClusterConfig, answers: Mapping[str, NodeStatus | str]) -> dict[str, Any] | None:
@@ -205,11 +236,22 @@ def _locks(config: ClusterConfig, answers: Mapping[str, NodeStatus | str]) -> di
     }
 
 
+def problems(status: Mapping[str, Any]) -> list[str]:
+    """All that is wrong in the result of `watch`, in words.  What stops clients comes first."""
+    found = []
+    if without := [shard["id"] for shard in status["shards"] if shard["leader"] is None]:
+        found.append(f"no leader for shard {listed(without)}")
+    locks = status.get("locks")
+    if locks and locks["leader"] is None:
+        found.append("no leader for the lock service")
+    for node in status["nodes"]:
+        own = node["problems"]
+        if not own and locks and node["name"] in locks["troubles"]:
+            own = [f"lock service: {locks['troubles'][node['name']]}"]
+        found += [f"{node['name']}: {words}" for words in own]
+    return found
+
+
 def is_serving(status: Mapping[str, Any]) -> bool:
-    """Whether every node is ready, every disk responds, and every group has a leader."""
-    if (locks := status.get("locks")) and (locks["troubles"] or locks["leader"] is None):
-        return False
-    return all(
-        node["ready"] and not node["waiting"] and not node["disk_warning"]
-        for node in status["nodes"]
-    ) and all(shard["leader"] is not None for shard in status["shards"])
+    """Whether there are no `problems`."""
+    return not problems(status)

@@ -1,0 +1,41 @@
+"""What an operator sees of real nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from certificates import Authority
+from cluster.cells import CellCluster
+from cluster.processes import wait_until
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CellCluster]:
+    folder = tmp_path_factory.mktemp("monitoring")
+    ca = Authority(folder / "ca")
+    cert = ca.issue("nodes", "subjectAltName=DNS:eu-1,DNS:eu-2,DNS:eu-3")
+    tls = {"cert": str(cert), "key": str(cert.with_suffix(".key")), "ca": str(ca.pem)}
+    settings = {"shards": 3, "locks": {}, "tls": {**tls, "peers": True}, "log": {"level": "debug"}}
+    with CellCluster(folder / "c", settings=settings) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def well(shared: CellCluster) -> CellCluster:
+    if down := [name for name, node in shared.nodes.items() if not node.is_running]:
+        shared.write_config()
+        shared.start(*down)
+    wait_until(lambda: shared.run("status", "--check")[0] == 0, "all is well", step=0.2)
+    return shared
+
+
+def test_a_node_that_tls_cuts_off(well: CellCluster) -> None:
+    well.stop("eu-3")
+    well.write_config(tls={})
+    well.launch("eu-3")
+    wait_until(lambda: well.page("eu-3", "/ready") == "it reaches no shard's leader\n", "cut off")
+    wait_until(lambda: well.page("eu-1", "/ready") == "ok\n", "the others serve")
+    wait_until(lambda: "eu-1: not connected to eu-3: " in well.run("status")[1], "status says so")
+    assert well.run("status", "--check")[0] == 1
+    well.kill("eu-3")
