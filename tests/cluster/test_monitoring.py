@@ -30,6 +30,27 @@ def well(shared: CellCluster) -> CellCluster:
     return shared
 
 
+def wait_for_line(cluster: CellCluster, name: str, *words: str) -> None:
+    """Until one line of the node's current life has all these words."""
+
+    def is_there() -> bool:
+        lines = cluster.nodes[name].log.read_text().rpartition("--- life")[2].splitlines()
+        return any(all(each in line for each in words) for line in lines)
+
+    wait_until(is_there, f"{name} logs {words}")
+
+
+def test_leaders_and_the_end_of_a_refetch_are_logged(well: CellCluster) -> None:
+    wait_for_line(well, "eu-1", '"new leader"', "locks")
+    wait_for_line(well, "eu-1", '"debug"', '"term"')
+    well.kill("eu-2", "eu-3")
+    wait_for_line(well, "eu-1", '"election"')
+    wait_for_line(well, "eu-1", '"no leader"', "eu-2 is not connected; eu-3 is not connected")
+    well.start("eu-2")
+    well.launch("eu-3", options=["--refetch"])
+    wait_for_line(well, "eu-3", "the refetch is complete")
+
+
 def test_a_node_that_tls_cuts_off(well: CellCluster) -> None:
     well.stop("eu-3")
     well.write_config(tls={})
@@ -38,4 +59,6 @@ def test_a_node_that_tls_cuts_off(well: CellCluster) -> None:
     wait_until(lambda: well.page("eu-1", "/ready") == "ok\n", "the others serve")
     wait_until(lambda: "eu-1: not connected to eu-3: " in well.run("status")[1], "status says so")
     assert well.run("status", "--check")[0] == 1
+    wait_for_line(well, "eu-1", "it speaks no TLS, and this node has tls.peers = true")
+    wait_for_line(well, "eu-3", "it speaks TLS, and this node has tls.peers = false")
     well.kill("eu-3")

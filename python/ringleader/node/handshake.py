@@ -81,6 +81,8 @@ def verdict(error: BaseException | None) -> tuple[str, str]:
     code = error.reason or ""
     if code == "PEER_DID_NOT_RETURN_A_CERTIFICATE":
         return "certificate", "it shows no certificate"
+    if code == "WRONG_VERSION_NUMBER":
+        return "format", "it speaks no TLS, and this node has tls.peers = true"
     if "_ALERT_" not in code:
         return "format", f"no TLS handshake is possible: {code.replace('_', ' ').lower() or error}"
     alert = code.partition("_ALERT_")[2].replace("_", " ").lower()

@@ -180,7 +180,7 @@ class Node:
             self.clock,
             config.limits.patience_ms / 1000,
         )
-        self.observer = Observer(self.router, self.peers)
+        self.observer = Observer(config, logger, self.router, self.peers)
         self._dirty: list[Shard] = []
         #: Shards to flush after `SHARD_GATHER_S`.
         self._late: set[Shard] = set()
@@ -594,6 +594,7 @@ class Node:
                 self.router.lose(shard)
         limit_bytes = self.config.limits.memory_bytes_max
         self.router.is_full = 0 < limit_bytes <= used_bytes
+        self.observer.attend(self.groups, is_ready=self.ready, hangs=bool(self.disk_warning))
 
     @property
     def disk_silent_s(self) -> float:

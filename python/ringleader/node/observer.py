@@ -2,17 +2,86 @@
 
 from __future__ import annotations
 
+import time
+from collections.abc import Mapping
+
+from ringleader.node.cluster import disks
+from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.monitor.health import NodeStatus
+from ringleader.node.monitor.leaders import Leaders, label
+from ringleader.node.monitor.logs import Logger
 from ringleader.node.peers.peers import Peers
 from ringleader.node.shards.router import Router
+from ringleader.node.shards.shard import Shard
+
+#: Election timeouts without a leader before that is a warning.
+ELECTIONS_QUIET = 10
 
 
 class Observer:
     """See the module docstring."""
 
-    def __init__(self, router: Router, peers: Peers) -> None:
+    def __init__(self, config: ClusterConfig, logger: Logger, router: Router, peers: Peers) -> None:
+        self.logger = logger
         self.router = router
         self.peers = peers
+        patience_s = ELECTIONS_QUIET * config.election_ms / 1000
+        self._leaders = Leaders(config.groups_of(peers.name), logger, self._absence, patience_s)
+        self._own_absence = ""
+        # As last logged.
+        self._part = self._own_part()
+        self._is_full = False
+        self._failed: set[int] = set()
+        self._replicas: dict[int, tuple[object, int]] = {}
+        self._snapshots: dict[int, int] = {}
+
+    def attend(self, groups: Mapping[int, Shard], *, is_ready: bool, hangs: bool) -> None:
+        """Log what has changed.  Called several times a second."""
+        self._own_absence = "has a disk that hangs" if hangs else "" if is_ready else "is stopping"
+        self._follow_groups(groups)
+        was, self._part = self._part, self._own_part()
+        if was != self._part == disks.MEMBER:
+            why = "the refetch is complete" if was == disks.REFETCHING else "it lost no data"
+            self.logger.info("this node takes part in all its shards", why=why)
+        if self._is_full != self.router.is_full:
+            self._is_full = self.router.is_full
+            if self._is_full:
+                self.logger.warning("refusing writes", why="the data has reached memory_bytes_max")
+            else:
+                self.logger.info("the data is below memory_bytes_max again")
+
+    def _own_part(self) -> str:
+        return disks.MEMBER if self.peers.disks is None else self.peers.disks.part
+
+    def _follow_groups(self, groups: Mapping[int, Shard]) -> None:
+        replicas: dict[int, tuple[object, int]] = {}
+        for number, shard in groups.items():
+            if shard.failed is not None:
+                if number not in self._failed:
+                    self._failed.add(number)
+                    self.logger.error("replica failed", shards=label(number), why=str(shard.failed))
+                continue
+            replicas[number] = shard.leader, shard.term
+            if replicas[number] != self._replicas.get(number):
+                self.logger.debug("replica", shards=label(number), **shard.status()._asdict())
+            index = shard.snapshot_index
+            if index != self._snapshots.setdefault(number, index):
+                self._snapshots[number] = index
+                self.logger.debug("snapshot", shards=label(number), index=index)
+        self._replicas = replicas
+        self._leaders.see(replicas, time.monotonic())
+
+    def _absence(self, name: str) -> str:
+        peers = self.peers
+        if name == peers.name:
+            return self._own_absence
+        if peers.draining(name):
+            return "is stopping" if peers.connected(name) else "was stopped"
+        if (about := peers.abouts()[name]) is None:
+            return "is not connected"
+        if peers.silent(name):
+            return "does not answer"
+        return "" if about.part == disks.MEMBER else "lacks its data"
 
     def status(self) -> NodeStatus:
         """Its part of the node's status."""

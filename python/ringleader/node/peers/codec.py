@@ -649,6 +649,8 @@ class Frames:
             self._buffer, start
         )
         if magic != MAGIC:
+            if magic.startswith(b"\x16\x03"):  # a record of a TLS handshake
+                raise FormatError("it speaks TLS, and this node has tls.peers = false")
             raise FormatError("not a frame: it does not begin with 'RLPF'")
         if version > VERSION:
             raise VersionError(

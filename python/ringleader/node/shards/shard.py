@@ -380,6 +380,12 @@ class Shard:
         """Ticks for which the disk has had work and completed none of it."""
         return int(self.core.disk_silent_ticks)
 
+    @property
+    def snapshot_index(self) -> int:
+        """The last entry in the newest snapshot, or 0."""
+        snapshot = self.core.snapshot
+        return 0 if snapshot is None else int(snapshot.index)
+
     def bound_log(self) -> None:
         """Keep the log in proportion to the machine's size.  Called several times a second."""
         driver, log = self.driver, self.core.log
