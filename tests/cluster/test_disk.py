@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -40,6 +42,12 @@ def make_space(disk: Path) -> None:
     subprocess.run(["mount", "-o", f"remount,size={MORE_MIB}m", str(disk)], check=True)
 
 
+def leave_free(disk: Path, free_bytes: int) -> None:
+    """Another program takes the rest."""
+    with (disk / "ballast").open("ab") as file, suppress(OSError):
+        os.posix_fallocate(file.fileno(), file.tell(), shutil.disk_usage(disk).free - free_bytes)
+
+
 def fill(cluster: Cluster) -> tuple[list[str], str]:
     """Write until that fails: the keys that were acknowledged, and what was said then."""
     acknowledged: list[str] = []
@@ -64,6 +72,14 @@ def test_one_node_with_a_full_disk(tmp_path: Path, disk: Path) -> None:
         cluster.start()
         acknowledged, _ = fill(cluster)
         assert acknowledged
+
+        def has_failed() -> bool:
+            leave_free(disk, 0)
+            with cluster.connect("eu-1") as connection:  # never refused, and it fills the log
+                connection.call("DEL", *["x" * 1000] * 1000)
+            return "the disk failed" in cluster.nodes["eu-1"].log.read_text()
+
+        wait_until(has_failed, "the reserve is used up", step=0)
         # Still nothing is acknowledged, whether the process lives on or not.
         for _ in range(3):
             assert not write(cluster, "eu-1", "later", VALUE)
@@ -101,6 +117,31 @@ def test_a_full_disk_of_one_of_three(tmp_path: Path, disk: Path) -> None:
         # It counts again: with another one down, it is needed.
         cluster.kill("eu-3")
         wait_until(lambda: write(cluster, "eu-2", "again", "v"), "it takes part again")
+
+
+def test_writes_are_refused_while_a_majority_needs_a_nearly_full_disk(
+    tmp_path: Path, disk: Path
+) -> None:
+    def replies(name: str) -> set[str]:
+        with cluster.connect(name) as connection:
+            connection.send(*(("SET", f"k{number}", "v") for number in range(20)))
+            return {str(connection.reply()) for _ in range(20)}
+
+    refused = {"OOM command not allowed: no room on the disk of eu-1"}
+    make_space(disk)
+    with Cluster(tmp_path / "c", settings={"shards": 3}) as cluster:
+        cluster.start()
+        log = cluster.nodes["eu-1"].log
+        leave_free(disk, 100 * 2**20)
+        wait_until(lambda: "the disk is nearly full" in log.read_text(), "it notices")
+        wait_until(lambda: replies("eu-1") == {"b'OK'"}, "two disks with room are enough")
+        cluster.kill("eu-3")
+        wait_until(lambda: replies("eu-1") == replies("eu-2") == refused, "writes are refused")
+        wait_until(lambda: cluster.call("eu-1", "GET", "k0") == b"v", "reads go on")
+        wait_until(lambda: cluster.call("eu-1", "DEL", "k0") in (0, 1), "so do deletions")
+        (disk / "ballast").unlink()
+        wait_until(lambda: replies("eu-2") == {"b'OK'"}, "space helps, without a restart")
+        assert "the disk failed" not in log.read_text()
 
 
 def write(cluster: Cluster, name: str, key: str, value: str) -> bool:

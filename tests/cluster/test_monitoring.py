@@ -40,6 +40,10 @@ def wait_for_line(cluster: CellCluster, name: str, *words: str) -> None:
     wait_until(is_there, f"{name} logs {words}")
 
 
+def test_the_end_of_the_certificate_is_known(well: CellCluster) -> None:
+    assert 89 < well.status("eu-1")["certificate_left_s"] / 86_400 <= 90
+
+
 def test_leaders_and_the_end_of_a_refetch_are_logged(well: CellCluster) -> None:
     wait_for_line(well, "eu-1", '"new leader"', "locks")
     wait_for_line(well, "eu-1", '"debug"', '"term"')

@@ -15,9 +15,8 @@ from typing import Any
 from ringleader.node import tls
 from ringleader.node.cluster.config import ClusterConfig, Tls
 from ringleader.node.handshake import names_of
+from ringleader.node.monitor.health import SOON_DAYS
 
-#: A certificate that expires within this many days gets a warning.
-SOON_DAYS = 30
 _DAY_SECONDS = 86_400
 #: Messages that a handshake takes, and some more.
 _TURNS_MAX = 10
@@ -43,11 +42,13 @@ class Findings:
         fatal: why no other node will ever accept it.
         faults: why other nodes, or clients that check certificates, refuse it now.
         advice: it works, but expires soon, or some clients may refuse it.
+        end_s: when it or its authority expires, in seconds since 1970; None if unknown.
     """
 
     fatal: list[str] = field(default_factory=list)
     faults: list[str] = field(default_factory=list)
     advice: list[str] = field(default_factory=list)
+    end_s: float | None = field(default=None, compare=False)
 
 
 def examined(config: ClusterConfig, name: str) -> Findings:
@@ -181,6 +182,8 @@ def _why(error: ssl.SSLError) -> tuple[int, str]:
 def _tell_end(what: str, certificates: Sequence[dict[str, Any]], found: Findings) -> None:
     """Whether the last of these expires soon."""
     ends = [ssl.cert_time_to_seconds(each["notAfter"]) for each in certificates]
+    if ends and (found.end_s is None or max(ends) < found.end_s):
+        found.end_s = max(ends)
     if ends and (left := max(ends) - time.time()) < SOON_DAYS * _DAY_SECONDS:
         day = time.strftime("%Y-%m-%d", time.gmtime(max(ends)))
         found.advice.append(

@@ -434,6 +434,7 @@ class Node:
         await self.health.start(self.own.listen, self.own.http_port)
         await self.server.start()
         await self.locks.start()
+        self.observer.start(self.disk.path)
         self._every(self.config.tick_ms / 1000, self._tick)
         self._every(ATTEND_PERIOD_S, self._attend)
         self._every(host.PERIOD_S, self.locks.attend)
@@ -466,6 +467,7 @@ class Node:
         self._stopping = True
         for timer in self._timers:
             timer.cancel()
+        self.observer.stop()
         await self.health.stop()
         self.loop.remove_reader(self.disk.fileno())
         self.disk.close()

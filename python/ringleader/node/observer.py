@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
+from pathlib import Path
 
+from ringleader.errors import StorageError
 from ringleader.node.cluster import disks
 from ringleader.node.cluster.config import ClusterConfig
-from ringleader.node.monitor.health import NodeStatus
+from ringleader.node.monitor.health import NodeStatus, listed
 from ringleader.node.monitor.leaders import Leaders, label
 from ringleader.node.monitor.logs import Logger
+from ringleader.node.monitor.space import Space
 from ringleader.node.peers.peers import Peers
+from ringleader.node.replies import ReplyError
 from ringleader.node.shards.router import Router
 from ringleader.node.shards.shard import Shard
 
@@ -25,6 +29,10 @@ class Observer:
         self.logger = logger
         self.router = router
         self.peers = peers
+        #: When the certificate in use, or its authority, expires; in seconds since 1970.
+        self.certificate_end_s: float | None = None
+        self._space = Space(logger)
+        self._shards = config.layout.of(peers.name)
         patience_s = ELECTIONS_QUIET * config.election_ms / 1000
         self._leaders = Leaders(config.groups_of(peers.name), logger, self._absence, patience_s)
         self._own_absence = ""
@@ -35,10 +43,19 @@ class Observer:
         self._replicas: dict[int, tuple[object, int]] = {}
         self._snapshots: dict[int, int] = {}
 
+    def start(self, directory: Path) -> None:
+        self._space.start(directory)
+
+    def stop(self) -> None:
+        self._space.stop()
+
     def attend(self, groups: Mapping[int, Shard], *, is_ready: bool, hangs: bool) -> None:
-        """Log what has changed.  Called several times a second."""
+        """Log what has changed, and keep disks from filling up.  Called several times a second."""
         self._own_absence = "has a disk that hangs" if hangs else "" if is_ready else "is stopping"
         self._follow_groups(groups)
+        self._space.judge(shard.machine.size for shard in groups.values())
+        has_failed = any(isinstance(shard.failed, StorageError) for shard in groups.values())
+        self._guard_disks(has_failed=has_failed)
         was, self._part = self._part, self._own_part()
         if was != self._part == disks.MEMBER:
             why = "the refetch is complete" if was == disks.REFETCHING else "it lost no data"
@@ -49,6 +66,33 @@ class Observer:
                 self.logger.warning("refusing writes", why="the data has reached memory_bytes_max")
             else:
                 self.logger.info("the data is below memory_bytes_max again")
+
+    def _guard_disks(self, *, has_failed: bool) -> None:
+        """Refuse more data for shards whose majority needs a disk without room.  One such disk of
+        three refuses nothing: that would be worse for clients than the loss of its node."""
+        peers = self.peers
+        if peers.no_room != (self._space.is_short or has_failed):
+            peers.no_room = not peers.no_room
+            peers.announce()
+        no_room = {
+            name: about.no_room
+            for name, about in peers.abouts().items()
+            if about is not None and about.part not in (disks.NEW, disks.LOST)
+        } | {peers.name: peers.no_room}
+        refusals = {}
+        for spec in self._shards if any(no_room.values()) else ():
+            voters = [name for name in spec.replicas if name in no_room]
+            short = sorted(name for name in voters if no_room[name])
+            if len(voters) - len(short) <= len(spec.replicas) // 2 < len(voters):
+                refusals[spec.number] = ReplyError(
+                    f"OOM command not allowed: no room on the disk of {' and '.join(short)}"
+                )
+        before, self.router.no_room = self.router.no_room, refusals
+        if begun := sorted(refusals.keys() - before.keys()):
+            why = "no majority has room on its disks"
+            self.logger.error("refusing writes", shards=listed(begun), why=why)
+        if ended := sorted(before.keys() - refusals.keys()):
+            self.logger.info("no longer refusing writes for disk space", shards=listed(ended))
 
     def _own_part(self) -> str:
         return disks.MEMBER if self.peers.disks is None else self.peers.disks.part
@@ -86,6 +130,14 @@ class Observer:
     def status(self) -> NodeStatus:
         """Its part of the node's status."""
         leaders = filter(None, map(self.router.known_leader, range(self.router.shard_count)))
-        return NodeStatus(
+        status = NodeStatus(
             cut_off=not any(it == self.peers.name or self.peers.connected(it) for it in leaders),
+            refuses_writes=self.router.is_full or bool(self.router.no_room),
+            disk_low=self._space.is_low,
+            disk_short=self._space.is_short,
         )
+        if (usage := self._space.usage) is not None:
+            status["disk_free_bytes"], status["disk_size_bytes"] = usage
+        if self.certificate_end_s is not None:
+            status["certificate_left_s"] = self.certificate_end_s - time.time()
+        return status

@@ -69,6 +69,7 @@ async def _serve(
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     node = Node(config, name, directory, logger, refetch=refetch, is_new=is_new)
+    node.observer.certificate_end_s = certificate.end_s
     # The recovered data stays: the garbage collector need not scan it each time.
     gc.collect()
     gc.freeze()

@@ -23,6 +23,7 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
         knows: the highest level that the sender knows.
         made_at: the highest level known to the release that made its directory.
         old: whether it knows that the cluster was created by a release without levels.
+        no_room: whether its disk is nearly full, or has failed.
         disk: the id of its disk, or b"" (`node.cluster.disks`).
         part: its part in its shards; see `node.cluster.disks`.
         refetched: whether its directory was restored by --refetch.
@@ -45,6 +46,7 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
     founders: Annotated[tuple[bytes, ...], Meta(max_length=CLUSTER_NODES_MAX)] = ()
     cell: Annotated[bytes, Meta(max_length=16)] = b""
     has_cell: bool = False
+    no_room: bool = False
 
     def __post_init__(self) -> None:
         if self.level > self.knows:

@@ -30,6 +30,8 @@ from ringleader.limits import (
 TEXT = "text/plain; charset=utf-8"
 JSON = "application/json"
 PROMETHEUS = "text/plain; version=0.0.4; charset=utf-8"
+#: A certificate that expires within this many days gets a warning.
+SOON_DAYS = 30
 
 
 class ShardStatus(TypedDict, total=False):
@@ -101,6 +103,9 @@ class NodeStatus(TypedDict, total=False):
         failed: why the node has stopped for good, or None.
         waiting: why it does not take part in all its shards, or None.
         cut_off: whether it reaches the leader of no shard at all.
+        refuses_writes: whether it lacks memory, or one of its shards disk space, for more data.
+        disk_free_bytes, disk_size_bytes, disk_low, disk_short: see `space.Space`.
+        certificate_left_s: seconds until its certificate or authority expires; only with TLS.
         consensus: "raft" or "paxos".
         shards: the shards of which it has a replica.
         locks: its replica of the lock service, or None.
@@ -128,6 +133,12 @@ class NodeStatus(TypedDict, total=False):
     failed: str | None
     waiting: str | None
     cut_off: bool
+    refuses_writes: bool
+    disk_free_bytes: int
+    disk_size_bytes: int
+    disk_low: bool
+    disk_short: bool
+    certificate_left_s: float
     consensus: str
     shards: list[ShardStatus]
     locks: LocksStatus | None

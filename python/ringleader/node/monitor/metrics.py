@@ -137,6 +137,7 @@ class _Collector:
     def collect(self) -> Iterator[Metric]:
         status = self._metrics._status()
         yield from self._node(status)
+        yield from self._room(status)
         yield from self._commands(status)
         yield from self._shards(status)
         yield from self._locks(status)
@@ -163,6 +164,17 @@ class _Collector:
         )
         yield _gauge("level", "The level in force on the node.", status.get("level", 1))
         yield _gauge("memory_bytes", "Resident memory of the process.", resident_bytes())
+
+    def _room(self, status: NodeStatus) -> Iterator[Metric]:
+        for key, name, words in (
+            ("refuses_writes", "refusing_writes", "1 without memory or disk space for more data."),
+            ("disk_low", "disk_low", "1 if the node warns of little disk space."),
+            ("disk_free_bytes", "disk_free_bytes", "Free space on the disk of the log."),
+            ("disk_size_bytes", "disk_size_bytes", "Size of the disk of the log."),
+            ("certificate_left_s", "certificate_left_seconds", "Until tls.cert or tls.ca expires."),
+        ):
+            if isinstance(value := status.get(key), int | float):
+                yield _gauge(name, words, value)
 
     def _commands(self, status: NodeStatus) -> Iterator[Metric]:
         metrics = self._metrics

@@ -30,7 +30,14 @@ import msgspec
 from ringleader.limits import STATUS_BYTES_MAX
 from ringleader.node.cluster.config import ClusterConfig, NodeConfig
 from ringleader.node.cluster.level import FIRST
-from ringleader.node.monitor.health import LocksStatus, NodeStatus, faults, leaderless, listed
+from ringleader.node.monitor.health import (
+    SOON_DAYS,
+    LocksStatus,
+    NodeStatus,
+    faults,
+    leaderless,
+    listed,
+)
 
 #: Seconds to wait for a node's answer.
 ANSWER_SECONDS = 2.0
@@ -187,6 +194,10 @@ def _problems(
     if isinstance(status, str):
         return [status if status.startswith("no answer") else f"no answer: {status}"]
     found = faults(status)
+    if status.get("disk_short"):
+        found.append(f"the disk is nearly full: {_free(status)}")
+    if status.get("certificate_left_s", 1) <= 0:
+        found.append("its certificate or authority has expired: renew it")
     for other, peer in status.get("peers", {}).items():
         if peer.get("connected") is False and not isinstance(answers.get(other, ""), str):
             found.append(f"not connected to {other}: {peer.get('trouble') or 'connecting'}")
@@ -200,7 +211,17 @@ def _problems(
 
 def _warnings(status: NodeStatus) -> list[str]:
     found = [status.get("timing_warning")]
+    if status.get("refuses_writes"):
+        found.append("writes that add data are refused: memory_bytes_max, or disk space")
+    if status.get("disk_low") and not status.get("disk_short"):
+        found.append(f"disk space is low: {_free(status)}")
+    if 0 < (days := status.get("certificate_left_s", 0) / 86_400) < SOON_DAYS:
+        found.append(f"its certificate or authority expires in {days:.1f} days")
     return [each for each in found if each]
+
+
+def _free(status: NodeStatus) -> str:
+    return f"{status.get('disk_free_bytes', 0) // 2**20:,} MiB free"
 
 
 def _locks(config: ClusterConfig, answers: Mapping[str, NodeStatus | str]) -> dict[str, Any] | None:

@@ -115,6 +115,8 @@ class Connections(ABC):
         #: The node sets it before `start`.
         self.charter: Charter | None = None
         self.incarnation = wall_ms() if incarnation is None else incarnation
+        #: For `About`.  Call `announce` after a change.
+        self.no_room = False
         #: Connections refused, by reason.
         self.refused: Counter[str] = Counter()
         self._own = own
@@ -357,6 +359,7 @@ class Connections(ABC):
         """This node's `About` for a peer."""
         level, disks = self.level, self.disks
         more = {} if disks is None else disks.about(peer.name)
+        more["no_room"] = self.no_room
         if self.charter is not None:
             more |= {"cell": self.charter.id, "has_cell": self.charter.is_founded}
         return About(level.in_force, NEWEST, level.made_at, level.is_old, **more)

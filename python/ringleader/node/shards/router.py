@@ -220,6 +220,8 @@ class Router:
         self.shards: list[Shard | None] = [None] * self.shard_count
         #: Whether the local shards have reached the memory limit.
         self.is_full = False
+        #: Shards without disk space, and the reply to writes that add data.
+        self.no_room: dict[int, ReplyError] = {}
         #: This node's own problem, if any; appended to CLUSTERDOWN errors.
         self.remark = ""
         self.uncertain = 0
@@ -259,8 +261,8 @@ class Router:
                 and number not in origin.remote
             ):
                 if command.is_write:
-                    if self.is_full and self.commands.may_grow(command, args):
-                        return FULL
+                    if (self.is_full or self.no_room) and (no := self._full(number, command, args)):
+                        return no
                     sequence = shard.enqueue(args, waiter, origin)
                     if not sequence:
                         return BUSY
@@ -295,6 +297,7 @@ class Router:
             or number in self._parked
             or number in origin.remote
             or self.is_full
+            or number in self.no_room
         ):
             return False
         sequence = shard.enqueue_all(commands, waiters, origin)
@@ -322,8 +325,8 @@ class Router:
                 self.park(errand)
                 return
             if command.is_write:
-                if self.is_full and self.commands.may_grow(command, errand.args):
-                    errand.waiter.resolve(FULL)
+                if no := self._full(number, command, errand.args):
+                    errand.waiter.resolve(no)
                 elif sequence := shard.enqueue(errand.args, errand, origin):
                     origin.pending[number] = sequence
                 else:
@@ -552,10 +555,15 @@ class Router:
                 reply = shard.read(command, args, waiter)
                 if reply is not PENDING:
                     waiter.resolve(reply)
-            elif self.is_full and self.commands.may_grow(command, args):
-                waiter.resolve(FULL)
+            elif (self.is_full or self.no_room) and (no := self._full(number, command, args)):
+                waiter.resolve(no)
             elif not shard.enqueue(args, waiter):
                 waiter.resolve(BUSY)
+
+    def _full(self, number: int, command: Command, args: Args) -> ReplyError | None:
+        """The refusal of a write for which there is no memory or disk space."""
+        refusal = FULL if self.is_full else self.no_room.get(number)
+        return refusal if refusal and self.commands.may_grow(command, args) else None
 
     # --- WAIT -----------------------------------------------------------------------------------
 
