@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -42,6 +43,15 @@ def wait_for_line(cluster: CellCluster, name: str, *words: str) -> None:
 
 def test_the_end_of_the_certificate_is_known(well: CellCluster) -> None:
     assert 89 < well.status("eu-1")["certificate_left_s"] / 86_400 <= 90
+
+
+def test_a_pause_is_a_slow_turn(well: CellCluster) -> None:
+    before = well.status("eu-1")["slow_turns"]
+    well.pause("eu-1")
+    time.sleep(0.3)
+    well.resume("eu-1")
+    wait_until(lambda: well.status("eu-1")["slow_turns"] > before, "it is counted")
+    wait_for_line(well, "eu-1", '"slow turn"', "mostly waiting")
 
 
 def test_leaders_and_the_end_of_a_refetch_are_logged(well: CellCluster) -> None:

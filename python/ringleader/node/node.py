@@ -548,6 +548,7 @@ class Node:
         self._on_dirty(shard)
 
     def _tick(self) -> None:
+        self.observer.turns.beat()
         self.clock.catch_up()
         self.router.tick()
         self._schedule_turn()

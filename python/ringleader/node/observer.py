@@ -13,6 +13,7 @@ from ringleader.node.monitor.health import NodeStatus, listed
 from ringleader.node.monitor.leaders import Leaders, label
 from ringleader.node.monitor.logs import Logger
 from ringleader.node.monitor.space import Space
+from ringleader.node.monitor.turns import SlowTurns
 from ringleader.node.peers.peers import Peers
 from ringleader.node.replies import ReplyError
 from ringleader.node.shards.router import Router
@@ -31,6 +32,7 @@ class Observer:
         self.peers = peers
         #: When the certificate in use, or its authority, expires; in seconds since 1970.
         self.certificate_end_s: float | None = None
+        self.turns = SlowTurns(logger, config.tick_ms / 1000)
         self._space = Space(logger)
         self._shards = config.layout.of(peers.name)
         patience_s = ELECTIONS_QUIET * config.election_ms / 1000
@@ -45,9 +47,11 @@ class Observer:
 
     def start(self, directory: Path) -> None:
         self._space.start(directory)
+        self.turns.start()
 
     def stop(self) -> None:
         self._space.stop()
+        self.turns.stop()
 
     def attend(self, groups: Mapping[int, Shard], *, is_ready: bool, hangs: bool) -> None:
         """Log what has changed, and keep disks from filling up.  Called several times a second."""
@@ -135,6 +139,8 @@ class Observer:
             refuses_writes=self.router.is_full or bool(self.router.no_room),
             disk_low=self._space.is_low,
             disk_short=self._space.is_short,
+            slow_turns=self.turns.count,
+            slow_turns_s=self.turns.seconds,
         )
         if (usage := self._space.usage) is not None:
             status["disk_free_bytes"], status["disk_size_bytes"] = usage

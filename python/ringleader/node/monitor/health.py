@@ -106,6 +106,7 @@ class NodeStatus(TypedDict, total=False):
         refuses_writes: whether it lacks memory, or one of its shards disk space, for more data.
         disk_free_bytes, disk_size_bytes, disk_low, disk_short: see `space.Space`.
         certificate_left_s: seconds until its certificate or authority expires; only with TLS.
+        slow_turns, slow_turns_s: turns of the event loop above 50 ms, and their total length.
         consensus: "raft" or "paxos".
         shards: the shards of which it has a replica.
         locks: its replica of the lock service, or None.
@@ -139,6 +140,8 @@ class NodeStatus(TypedDict, total=False):
     disk_low: bool
     disk_short: bool
     certificate_left_s: float
+    slow_turns: int
+    slow_turns_s: float
     consensus: str
     shards: list[ShardStatus]
     locks: LocksStatus | None

@@ -164,6 +164,12 @@ class _Collector:
         )
         yield _gauge("level", "The level in force on the node.", status.get("level", 1))
         yield _gauge("memory_bytes", "Resident memory of the process.", resident_bytes())
+        yield CounterMetricFamily(
+            "ringleader_slow_turns", "Turns of the loop above 50 ms.", status.get("slow_turns", 0)
+        )
+        yield CounterMetricFamily(
+            "ringleader_slow_turns_seconds", "Time in slow turns.", status.get("slow_turns_s", 0)
+        )
 
     def _room(self, status: NodeStatus) -> Iterator[Metric]:
         for key, name, words in (
