@@ -2,13 +2,50 @@
 
 from __future__ import annotations
 
+import json
+import re
+import shutil
+import subprocess
 import time
 from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
 
 import pytest
 from certificates import Authority
 from cluster.cells import CellCluster
-from cluster.processes import wait_until
+from cluster.processes import ROOT, wait_until
+
+RULES = ROOT / "examples" / "alerts.yml"
+#: An alert, and a metric with values that raise it: one a minute, in promtool's notation.
+ALERTS = [
+    ("NodeDown", "up", "0+0x30"),
+    ("Failed", "ringleader_failed", "1+0x30"),
+    ("Failed", "ringleader_shards_failed", "1+0x30"),
+    ("DiskHangs", "ringleader_disk_silent_seconds", "0+60x30"),
+    ("NoLeader", "ringleader_shards_leaderless", "1+0x30"),
+    ("LocksDown", "ringleader_locks_ready", "0+0x30"),
+    ("RefusingWrites", "ringleader_refusing_writes", "1+0x30"),
+    ("NotReady", "ringleader_ready", "0+0x30"),
+    ("ReplicaFallsBehind", "ringleader_lag_entries", "0+500x30"),
+    ("PeerLost", "ringleader_peer_connected", "0+0x30"),
+    ("DiskLow", "ringleader_disk_low", "1+0x30"),
+    ("CertificateExpires", "ringleader_certificate_left_seconds", "86400-60x30"),
+    ("LeadersChange", "ringleader_shard_term", "1+1x30"),
+    ("Timing", "ringleader_timing_unsuitable", "1+0x30"),
+    ("Stalls", "ringleader_slow_turns_seconds_total", "0+20x30"),
+]
+#: A restart under load raises none.
+RESTART = {
+    **dict.fromkeys(("up", "ringleader_ready", "ringleader_locks_ready"), "1 1 0 1+0x27"),
+    "ringleader_peer_connected": "1 1 0 1+0x27",
+    "ringleader_shards_leaderless": "0 0 1 0+0x27",
+    "ringleader_lag_entries": "3 5 9000 2000 4+0x26",
+    "ringleader_shard_term": "1 1 2 3+0x27",
+    "ringleader_slow_turns_seconds_total": "7 8 0+1x28",
+}
+#: These depend on the machine that runs the test.
+MACHINE = dict.fromkeys(("ringleader_disk_low", "ringleader_timing_unsuitable"), "0+0x30")
 
 
 @pytest.fixture(scope="module")
@@ -43,6 +80,46 @@ def wait_for_line(cluster: CellCluster, name: str, *words: str) -> None:
 
 def test_the_end_of_the_certificate_is_known(well: CellCluster) -> None:
     assert 89 < well.status("eu-1")["certificate_left_s"] / 86_400 <= 90
+
+
+@pytest.mark.skipif(shutil.which("promtool") is None, reason="needs Prometheus' promtool")
+def test_each_alert_fires_for_its_cause_alone(well: CellCluster, tmp_path: Path) -> None:
+    rules = RULES.read_text()
+    assert set(re.findall(r"alert: Ringleader(\w+)", rules)) == {each[0] for each in ALERTS}
+
+    def scrape() -> dict[str, str]:
+        """Between elections, which a busy machine has at any time."""
+        pages = {name: well.page(name, "/metrics") + "up 1\n" for name in well.nodes}
+        signs = ("shards_leaderless 0.0", "locks_ready 1.0", "ringleader_ready 1.0")
+        return pages if all(sign in page for sign in signs for page in pages.values()) else {}
+
+    recorded = [
+        (metric, f'{metric}{{job="ringleader",instance="{name}",{labels}}}', value)
+        for name, page in wait_until(scrape, "all have leaders").items()
+        for metric, labels, value in re.findall(r"^(\w+)(?:\{(.*)\})? (\S+)$", page, re.MULTILINE)
+        if metric in rules
+    ]
+
+    def case(changes: dict[str, str], *alerts: str) -> dict[str, Any]:
+        series = [
+            {"series": series, "values": (MACHINE | changes).get(metric, f"{float(value):f}+0x30")}
+            for metric, series, value in recorded
+        ]
+        fired = {
+            "expr": 'max by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))',
+            "eval_time": "30m",
+            "exp_samples": [
+                {"labels": f'{{alertname="Ringleader{alert}"}}', "value": 1} for alert in alerts
+            ],
+        }
+        return {"interval": "1m", "input_series": series, "promql_expr_test": [fired]}
+
+    cases = [case({}), case(RESTART)]
+    cases += [case({metric: values}, alert) for alert, metric, values in ALERTS]
+    path = tmp_path / "cases.yml"
+    path.write_text(json.dumps({"rule_files": [str(RULES)], "tests": cases}))
+    done = subprocess.run(["promtool", "test", "rules", path], capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
 
 
 def test_a_pause_is_a_slow_turn(well: CellCluster) -> None:

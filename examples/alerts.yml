@@ -1,0 +1,99 @@
+# Alerts for Prometheus.  List this file under `rule_files`, and scrape each node's http_port at least
+# once a minute, in a job named "ringleader".  For the cures, see "Repair" in docs/operations.md.
+groups:
+  - name: ringleader
+    rules:
+      - alert: RingleaderNodeDown
+        expr: up{job="ringleader"} == 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer."
+
+      - alert: RingleaderFailed
+        expr: ringleader_failed == 1 or ringleader_shards_failed > 0
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} has a failed disk or replica. Read its log, then restart it."
+
+      - alert: RingleaderDiskHangs
+        expr: ringleader_disk_silent_seconds > 10
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} has a disk that does not answer."
+
+      - alert: RingleaderNoLeader
+        expr: ringleader_shards_leaderless > 0
+        for: 30s
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} has shards without a leader."
+
+      - alert: RingleaderLocksDown
+        expr: ringleader_locks_ready == 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} does not serve locks."
+
+      - alert: RingleaderRefusingWrites
+        expr: ringleader_refusing_writes == 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} lacks memory or disk space for writes."
+
+      - alert: RingleaderNotReady
+        expr: ringleader_ready == 0
+        for: 10m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} is not ready. Its /ready says why."
+
+      - alert: RingleaderReplicaFallsBehind
+        expr: ringleader_lag_entries > 1000 and deriv(ringleader_lag_entries[5m]) > 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} leads a shard whose replica falls behind."
+
+      - alert: RingleaderPeerLost
+        expr: ringleader_peer_connected == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not reach {{ $labels.peer }}."
+
+      - alert: RingleaderDiskLow
+        expr: ringleader_disk_low == 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} is running out of disk space."
+
+      - alert: RingleaderCertificateExpires
+        expr: ringleader_certificate_left_seconds < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has a certificate or authority that expires within 14 days."
+
+      - alert: RingleaderLeadersChange
+        expr: max without (shard) (changes(ringleader_shard_term[10m])) > 5
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps seeing elections. Its log says why."
+
+      - alert: RingleaderTiming
+        expr: ringleader_timing_unsuitable == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} warns of its timing. See ringleader status."
+
+      - alert: RingleaderStalls
+        expr: rate(ringleader_slow_turns_seconds_total[5m]) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} stalls a tenth of the time. See 'slow turn' in its log."
