@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 
 from cluster.history import Load
-from cluster.processes import Cluster
+from cluster.processes import Cluster, wait_until
 
 #: Longer than any lease and any election time-out of these clusters.
 STALL_SECONDS = 1.5
@@ -74,3 +74,13 @@ def test_a_majority_that_stands_still_for_moments(tmp_path: Path) -> None:
                     cluster.resume(name)
                 load.wait_for_progress()
         load.verify()
+
+
+def test_a_readonly_read_without_a_majority_ends(tmp_path: Path) -> None:
+    with Cluster(tmp_path / "c") as cluster:
+        cluster.start()
+        cluster.kill()
+        cluster.launch("eu-1")
+        with wait_until(lambda: cluster.connect("eu-1"), "it listens") as client:
+            assert client.call("READONLY", "MAXLAG", 3_600_000) == b"OK"
+            assert str(client.call("GET", "k")).startswith("STALE")

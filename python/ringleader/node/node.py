@@ -590,6 +590,7 @@ class Node:
         used_bytes = 0
         for shard in self.shards:
             shard.attend()
+            shard.end_waits(self.router.patience_s)
             shard.count_reads()
             used_bytes += shard.machine.size
             shard.bound_log()

@@ -570,14 +570,15 @@ class Router:
     def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: Waiter) -> Any:
         """The number of followers that hold all writes of this connection.  PENDING until there are
         `count`, or until the timeout (0: never).  A quorum always holds them.  For shards with a
-        leader on another node, only that quorum is counted."""
+        leader on another node, only that quorum is counted, so there is nothing to wait for."""
         marks = [
             (number, shard.core.commit)
             for number in origin.pending
             if (shard := self.shards[number]) is not None
         ]
-        held = self._held(marks, self._matches())
-        if held >= count or not marks:
+        matches = self._matches()
+        held = self._held(marks, matches)
+        if held >= count or not _may_rise(marks, matches):
             return held
         deadline_s = self.clock.now_s() + (timeout_ms / 1000 if timeout_ms else 1e9)
         self._waits.append(_Wait(origin, marks, count, deadline_s, waiter))
@@ -617,7 +618,7 @@ class Router:
             if wait.origin.is_closed:
                 continue
             held = self._held(wait.marks, matches)
-            if held >= wait.count or now_s >= wait.deadline_s:
+            if held >= wait.count or now_s >= wait.deadline_s or not _may_rise(wait.marks, matches):
                 wait.waiter.resolve(held)
             else:
                 self._waits.append(wait)
@@ -629,6 +630,11 @@ class Router:
     def parked(self) -> int:
         """Commands that wait for a leader."""
         return self._parked_count
+
+
+def _may_rise(marks: Sequence[tuple[int, int]], matches: dict[int, list[int]]) -> bool:
+    """Whether the answer to a WAIT can still grow: only a leader hears from followers."""
+    return bool(marks) and all(number in matches for number, _ in marks)
 
 
 def _order(errand: _Errand) -> int:

@@ -30,6 +30,7 @@ are safe however long the process was stopped.
 from __future__ import annotations
 
 import contextlib
+import math
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple, Protocol, TypeAlias
@@ -649,6 +650,22 @@ class Shard:
             else:
                 waiter.resolve(self._too_old(lag_max_s))
 
+    def end_waits(self, patience_s: float) -> None:
+        """Let no stale read wait longer than this, whatever its bound.  Called with `attend`."""
+        if self._stale:
+            now_s = self.clock.now_s()
+            self._probe(now_s)  # the last one may have been lost, or refused before the read came
+            self._refuse_stale(now_s, patience_s)
+
+    def _refuse_stale(self, now_s: float, patience_s: float = math.inf) -> None:
+        waiting, self._stale = self._stale, []
+        for item in waiting:
+            _, waiter, lag_max_s, since_s = item
+            if now_s - since_s > min(lag_max_s, patience_s):
+                waiter.resolve(self._too_old(lag_max_s))
+            else:
+                self._stale.append(item)
+
     def _too_old(self, lag_max_s: float) -> ReplyError:
         self.meter.commands("stale_read", "refused", 1)
         age_s = self.clock.now_s() - self.fresh_s
@@ -697,13 +714,7 @@ class Shard:
         now_s = self.clock.catch_up()
         if self.driver.reads_now():
             self.fresh_s = now_s  # for READONLY reads after the lease ends
-        if self._stale:
-            waiting, self._stale = self._stale, []
-            for item in waiting:
-                if now_s - item[3] > item[2]:
-                    item[1].resolve(self._too_old(item[2]))
-                else:
-                    self._stale.append(item)
+        self._refuse_stale(now_s)
 
     def _expired(self, outcome: Outcome) -> None:
         self._expiring = False
