@@ -77,7 +77,7 @@ NODE_MAY_IMPORT: dict[str, set[str]] = {
     "cluster": set(),
     "tls": {"cluster", "handshake"},
     "monitor": {"cluster"},
-    "peers": {"cluster", "accept", "handshake", "replies"},
+    "peers": {"clock", "cluster", "accept", "handshake", "replies"},
     "shards": {"cluster", "peers", "replies"},
     "store": {"replies"},
     "locks": {"cluster", "shards", "peers", "monitor", "accept", "tls"},

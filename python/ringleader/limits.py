@@ -157,8 +157,12 @@ PEER_SILENT_SECONDS: Final = 3.0
 PEER_RETRY_SECONDS_MIN: Final = 0.01
 PEER_RETRY_SECONDS_MAX: Final = 1.0
 PEER_REFUSED_SECONDS: Final = 5.0
-#: If the clocks of two nodes differ by more, the node logs a warning.
+#: If the clocks of two nodes differ by more, the node logs a warning. A clock that differs by
+#: more from the median of all is not used.
 CLOCK_SKEW_MS_MAX: Final = 500
+#: How long a reading of a peer's clock counts, and how long a node that starts waits for more.
+CLOCK_READING_S: Final = 3.0
+CLOCK_WAIT_S: Final = 2.0
 
 # --- storage --------------------------------------------------------------------------------
 #: Payload of a record: an 8-byte number and a block.

@@ -85,3 +85,127 @@ def test_small_differences_are_no_jumps() -> None:
         system.wall_ms += 20  # somebody adjusts it, quickly
         assert clock.follow() == 0.0
     assert clock.jumps == 0
+
+
+# --- the clocks of peers ----------------------------------------------------------------------
+
+WRONG = pytest.mark.parametrize("wrong_ms", [600_000, -600_000])
+
+
+class World:
+    """Nodes that ping each other.  `errors` says how wrong each system's clock is."""
+
+    def __init__(self, nodes: int, **errors: int) -> None:
+        self.true = System()
+        self.nodes = nodes
+        self.errors: dict[str, int] = {}
+        self.clocks: dict[str, NodeClock] = {}
+        for name, error_ms in errors.items():
+            self.start(name, error_ms)
+
+    def start(self, name: str, error_ms: int, *, leads_alone: bool = False) -> NodeClock:
+        self.errors[name] = error_ms
+        self.clocks[name] = NodeClock(
+            0.01,
+            nodes=self.nodes,
+            leads_alone=leads_alone,
+            elapsed_s=lambda: self.true.elapsed_s,
+            system_wall_ms=lambda: self.true.wall_ms + self.errors[name],
+        )
+        return self.clocks[name]
+
+    def run(self, seconds: float) -> float:
+        """Returns the largest error of any time that a node could have used."""
+        worst_ms = 0.0
+        for _ in range(round(seconds * 4)):
+            self.true.pass_s(0.25)
+            for clock in self.clocks.values():
+                clock.follow()
+                clock.catch_up()
+                for name, peer in self.clocks.items():
+                    if peer is not clock:
+                        clock.hear(name, int(self.true.wall_ms + self.errors[name]), 0, peer.tell())
+                    if clock.is_set:
+                        worst_ms = max(worst_ms, abs(clock.wall_ms() - self.true.wall_ms))
+        return worst_ms
+
+    @property
+    def is_set(self) -> bool:
+        return all(clock.is_set for clock in self.clocks.values())
+
+
+@WRONG
+def test_a_wrong_minority_is_never_used_though_it_meets_first(wrong_ms: int) -> None:
+    world = World(6, a=wrong_ms, b=wrong_ms, c=0, d=0, e=0, f=0)
+    assert world.run(0.25) == 0
+    assert world.is_set
+    assert world.run(10) == 0
+    assert [name for name, clock in world.clocks.items() if clock.warning] == ["a", "b"]
+    assert (world.clocks["a"].behind_ms, world.clocks["a"].jumps) == (wrong_ms, 0)
+    world.errors["a"] = 0
+    assert world.run(10) == 0
+    assert world.clocks["a"].warning is None
+
+
+@WRONG
+def test_a_later_jump_is_not_followed_with_peers_or_without(wrong_ms: int) -> None:
+    world = World(3, a=0, b=0, c=0)
+    world.run(1)
+    world.errors["a"] = wrong_ms
+    for name in "cba":
+        assert world.run(20) == 0
+        del world.clocks[name]
+
+
+def test_a_jump_of_all_clocks_is_followed_slowly() -> None:
+    world = World(3, a=0, b=0, c=0)
+    world.run(1)
+    world.errors.update(a=2000, b=2000, c=2000)
+    assert world.run(10) == pytest.approx(500, abs=20)
+    assert world.run(60) == 2000
+
+
+@WRONG
+def test_of_two_that_disagree_the_running_one_has_the_time(wrong_ms: int) -> None:
+    world = World(3, a=0, b=0)
+    world.run(1)
+    for name, error_ms in (("a", wrong_ms), ("b", 0)):
+        world.start(name, error_ms)
+        assert world.run(10) == 0
+        assert world.is_set
+
+
+@WRONG
+def test_two_that_start_together_guess_the_earlier_time_until_a_third_comes(wrong_ms: int) -> None:
+    world = World(3, a=wrong_ms, b=0)
+    assert world.run(10) == max(0, -wrong_ms)
+    assert world.is_set
+    world.start("c", 0)
+    world.run(0.25)
+    assert world.run(1) == 0
+
+
+@pytest.mark.parametrize("leads_alone", [False, True])
+def test_without_peers_only_a_sole_replica_begins(leads_alone: bool) -> None:
+    world, counter = World(3), Counter()
+    world.start("a", 0, leads_alone=leads_alone).drivers.append(counter)
+    world.run(10)
+    assert any(counter.calls) == world.is_set == leads_alone
+
+
+def test_old_readings_do_not_count() -> None:
+    world = World(5, a=0, b=0)
+    world.run(0.25)
+    clock = world.clocks["a"]
+    world.true.pass_s(60)
+    clock.hear("c", int(world.true.wall_ms) - 60_000, 60_000, None)
+    clock.hear("d", int(world.true.wall_ms), 0, None)
+    assert not clock.is_set
+
+
+def test_slow_answers_do_not_spoil_a_right_clock() -> None:
+    world = World(3, a=0)
+    for name in "bc":
+        world.clocks["a"].hear(name, int(world.true.wall_ms), 2500, None)
+    assert world.is_set
+    assert world.run(1) == 0

@@ -114,7 +114,8 @@ class Node:
         self.layout = config.layout
         #: The consensus groups of this node, by number: its shards, and the lock service's cell.
         self.specs = {spec.number: spec for spec in config.groups_of(name)}
-        self.clock = NodeClock(config.tick_ms / 1000)
+        alone = self._lonely() is not None
+        self.clock = NodeClock(config.tick_ms / 1000, nodes=len(config.nodes), leads_alone=alone)
         self.started_s = time.time()
         self.ready = False
         self.failed: str | None = None
@@ -170,6 +171,7 @@ class Node:
             verify_names=config.tls.peers,
         )
         self.peers.charter = charter
+        self.peers.clock = self.clock
         self.locks = host.Host(config, charter, self.peers, logger, self._schedule_turn)
         self.router = Router(
             name,
@@ -559,6 +561,8 @@ class Node:
         self._turn()
 
     def _on_messages(self, peer: str, messages: Sequence[tuple[int, Message]]) -> None:
+        if not self.clock.is_set:
+            return  # a message could make it a leader
         self.clock.catch_up()
         by_shard: dict[int, list[Message]] = {}
         for number, message in messages:
@@ -768,7 +772,8 @@ class Node:
                 "client: no RESP": service.protocol_errors,
                 **{f"peer: {reason}": count for reason, count in self.peers.refused.items()},
             },
-            timing_warning=self.timing_warning,
+            clock_ahead_s=self.clock.behind_ms / 1000,
+            timing_warning=self.clock.warning or self.timing_warning,
             disk_warning=self.disk_warning,
             disk_silent_s=self.disk_silent_s,
         )

@@ -32,6 +32,8 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
         founders: the ids of the disks with which it founded the cluster.
         cell: identifies the lock service's nodes in its file, or b"" (`node.cluster.charter`).
         has_cell: whether it has recorded these nodes.
+        ahead_ms: how far its system's clock is ahead of the cluster's time, if it knows that
+            (`node.clock`).
     """
 
     level: _Level = 1
@@ -47,6 +49,7 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
     cell: Annotated[bytes, Meta(max_length=16)] = b""
     has_cell: bool = False
     no_room: bool = False
+    ahead_ms: int | None = None
 
     def __post_init__(self) -> None:
         if self.level > self.knows:

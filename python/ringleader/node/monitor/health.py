@@ -116,7 +116,8 @@ class NodeStatus(TypedDict, total=False):
             reason.
         wal: the counters "batches", "bytes", "syncs" and "sync_seconds" (total); "segments".
         refused: invalid input from clients and peers, by reason.
-        timing_warning: a warning if the election timeout is too short, or None.
+        clock_ahead_s: how far the system's clock is ahead of the time that the node uses.
+        timing_warning: a warning of a wrong clock or too short an election timeout, or None.
         disk_warning: a warning if the disk has not answered for too long, or None.
         disk_silent_s: seconds for which the disk has had work and completed none of it.
     """
@@ -149,6 +150,7 @@ class NodeStatus(TypedDict, total=False):
     clients: dict[str, Any]
     wal: dict[str, Any]
     refused: dict[str, int]
+    clock_ahead_s: float
     timing_warning: str | None
     disk_warning: str | None
     disk_silent_s: float

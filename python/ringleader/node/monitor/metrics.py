@@ -352,6 +352,11 @@ class _Collector:
         )
         syncs.add_metric([], self._metrics._syncs.buckets(), self._metrics._syncs.seconds)
         yield syncs
+        yield _gauge(
+            "clock_ahead_seconds",
+            "How far the system's clock is ahead of the cluster's time.",
+            status.get("clock_ahead_s", 0.0),
+        )
 
 
 def _gauge(name: str, words: str, value: float) -> Metric:

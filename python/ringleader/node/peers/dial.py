@@ -37,6 +37,7 @@ from ringleader.limits import (
     PEER_STRANGERS_MAX,
 )
 from ringleader.node.accept import TlsListener
+from ringleader.node.clock import NodeClock
 from ringleader.node.cluster.about import About
 from ringleader.node.cluster.charter import Charter
 from ringleader.node.cluster.disks import Disks
@@ -112,8 +113,9 @@ class Connections(ABC):
         self.loop = loop
         self.level = Level() if level is None else level
         self.disks = disks
-        #: The node sets it before `start`.
+        #: The node sets them before `start`.
         self.charter: Charter | None = None
+        self.clock: NodeClock | None = None
         self.incarnation = wall_ms() if incarnation is None else incarnation
         #: For `About`.  Call `announce` after a change.
         self.no_room = False
@@ -362,6 +364,8 @@ class Connections(ABC):
         more["no_room"] = self.no_room
         if self.charter is not None:
             more |= {"cell": self.charter.id, "has_cell": self.charter.is_founded}
+        if self.clock is not None:
+            more["ahead_ms"] = self.clock.tell()
         return About(level.in_force, NEWEST, level.made_at, level.is_old, **more)
 
     def _say_hello(self, peer: Peer, link: Link[Peer]) -> None:

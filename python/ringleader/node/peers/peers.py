@@ -454,6 +454,8 @@ class Peers(Connections):
                     self._tell(call[0], response)
         elif kind == c.PING:
             peer.is_draining = value.draining
+            if self.clock is not None and link.told and link.told.ahead_ms != self.clock.tell():
+                self.announce()  # first, so that the peer reads the pong's clock correctly
             self._write(peer, link, [c.frame(c.PONG, c.Pong(value.number, self._wall_ms()))])
         elif kind == c.PONG:
             self._on_pong(peer, link, value)
@@ -521,6 +523,8 @@ class Peers(Connections):
         rtt_ms = (time.monotonic() - sent) * 1000
         skew_ms = pong.wall_ms - (self._wall_ms() - rtt_ms / 2)
         peer.round_trips.append((rtt_ms, skew_ms))
+        if self.clock is not None:
+            self.clock.hear(peer.name, pong.wall_ms, rtt_ms, peer.about.ahead_ms)
         before = peer.smoothed_ms
         peer.smoothed_ms = rtt_ms if before is None else before + _ALPHA * (rtt_ms - before)
         skew = peer.skew_ms
