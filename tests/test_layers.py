@@ -83,7 +83,7 @@ NODE_MAY_IMPORT: dict[str, set[str]] = {
     "locks": {"cluster", "shards", "peers", "monitor", "accept", "tls"},
     "redis": {"cluster", "shards", "store", "accept", "replies"},
 }
-NODE_ASSEMBLY = {"__init__", "certificates", "node", "observer", "serve", "views"}
+NODE_ASSEMBLY = {"__init__", "certificates", "node", "observer", "serve", "standby", "views"}
 #: What each layer may import from outside the standard library.
 OUTSIDE: dict[str, set[str]] = {
     "_native": {"numpy", "typing_extensions"},  # stubs: no run-time import
@@ -100,6 +100,7 @@ OUTSIDE: dict[str, set[str]] = {
     "node.redis": {"hiredis"},
     "node.replies": {"msgspec"},
     "node.node": {"msgspec"},
+    "node.standby": {"msgspec"},
     "node.serve": {"uvloop"},
     "node": set(),
     "cli": {"numpy", "click", "rich", "pyarrow", "matplotlib", "hiredis", "redis", "uvloop"},

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from cluster.processes import Cluster, wait_until
 from cluster.test_identity import refusal
+from cluster.test_lost_disk import health, status
 
 
 def log_of(cluster: Cluster, name: str) -> Path:
@@ -78,3 +79,40 @@ def test_where_there_is_nobody_to_fetch_from(tmp_path: Path) -> None:
         assert "backup" in cluster.logs()
         cluster.start()
         assert cluster.call("eu-1", "GET", "k") == b"v", "nothing was changed"
+
+
+def waits_for(cluster: Cluster, name: str, other: str) -> None:
+    def holds() -> bool:
+        own = status(cluster, name)
+        return own["peers"][other]["connected"] and f"without data: {other})" in own["waiting"]
+
+    wait_until(holds, f"{name} waits for {other}")
+    code, page = health(cluster, name)
+    assert code == 503
+    assert "without --refetch" in page
+    assert not (cluster.nodes[name].directory / "refetch.json").exists()
+
+
+@pytest.mark.parametrize("is_mounted", [True, False])
+def test_two_of_three_at_once_give_up_nothing(tmp_path: Path, is_mounted: bool) -> None:
+    with Cluster(tmp_path / "c", settings={"shards": 2, "locks": {}}) as cluster:
+        a, b, c = cluster.nodes
+        cluster.start()
+        wait_until(lambda: cluster.call(a, "SET", "k", "v"), "it is written")
+        wait_until(lambda: all(status(cluster, n)["locks"].get("leader") for n in (b, c)), "a cell")
+        cluster.kill(b, c)
+        directory = cluster.nodes[c].directory
+        if not is_mounted:
+            directory.rename(tmp_path / "disk")
+        cluster.launch(b, c, options=["--refetch"])
+        waits_for(cluster, b, c)
+        waits_for(cluster, c, b)
+        assert "shard 0, 1 and the lock service" in status(cluster, b)["waiting"]
+        assert cluster.stop(c) == {c: 0}
+        if not is_mounted:
+            shutil.rmtree(directory)
+            (tmp_path / "disk").rename(directory)
+        cluster.launch(c)
+        wait_until(lambda: status(cluster, b)["waiting"] is None, f"{b} goes on by itself")
+        cluster.kill(a)
+        assert wait_until(lambda: cluster.call(b, "GET", "k"), "both count") == b"v"

@@ -25,11 +25,12 @@ from ringleader.node.cluster.about import About
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.cluster.parse import parse_config
 from ringleader.node.cluster.refetch import Refetch
-from ringleader.node.node import Node
+from ringleader.node.node import Node, encode_claims
 from ringleader.node.peers.codec import Request, Response
 from ringleader.node.replies import pack
 from ringleader.node.shards import rejoin
 from ringleader.node.shards.rejoin import DONE, JOIN, LEAVE, WAIT
+from ringleader.node.standby import Standby
 from ringleader.storage import layout
 from ringleader.storage.directory import Directory, failure
 
@@ -319,6 +320,34 @@ def test_names_of_logs_that_were_put_aside_differ(
     names = sorted(path.name for path in used.glob("log.replaced-*"))
     assert names == [f"log.replaced-20260101T010101Z{end}" for end in ("", "-2", "-3")]
     assert Refetch(used).incarnation == 3
+
+
+def test_a_node_that_fetches_says_whom_it_waits_for(used: Path) -> None:
+    def look(node: Node) -> None:
+        assert "of shard 0, 1 (down or without data: n2, n3)" in str(node.waiting)
+
+    Life(used, refetch=True).run(look)
+
+
+@pytest.mark.parametrize(("nodes", "needed"), [(2, 1), (3, 2), (4, 3), (5, 3)])
+def test_how_many_others_a_refetch_needs(nodes: int, needed: int) -> None:
+    groups, up = config(nodes).groups_of("n1"), [f"n{2 + each}" for each in range(needed)]
+    assert not rejoin.lacking("n1", groups, up.__contains__)
+    assert "n2" in rejoin.lacking("n1", groups, up[1:].__contains__)[0]
+
+
+def test_a_log_is_kept_until_every_shard_has_a_leader(used: Path, tmp_path: Path) -> None:
+    async def begins(directory: Path) -> list[bool]:
+        standby = Standby(config(), "n1", directory)
+        standby.peers.is_whole = lambda peer_name: True  # type: ignore[method-assign]
+        found = []
+        for claims in ([], [(0, TERM)], [(0, TERM), (1, TERM)]):
+            standby._on_data("n2", encode_claims(claims))
+            found.append(standby.waiting is None)
+        return found
+
+    assert asyncio.run(begins(used)) == [False, False, True]
+    assert asyncio.run(begins(tmp_path / "empty")) == [False, True, True]
 
 
 def test_shards_that_are_back_stay_back(used: Path) -> None:

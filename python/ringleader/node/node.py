@@ -73,8 +73,8 @@ from ringleader.storage.wal import Wal
 #: A new node logs that it waits for its peers only after this time.
 WAITS_QUIETLY_S = 3.0
 
-_encode_claims = msgspec.msgpack.Encoder().encode
-_decode_claims = msgspec.msgpack.Decoder(list[tuple[int, int]]).decode
+encode_claims = msgspec.msgpack.Encoder().encode
+decode_claims = msgspec.msgpack.Decoder(list[tuple[int, int]]).decode
 
 
 class Node:
@@ -335,7 +335,10 @@ class Node:
         """Why this node does not take part in all its shards, and what to do; None if it does."""
         if self.disks.part == disks.MEMBER:
             return None
-        return self.disks.why(self._doubts(), self._cure())
+        why = self.disks.why(self._doubts(), self._cure())
+        fetched = [self.specs[each.number] for each in self._rejoining]
+        lacks = rejoin.lacking(self.name, fetched, self.peers.is_whole)
+        return f"{why}; {rejoin.in_words(lacks)}" if lacks else why
 
     def _take_part(self, specs: Iterable[ShardLayout]) -> None:
         """Start these replicas, or fetch them from the others."""
@@ -393,10 +396,7 @@ class Node:
         def begin(number: int) -> Shard:
             return self._begin(spec, spec.replicas)
 
-        def is_whole(name: str) -> bool:
-            about = self.peers.abouts()[name]
-            return about is not None and about.part == disks.MEMBER
-
+        is_whole = self.peers.is_whole
         (other,) = (name for name in spec.replicas if name != self.name)
         shard = begin(spec.number) if has_begun else None
         self._rejoining.append(
@@ -623,7 +623,7 @@ class Node:
 
     def _claim(self) -> None:
         """Tell all nodes which shards this node leads."""
-        claims = _encode_claims(self.router.claims())
+        claims = encode_claims(self.router.claims())
         for peer in self.peers.names:
             if self.peers.connected(peer):
                 self.peers.send_data(peer, claims)
@@ -634,7 +634,7 @@ class Node:
             self.locks.receive(peer, data)
             return
         with contextlib.suppress(msgspec.DecodeError):
-            self.router.learn_claims(peer, _decode_claims(data))
+            self.router.learn_claims(peer, decode_claims(data))
 
     def _on_peer(self, peer: str, is_connected: bool) -> None:
         if is_connected:

@@ -10,7 +10,7 @@ import traceback
 from pathlib import Path
 
 from ringleader.errors import ClusterFileError
-from ringleader.node import certificates
+from ringleader.node import certificates, standby
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.monitor import logs
 from ringleader.node.monitor.logs import Logger
@@ -68,6 +68,8 @@ async def _serve(
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
+    if refetch and not await standby.wait(config, name, directory, logger, stop):
+        return 0
     node = Node(config, name, directory, logger, refetch=refetch, is_new=is_new)
     node.observer.certificate_end_s = certificate.end_s
     # The recovered data stays: the garbage collector need not scan it each time.

@@ -41,7 +41,7 @@ from ringleader.limits import (
 )
 from ringleader.node import replies
 from ringleader.node.cluster.about import About
-from ringleader.node.cluster.disks import Disks
+from ringleader.node.cluster.disks import MEMBER, Disks
 from ringleader.node.cluster.level import Level
 from ringleader.node.peers import codec as c
 from ringleader.node.peers.codec import Request, Response
@@ -389,6 +389,11 @@ class Peers(Connections):
         return {
             peer.name: None if peer.out is None else peer.about for peer in self._peers.values()
         }
+
+    def is_whole(self, peer_name: str) -> bool:
+        """Whether the peer is connected and says that it has its data."""
+        peer = self._peer(peer_name)
+        return peer.out is not None and peer.about.part == MEMBER
 
     def tried(self, peer_name: str) -> bool:
         """Whether this peer is connected, or an attempt to connect has failed."""

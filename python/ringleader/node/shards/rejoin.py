@@ -27,12 +27,14 @@ could answer from an old configuration.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from ringleader.consensus.driver import Outcome
 from ringleader.consensus.membership import ConfChange
 from ringleader.errors import RingleaderError
+from ringleader.limits import CELL_GROUP
+from ringleader.node.cluster.layout import ShardLayout
 from ringleader.node.peers.codec import Request, Response
 from ringleader.node.replies import pack
 
@@ -122,6 +124,30 @@ def serve(
 
 
 # --- the returning node's side -----------------------------------------------------------------
+
+
+def lacking(
+    name: str, groups: Iterable[ShardLayout], is_up: Callable[[str], bool]
+) -> dict[int, list[str]]:
+    """For each group with too few other replicas to fetch from: those that are not up."""
+    found = {}
+    for group in groups:
+        others = [each for each in group.replicas if each != name]
+        down = [each for each in others if not is_up(each)]
+        if len(others) - len(down) < min(len(others), len(group.replicas) // 2 + 1):
+            found[group.number] = down
+    return found
+
+
+def in_words(lacks: Mapping[int, Iterable[str]]) -> str:
+    """What a node waits for, from the result of `lacking`."""
+    shards = [str(number) for number in sorted(lacks) if number != CELL_GROUP]
+    groups = [f"shard {', '.join(shards[:8])}{', ...' if shards[8:] else ''}"] if shards else []
+    if CELL_GROUP in lacks:
+        groups.append("the lock service")
+    down = ", ".join(sorted({name for names in lacks.values() for name in names}))
+    why = f"down or without data: {down}" if down else "they have no leader"
+    return f"it waits for the other replicas of {' and '.join(groups)} ({why})"
 
 
 class Returning(Protocol):
