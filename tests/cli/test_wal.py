@@ -86,6 +86,16 @@ def test_verify_tells_what_is_there(run: Run, data: Path) -> None:
     assert contents(data) == before
 
 
+@pytest.mark.parametrize("command", ["verify", "dump"])
+def test_the_directory_of_a_node(run: Run, refused: Refused, data: Path, command: str) -> None:
+    expected = run("wal", command, "data").stdout
+    node = data.parent / "nodes" / "eu-1"
+    node.mkdir(parents=True)
+    data.rename(node / "log")
+    assert run("wal", command, "nodes/eu-1").stdout == expected != ""
+    assert f"one node: {Path('nodes/eu-1')}" in refused("wal", command, "nodes")
+
+
 def test_dump_shows_each_record(run: Run, data: Path) -> None:
     before = contents(data)
     result = run("wal", "dump", "data", "--json")

@@ -16,7 +16,17 @@ if TYPE_CHECKING:
 
 EXIT_DAMAGED = 1
 
-_DIRECTORY = click.argument("directory", type=click.Path(path_type=Path))
+
+def _log_in(ctx: click.Context, parameter: click.Parameter, directory: Path) -> Path:
+    """The log of a node's directory.  Any other directory is taken for a log itself."""
+    if (directory / "log").is_dir():
+        return directory / "log"
+    if nodes := sorted(str(log.parent) for log in directory.glob("*/log") if log.is_dir()):
+        raise StorageError(f"{directory}: name the directory of one node: {', '.join(nodes)}")
+    return directory
+
+
+_DIRECTORY = click.argument("directory", type=click.Path(path_type=Path), callback=_log_in)
 
 
 @click.group()
