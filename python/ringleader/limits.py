@@ -248,6 +248,8 @@ CLIENT_ARGUMENTS_MAX: Final = 2**20
 CLIENT_BULK_BYTES_MAX: Final = 2**25
 #: A whole command: its arguments and the protocol's bytes between them.
 CLIENT_COMMAND_BYTES_MAX: Final = 2**26
+#: A command above these limits is skipped. A count or a size above this one is a protocol error.
+CLIENT_LENGTH_MAX: Final = 2**31 - 1
 #: A line: an inline command, or the head of an array or a bulk string.
 CLIENT_INLINE_BYTES_MAX: Final = 2**16
 #: Limits of a client that has not authenticated, as in Redis.
@@ -289,7 +291,7 @@ CLIENTS_UNTIMED_BYTES: Final = 2**14
 CLIENT_OUTPUT_TURN_BYTES: Final = 2**20
 #: If this many bytes of replies wait for the socket, the connection's commands wait ...
 CLIENT_OUTPUT_PAUSE_BYTES: Final = 2**20
-#: ... and if this many wait, the connection is closed: the client does not read its replies.
+#: ... and a reply that is larger by this many is replaced by an error.
 CLIENT_OUTPUT_BYTES_MAX: Final = 2**28
 #: Commands and bytes that a transaction may queue.
 TRANSACTION_COMMANDS_MAX: Final = 2**16

@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 from ringleader import kernels
 from ringleader.limits import CLIENT_INLINE_BYTES_MAX
 from ringleader.node.redis.requests import (
+    Oversized,
     ProtocolError,
     RequestLimits,
     RequestParser,
@@ -228,12 +229,12 @@ class TestRefusals:
             (b"*01\r\n", "invalid multibulk length"),
             (b"*+1\r\n", "invalid multibulk length"),
             (b"*\r\n", "invalid multibulk length"),
-            (b"*1048577\r\n", "invalid multibulk length"),
+            (b"*2147483648\r\n", "invalid multibulk length"),
             (b"*4294967295\r\n", "invalid multibulk length"),
             (b"*99999999999999999999\r\n", "invalid multibulk length"),
             (b"*1\r\n$x\r\n", "invalid bulk length"),
             (b"*1\r\n$-1\r\n", "invalid bulk length"),
-            (b"*1\r\n$33554433\r\n", "invalid bulk length"),
+            (b"*1\r\n$2147483648\r\n", "invalid bulk length"),
             (b"*1\r\n$\r\n", "invalid bulk length"),
             (b"*1\r\n:1\r\n", "expected '$', got ':'"),
             (b"*1\r\n*1\r\n$4\r\nPING\r\n", "expected '$', got '*'"),
@@ -259,11 +260,29 @@ class TestRefusals:
     def test_nothing_comes_after_an_error(self) -> None:
         assert parsed([b"*x\r\n" + GET, GET])[0] == []
 
-    def test_a_command_may_not_be_larger_than_its_limit(self) -> None:
-        limits = RequestLimits(bulk_bytes_max=100, command_bytes_max=250)
-        data = encoded(b"MSET", *[b"x" * 100] * 3)
-        commands, error, _ = parsed(bytewise(data), limits)
-        assert (commands, error) == ([], "Protocol error: too big command")
+    @pytest.mark.parametrize(
+        ("args", "limit"),
+        [
+            ([b"k", GET * 9], "value_bytes_max is 100"),
+            ([b"x" * 101, b"", GET * 9, GET], "value_bytes_max is 100"),
+            ([b"x" * 100] * 3, "command_bytes_max is 250"),
+            ([b"*"] * 99, "command_args_max is 9"),
+        ],
+    )
+    def test_a_command_above_a_limit_is_skipped(self, args: list[bytes], limit: str) -> None:
+        data = GET + encoded(b"MSET", *args) + GET
+        for pieces in (bytewise(data), *([data[:at], data[at:]] for at in range(len(data)))):
+            (before, refused, after), error, partial = parsed(pieces, RequestLimits(9, 100, 250))
+            assert before == after == [b"GET", b"key"]
+            assert (error, partial) == (None, False)
+            assert isinstance(refused, Oversized)
+            assert refused.error.endswith(f"limits.{limit}")
+
+    def test_what_is_skipped_is_not_held(self) -> None:
+        parser = RequestParser()
+        assert len(fed(parser, b"*2\r\n$4\r\nECHO\r\n$999999999\r\n")) == 1
+        assert fed(parser, GET * 1000) == []
+        assert (parser.buffered_bytes, parser.partial) == (0, True)
 
     @pytest.mark.parametrize("kind", [b"*", b"~", b"%", b"|", b">", b"$"])
     def test_no_room_is_made_for_what_has_not_come(self, kind: bytes) -> None:

@@ -187,7 +187,6 @@ class TestBytes:
             (b"*1\r\n$99999999999\r\n", "invalid bulk length"),
             (b"*1\r\n*1\r\n", "expected '$', got '*'"),
             (b"x" * 70_000, "too big inline request"),
-            (b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$20000000\r\n", "invalid bulk length"),
         ],
     )
     def test_broken_bytes(self, data: bytes, error: str) -> None:
@@ -503,9 +502,29 @@ class TestLimits:
             settings = {"output_bytes_max": 2**22}
             async with serving(FakeRouter(1), **settings) as server, wire(server) as client:
                 await client.send(encoded("SET", "k", "x" * 2**20) + encoded("MGET", *["k"] * 100))
-                await until(lambda: not server.connections)
-                assert server.service.evicted_connections == 1
-                assert len(await client.rest()) < 100 * 2**20
+                await client.send(encoded("MGET", *["k"] * 4) + encoded("QUIT"))
+                _, error, values, _ = replies_in(await client.rest())
+                assert error.startswith("UNCERTAIN the command was executed")
+                assert error.endswith("limits.client_output_bytes_max is 4194304")
+                assert values == [b"x" * 2**20] * 4
+
+        run(main())
+
+    def test_a_value_beyond_the_limit(self, run: Callable[[Any], Any]) -> None:
+        """The client reads only after it has sent more than the sockets hold."""
+
+        async def main() -> None:
+            limits = RequestLimits(bulk_bytes_max=1000)
+            async with serving(requests=limits) as server, wire(server) as client:
+                await client.send(encoded("MULTI") + encoded("SET", "k", "small"))
+                await client.send(encoded("SET", "k", bytes(2**24)))
+                await client.send(encoded("EXEC") + encoded("GET", "k") + encoded("QUIT"))
+                assert replies_in(await client.rest())[2:] == [
+                    "ERR a value is too large: limits.value_bytes_max is 1000",
+                    "EXECABORT Transaction discarded because of previous errors.",
+                    None,
+                    b"OK",
+                ]
 
         run(main())
 

@@ -597,7 +597,7 @@ class TestTransactions:
         assert [talk.line(text) for text in ("MULTI", "PING", "PING", "PING", "PING", "EXEC")][
             -2:
         ] == [
-            "ERR the transaction is too large",
+            "ERR the transaction is too large: at most 3 commands and 33554432 bytes",
             "EXECABORT Transaction discarded because of previous errors.",
         ]
 

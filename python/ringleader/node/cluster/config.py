@@ -39,7 +39,7 @@ class Limits:
         clients_max: client connections.  Further ones get an error and are closed.
         clients_bytes_max: memory held for all clients together.  Above it, the clients that hold
             most are not read from, or are closed.
-        client_output_bytes_max: unread replies of one client.  Above it, the client is closed.
+        client_output_bytes_max: size of one reply.  A larger one is replaced by an error.
         client_idle_s_max: seconds without a command before a client is closed; 0: no limit.
         client_pending_max: unanswered commands of one connection.  At the limit, the node stops
             reading from it.

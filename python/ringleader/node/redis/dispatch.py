@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, final
 
-from ringleader.node.replies import CommandError, Reply
+from ringleader.node.redis.requests import Oversized
+from ringleader.node.replies import CommandError, Reply, ReplyError
 from ringleader.node.shards.routing import Waiting
 from ringleader.node.store.commands import COMMANDS, Command
 
@@ -107,6 +108,27 @@ def wrong_arity(name: bytes) -> CommandError:
     """The error for a wrong number of arguments; `name` may be "client|setname"."""
     text = name.decode(errors="surrogateescape").lower()
     return CommandError(f"ERR wrong number of arguments for '{text}' command")
+
+
+def unknown_command(args: list[bytes]) -> ReplyError:
+    """Redis's error for an unknown command, with its first arguments; or why it was skipped."""
+    if isinstance(args, Oversized):
+        return ReplyError(args.error)
+    shown = ""
+    for arg in args[1:]:
+        if len(shown) >= 128:
+            break
+        shown += f"'{arg[: 128 - len(shown)].decode(errors='surrogateescape')}' "
+    name = args[0][:128].decode(errors="surrogateescape")
+    return ReplyError(f"ERR unknown command '{name}', with args beginning with: {shown}")
+
+
+def too_large(size: int, most: int) -> ReplyError:
+    """The error instead of a reply.  Any other code would promise that nothing was written."""
+    return ReplyError(
+        f"UNCERTAIN the command was executed, but its reply of {size} bytes is too large: "
+        f"limits.client_output_bytes_max is {most}"
+    )
 
 
 def unknown_subcommand(args: list[bytes]) -> CommandError:

@@ -9,6 +9,9 @@ line.  Two parsers share the work:
 
 Neither allocates memory for bytes that have not arrived.  Both have the limits and error texts of
 Redis (networking.c: processInlineBuffer, processMultibulkBuffer).
+
+A command above a limit becomes `Oversized`, and its bytes are skipped as they arrive.  Redis closes
+the connection instead, so a client that is still sending never reads why.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ from ringleader.limits import (
     CLIENT_BULK_BYTES_MAX,
     CLIENT_COMMAND_BYTES_MAX,
     CLIENT_INLINE_BYTES_MAX,
+    CLIENT_LENGTH_MAX,
     CLIENT_PORTION_COMMANDS,
     CLIENT_STRANGER_ARGUMENTS_MAX,
     CLIENT_STRANGER_BULK_BYTES_MAX,
@@ -46,6 +50,14 @@ _STRANGERS_PORTION: Final = (
 
 class ProtocolError(RingleaderError, ValueError):
     """A client has broken the protocol.  It gets this text, and is closed."""
+
+
+class Oversized(list[bytes]):
+    """Stands for a command above a limit.  No command has its name; `error` is its reply."""
+
+    def __init__(self, error: str) -> None:
+        super().__init__([b""])
+        self.error = error
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +93,7 @@ class RequestParser:
         "_consumed",
         "_missing",
         "_portion",
+        "_skips",
         "error",
         "large",
         "limits",
@@ -109,6 +122,8 @@ class RequestParser:
         self._bulk = -1
         #: Bytes of the current array that have left the buffer.
         self._consumed = 0
+        #: The rest of the current array is dropped.  `_bulk` counts down then.
+        self._skips = False
 
     @property
     def partial(self) -> bool:
@@ -132,7 +147,7 @@ class RequestParser:
         self._args = []
         self._bulk = -1
         self._missing = self._consumed = 0
-        self.more = False
+        self.more = self._skips = False
 
     def feed(self, data: bytes) -> list[list[bytes]]:
         """Add received bytes, and return the first complete commands."""
@@ -198,8 +213,11 @@ class RequestParser:
                     self._args = []
                     self._consumed = end - position if self._missing else 0
                     position = end
+                    if self._missing > (most := self.limits.arguments_max):
+                        why = "too many arguments"
+                        commands.append(self._refuse(why, "command_args_max", most))
                     continue
-                if self._bulk < 0:
+                if self._bulk < 0 and not self._skips:
                     end = self._take_arguments(position)
                     if end > position:
                         position = end
@@ -215,17 +233,25 @@ class RequestParser:
                     if end < 0:
                         break
                     self._bulk = self._bulk_length(line[1:])
+                    if not self._skips and (refused := self._check_size()):
+                        commands.append(refused)
                     position = end
                     self._consumed += position - start
                     start = position
+                if self._skips:
+                    position = min(size, start + self._bulk)
+                    self._bulk -= position - start
+                    self._consumed = 0
                 if size - position < self._bulk + 2:
                     break
-                position += self._bulk
-                self._args.append(bytes(memoryview(buffer)[start:position]))
-                position += 2
-                self._consumed += position - start
+                position += self._bulk + 2
                 self._bulk = -1
                 self._missing -= 1
+                if self._skips:
+                    self._skips = self._missing > 0
+                    continue
+                self._args.append(bytes(memoryview(buffer)[start : position - 2]))
+                self._consumed += position - start
                 if self._missing == 0:
                     commands.append(self._finished())
         except ProtocolError as error:
@@ -254,9 +280,23 @@ class RequestParser:
         self._consumed = 0
         return args
 
+    def _check_size(self) -> Oversized | None:
+        """Refuse the command, if the argument that begins now is too much."""
+        if self._bulk > (most := self.limits.bulk_bytes_max):
+            return self._refuse("a value is too large", "value_bytes_max", most)
+        if self._consumed + self._bulk > (most := self.limits.command_bytes_max):
+            return self._refuse("the command is too large", "command_bytes_max", most)
+        return None
+
+    def _refuse(self, why: str, limit: str, most: int) -> Oversized:
+        self._skips = True
+        self._args = []
+        self._consumed = 0
+        return Oversized(f"ERR {why}: limits.{limit} is {most}")
+
     def _array_length(self, digits: bytes) -> int:
         length = _number(digits)
-        if length is None or length > self.limits.arguments_max:
+        if length is None or length > CLIENT_LENGTH_MAX:
             raise ProtocolError("invalid multibulk length")
         if length > CLIENT_STRANGER_ARGUMENTS_MAX and not self.trusted:
             raise ProtocolError("unauthenticated multibulk length")
@@ -264,12 +304,10 @@ class RequestParser:
 
     def _bulk_length(self, digits: bytes) -> int:
         length = _number(digits)
-        if length is None or not 0 <= length <= self.limits.bulk_bytes_max:
+        if length is None or not 0 <= length <= CLIENT_LENGTH_MAX:
             raise ProtocolError("invalid bulk length")
         if length > CLIENT_STRANGER_BULK_BYTES_MAX and not self.trusted:
             raise ProtocolError("unauthenticated bulk length")
-        if self._consumed + length > self.limits.command_bytes_max:
-            raise ProtocolError("too big command")
         return length
 
 

@@ -7,7 +7,7 @@ together.
 
     reading pauses          while the client waits for its turn, has too many unanswered commands,
                                         or its socket is full
-    a connection is closed  if unread replies exceed a limit or wait too long; if a command or the
+    a connection is closed  if unread replies wait too long; if a command or the
                                         password does not arrive in time; after the reply to a
                                         protocol error
 
@@ -94,7 +94,7 @@ class ClientSettings:
         strangers_max: open connections that have not authenticated.
         clients_bytes_max: memory held for all clients together.
         unanswered_max: commands in flight on one connection.  At the limit, reading pauses.
-        output_bytes_max: unread replies of one client.  Above it, the client is closed.
+        output_bytes_max: size of one reply.  No command begins while a large one is unread.
         idle_s_max: a client that sends nothing for this long is closed; 0: never.
         partial_s_max: time to finish sending a command.  Large commands get more.
         stalled_s_max: a client that reads none of its replies for this long is closed.
@@ -277,11 +277,6 @@ class Connection(asyncio.Protocol):
             data = session.take()
             transport.write(data)
             self._server.service.bytes_out += len(data)
-            if session.blocked_output:
-                waiting_bytes = transport.get_write_buffer_size()
-                if waiting_bytes > self._server.settings.output_bytes_max:
-                    self._evict(session, waiting_bytes)
-                    return
         if session.can_resume and not self._waits:
             self._waits = True
             self._server.wait_for_turn(self, session)
@@ -587,6 +582,7 @@ class Server:
             clients_max=settings.clients_max,
             clients_bytes_max=settings.clients_bytes_max,
             unanswered_max=settings.unanswered_max,
+            output_bytes_max=settings.output_bytes_max,
             idle_s_max=settings.idle_s_max,
             port=settings.port,
             turn=Turn(self._call_soon),

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from ringleader.limits import (
+    CLIENT_OUTPUT_BYTES_MAX,
     CLIENT_UNANSWERED_MAX,
     CLIENTS_BYTES_MAX,
     CLIENTS_MAX,
@@ -64,6 +65,7 @@ class Service:
         clients_max: open connections.
         clients_bytes_max: memory held for all clients together.
         unanswered_max: commands in flight on one connection.
+        output_bytes_max: size of one reply.
         idle_s_max: a connection that sends nothing for this long is closed; 0: never.
         turn: shares the event loop's time; by default there is no limit.
         warn: writes a line to the log.
@@ -86,6 +88,7 @@ class Service:
         clients_max: int = CLIENTS_MAX,
         clients_bytes_max: int = CLIENTS_BYTES_MAX,
         unanswered_max: int = CLIENT_UNANSWERED_MAX,
+        output_bytes_max: int = CLIENT_OUTPUT_BYTES_MAX,
         idle_s_max: int = 0,
         port: int = 0,
         turn: Turn | None = None,
@@ -100,6 +103,7 @@ class Service:
         self.clients_max = clients_max
         self.clients_bytes_max = clients_bytes_max
         self.unanswered_max = unanswered_max
+        self.output_bytes_max = output_bytes_max
         self.idle_s_max = idle_s_max
         self.port = port
         self.turn = turn if turn is not None else Turn()

@@ -36,6 +36,7 @@ from typing import TYPE_CHECKING, Final, final
 
 from ringleader.errors import MisuseError
 from ringleader.limits import (
+    CLIENT_OUTPUT_PAUSE_BYTES,
     CLIENT_OUTPUT_TURN_BYTES,
     CLIENT_PORTION_COMMANDS,
     CLIENT_READS_BYTES_AIM,
@@ -45,7 +46,7 @@ from ringleader.limits import (
     CLIENT_UNANSWERED_BYTES_MAX,
 )
 from ringleader.node.cluster.slots import slot_of
-from ringleader.node.redis.dispatch import Entry, Local, wrong_arity
+from ringleader.node.redis.dispatch import Entry, Local, too_large, unknown_command, wrong_arity
 from ringleader.node.redis.requests import RequestParser
 from ringleader.node.replies import OK, CommandError, Reply, ReplyError, encode
 from ringleader.node.shards.routing import PENDING, Origin, Waiting
@@ -609,15 +610,21 @@ class Session:
         """Append a reply's bytes, counting those of long ones."""
         out = self._out
         kind = reply.__class__
+        if reply is None or kind is str or kind is int:
+            encode(reply, protocol, out)
+            return
+        start = len(out)
+        encode(reply, protocol, out)
         if kind is bytes:
-            self._out_bytes += len(reply)
-            encode(reply, protocol, out)
-        elif reply is None or kind is str or kind is int:
-            encode(reply, protocol, out)
+            size = len(reply)
         else:
-            start = len(out)
-            encode(reply, protocol, out)
-            self._out_bytes += sum(map(len, out[start:])) if len(out) - start > 1 else 0
+            size = sum(map(len, out[start:])) if len(out) - start > 1 else 0
+        # The slack lets values that add up to the limit pass with their framing.
+        if size > self.service.output_bytes_max + CLIENT_OUTPUT_PAUSE_BYTES:
+            del out[start:]
+            self.service.errors_count += 1
+            encode(too_large(size, self.service.output_bytes_max), protocol, out)
+        self._out_bytes += size  # also if it was dropped: it has used up this turn
 
     # --- all other commands ---------------------------------------------------------------------
 
@@ -784,14 +791,3 @@ class Session:
             or self._unanswered_bytes >= CLIENT_UNANSWERED_BYTES_MAX
             or self.is_held_up
         )
-
-
-def unknown_command(args: list[bytes]) -> ReplyError:
-    """Redis's error for an unknown command, with its first arguments."""
-    shown = ""
-    for arg in args[1:]:
-        if len(shown) >= 128:
-            break
-        shown += f"'{arg[: 128 - len(shown)].decode(errors='surrogateescape')}' "
-    name = args[0][:128].decode(errors="surrogateescape")
-    return ReplyError(f"ERR unknown command '{name}', with args beginning with: {shown}")

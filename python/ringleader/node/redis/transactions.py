@@ -69,7 +69,10 @@ class Transaction:
         """
         self._bytes += sum(map(len, args)) + _ARGUMENT_BYTES * len(args)
         if self._bytes > TRANSACTION_BYTES_MAX or len(self._order) >= TRANSACTION_COMMANDS_MAX:
-            raise CommandError("ERR the transaction is too large")
+            raise CommandError(
+                f"ERR the transaction is too large: at most {TRANSACTION_COMMANDS_MAX} commands "
+                f"and {TRANSACTION_BYTES_MAX} bytes"
+            )
         if local is not None and local.is_alone:
             raise CommandError(_NOT_HERE)
         translated = local.translated(args) if local is not None else None
