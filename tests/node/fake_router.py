@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from ringleader.node.cluster.level import NEWEST, Level
 from ringleader.node.cluster.slots import shard_ranges, shard_table
 from ringleader.node.replies import Reply, ReplyError
 from ringleader.node.shards.routing import PENDING, NodeView, Origin, ShardView, Topology, Waiting
@@ -37,6 +38,7 @@ class FakeRouter:
             self.nodes.append(self)
         self.name = f"eu-{len(self.nodes)}"
         self.dc = "eu"
+        self.level = Level(NEWEST)
         self.host = host
         self.port = 0
         self.shard_count = shard_count

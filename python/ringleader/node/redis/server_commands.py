@@ -1,4 +1,4 @@
-"""Commands about the node: COMMAND, INFO, CONFIG.
+"""Commands about the node: COMMAND, INFO, CONFIG, TIME, MEMORY, OBJECT.
 
 INFO has the sections and fields that Redis clients use, and the node's own.  CONFIG GET has the
 settings that tools ask for at their start.  Settings can be changed only in the cluster file.
@@ -16,7 +16,7 @@ from ringleader.node.redis.dispatch import Local, Subcommands
 from ringleader.node.redis.scripts import eval_keys
 from ringleader.node.replies import OK, CommandError, Reply
 from ringleader.node.shards.routing import Waiting
-from ringleader.node.store.commands import has_arity, keys_of
+from ringleader.node.store.commands import INTERNAL, check_level, has_arity, keys_of
 from ringleader.node.store.globs import matcher
 
 if TYPE_CHECKING:
@@ -286,8 +286,43 @@ _CONFIG: Final = Subcommands(
     ),
 )
 
+# --- TIME, MEMORY, OBJECT ----------------------------------------------------------------------
+
+
+def time(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    return [b"%d" % part for part in divmod(int(session.service.clock_s() * 10**6), 10**6)]
+
+
+def about_key(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    data = INTERNAL[args[0].upper()]
+    check_level(data, session.service.cluster.level.in_force)
+    return session.route(data, args, waiter)
+
+
+_MEMORY: Final = Subcommands(
+    "MEMORY",
+    {"USAGE": (-3, about_key)},
+    (
+        "USAGE <key> [SAMPLES <count>]",
+        "    Estimate the bytes of a key on one replica, from <count> fields of a hash; 0: all.",
+    ),
+)
+_OBJECT: Final = Subcommands(
+    "OBJECT",
+    dict.fromkeys(("ENCODING", "FREQ", "IDLETIME", "REFCOUNT"), (3, about_key)),
+    (
+        "ENCODING <key>",
+        "    Return raw for a string, and hashtable for a hash.",
+        "REFCOUNT <key>",
+        "    Return 1: keys share no values.",
+    ),
+)
+
 COMMANDS: Final = (
     Local("COMMAND", -1, command, ""),
     Local("INFO", -1, info, ""),
     Local("CONFIG", -2, _CONFIG.run, "admin"),
+    Local("TIME", 1, time, "fast"),
+    Local("MEMORY", -2, _MEMORY.run, "read", INTERNAL[b"MEMORY"]),
+    Local("OBJECT", -2, _OBJECT.run, "read", INTERNAL[b"OBJECT"]),
 )

@@ -21,7 +21,14 @@ from ringleader.node.redis.dispatch import Local, wrong_arity
 from ringleader.node.redis.session import BLOCKED, CROSSSLOT
 from ringleader.node.replies import OK, CommandError, Reply
 from ringleader.node.shards.routing import Mapped, Waiting
-from ringleader.node.store.commands import INTERNAL, Command, check_sizes, has_arity, keys_of
+from ringleader.node.store.commands import (
+    INTERNAL,
+    Command,
+    check_level,
+    check_sizes,
+    has_arity,
+    keys_of,
+)
 from ringleader.node.store.internal import exec_args
 
 if TYPE_CHECKING:
@@ -84,6 +91,7 @@ class Transaction:
             return "QUEUED"
         if not has_arity(command, args):
             raise wrong_arity(args[0])
+        check_level(command, self._session.service.cluster.level.in_force)
         check_sizes(command, args)
         slots = {slot_of(key) for key in keys_of(command, args)}
         if self._slot >= 0:

@@ -146,10 +146,15 @@ INTERNAL: Final = _table(
     ("LOCK.EXTEND", 5, "write fast internal", 1, 1, 1, internal.lock_extend),
     ("LOCK.REACQUIRE", 4, "write fast internal", 1, 1, 1, internal.lock_reacquire),
     ("LOCK.RELEASE", 3, "write fast internal", 1, 1, 1, internal.lock_release),
+    ("MEMORY", -3, "read internal", 2, 2, 1, internal.memory),
+    ("OBJECT", 3, "read fast internal", 2, 2, 1, internal.object_),
     ("SLOT.COUNT", 2, "read internal", 0, 0, 0, internal.slot_count),
     ("SLOT.KEYS", 3, "read internal", 0, 0, 0, internal.slot_keys),
     ("WATCH", -2, "write fast internal", 1, -1, 1, internal.watch),
 )
+
+#: The level of each command that the first release lacks.
+_LEVELS: Final = {b"MEMORY": 2, b"OBJECT": 2}
 
 _ALL: Final = COMMANDS | INTERNAL
 #: All commands, by name in upper and in lower case.
@@ -187,6 +192,18 @@ def check_arity(command: Command, args: list[bytes]) -> None:
     """
     if not has_arity(command, args):
         raise wrong_arity(args)
+
+
+def check_level(command: Command, in_force: int) -> None:
+    """Refuse a command that another node may not know.
+
+    Raises:
+        CommandError: its level is not in force.
+    """
+    if in_force < (needed := _LEVELS.get(command.name, 0)):
+        raise CommandError(
+            f"ERR {command.name.decode()} needs level {needed}: see `ringleader cluster upgrade`"
+        )
 
 
 def check_sizes(command: Command, args: list[bytes]) -> None:

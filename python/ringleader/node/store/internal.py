@@ -7,6 +7,8 @@
     LOCK.REACQUIRE key token ms
     SLOT.COUNT slot                 how many keys the slot has, for CLUSTER COUNTKEYSINSLOT
     SLOT.KEYS slot count            up to `count` of them, for CLUSTER GETKEYSINSLOT
+    MEMORY USAGE key [SAMPLES n]    as clients send them, once the level allows it
+    OBJECT subcommand key
 
 An optimistic transaction survives a leader change, because its marks are replicated.  WATCH *arms*
 keys.  When an armed key or its expiry is modified, the key gets a new *mark*.  EXEC fails if a
@@ -18,6 +20,7 @@ can keep others from watching.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from itertools import islice
 from typing import Annotated, Final
 
 import msgspec
@@ -27,13 +30,20 @@ from ringleader.limits import WATCH_MS, WATCHED_KEYS_MAX
 from ringleader.node.replies import INT64_MAX, INT64_MIN, NULL_ARRAY, CommandError, Reply
 from ringleader.node.store.batches import Commands
 from ringleader.node.store.generic import pttl
-from ringleader.node.store.keys import Keys
+from ringleader.node.store.keys import (
+    FIELD_OVERHEAD_BYTES,
+    HASH_OVERHEAD_BYTES,
+    KEY_OVERHEAD_BYTES,
+    Keys,
+)
 from ringleader.node.store.strings import integer
 
 _encode = msgspec.msgpack.Encoder().encode
 _Watches = Annotated[list[tuple[bytes, int]], msgspec.Meta(max_length=WATCHED_KEYS_MAX)]
 _decode_watches = msgspec.msgpack.Decoder(_Watches).decode
 _decode_commands = msgspec.msgpack.Decoder(Commands).decode
+#: MEMORY USAGE estimates a larger hash from so many fields.
+_SAMPLES: Final = 1000
 
 
 def exec_args(
@@ -142,3 +152,32 @@ def slot_keys(store: Keys, args: list[bytes]) -> Reply:
 
 
 RUN_ALL_ONLY: Final = frozenset((b"WATCH", b"EXEC"))
+
+
+def memory(store: Keys, args: list[bytes]) -> Reply:
+    """What a key adds to `Keys.size`.  O(samples)."""
+    has_samples = len(args) == 5 and args[3].upper() == b"SAMPLES"
+    samples = integer(args[4]) if has_samples else _SAMPLES
+    if args[1].upper() != b"USAGE" or samples < 0 or not (has_samples or len(args) == 3):
+        raise CommandError("ERR syntax error")
+    value = store.data.get(args[2])
+    if value is None:
+        return None
+    size = KEY_OVERHEAD_BYTES + len(args[2])
+    if not isinstance(value, dict):
+        return size + len(value)
+    count = min(samples, len(value)) or len(value)
+    seen = sum(map(len, islice(value, count))) + sum(map(len, islice(value.values(), count)))
+    return size + HASH_OVERHEAD_BYTES + (seen + FIELD_OVERHEAD_BYTES * count) * len(value) // count
+
+
+def object_(store: Keys, args: list[bytes]) -> Reply:
+    asked = args[1].upper()
+    if asked not in (b"ENCODING", b"REFCOUNT"):
+        raise CommandError("ERR OBJECT has only ENCODING and REFCOUNT: accesses are not tracked")
+    value = store.data.get(args[2])
+    if value is None:
+        return None
+    if asked == b"REFCOUNT":
+        return 1
+    return b"hashtable" if isinstance(value, dict) else b"raw"
