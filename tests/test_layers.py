@@ -79,6 +79,7 @@ NODE_MAY_IMPORT: dict[str, set[str]] = {
     "monitor": {"cluster"},
     "peers": {"clock", "cluster", "accept", "handshake", "replies"},
     "shards": {"cluster", "peers", "replies"},
+    "start": {"cluster", "monitor"},
     "store": {"replies"},
     "locks": {"cluster", "shards", "peers", "monitor", "accept", "tls"},
     "redis": {"cluster", "shards", "store", "accept", "replies"},

@@ -63,6 +63,7 @@ from ringleader.node.shards.replica import ShardTransport, driver_of
 from ringleader.node.shards.router import Router
 from ringleader.node.shards.routing import Topology
 from ringleader.node.shards.shard import Shard
+from ringleader.node.start import listen
 from ringleader.node.store import commands
 from ringleader.node.store.store import Store
 from ringleader.storage import durable
@@ -87,6 +88,7 @@ class Node:
         logger: the node's log.
         refetch: move the log aside, and fetch all data from the other replicas (`rejoin`).
         is_new: the operator asserts that this node never held data (`disks`).
+        on_step: is told each step that may take long.
 
     Raises:
         SettingError: `refetch` is set, but there are no other replicas to fetch from.
@@ -104,6 +106,7 @@ class Node:
         *,
         refetch: bool = False,
         is_new: bool = False,
+        on_step: Callable[[str], None] = lambda step: None,
     ) -> None:
         self.config = config
         self.own = config.node(name)
@@ -210,6 +213,7 @@ class Node:
                 on_pressure=self._on_pressure,
                 has_begun=begun is not None and begun >= self.refetch.incarnation,
             )
+            on_step("reading and checking the log")
             try:
                 self.wal.load()
             except StorageError as error:
@@ -228,6 +232,7 @@ class Node:
             self._rejoining: list[Returning] = []
             if self.wal.groups and self.disks.part == disks.NEW:
                 self.disks.join()  # meanwhile, a release without disk ids has used this directory
+            on_step("loading the data into memory")
             self._take_part(self.specs.values())
             self._follow_disks()
         except BaseException:
@@ -432,10 +437,10 @@ class Node:
     async def start(self) -> None:
         """Listen, connect to peers, and join the shards."""
         self.loop.add_reader(self.disk.fileno(), self._on_disk)
-        await self.peers.start()
-        await self.health.start(self.own.listen, self.own.http_port)
-        await self.server.start()
-        await self.locks.start()
+        await listen(self.own, "peer_port", self.peers.start())
+        await listen(self.own, "http_port", self.health.start(self.own.listen, self.own.http_port))
+        await listen(self.own, "port", self.server.start())
+        await listen(self.own, "locks_port", self.locks.start())
         self.observer.start(self.disk.path)
         self._every(self.config.tick_ms / 1000, self._tick)
         self._every(ATTEND_PERIOD_S, self._attend)

@@ -15,6 +15,7 @@ from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.monitor import logs
 from ringleader.node.monitor.logs import Logger
 from ringleader.node.node import Node
+from ringleader.node.start import progress
 
 if sys.platform != "win32":
     import uvloop
@@ -70,17 +71,21 @@ async def _serve(
         loop.add_signal_handler(number, stop.set)
     if refetch and not await standby.wait(config, name, directory, logger, stop):
         return 0
-    node = Node(config, name, directory, logger, refetch=refetch, is_new=is_new)
-    node.observer.certificate_end_s = certificate.end_s
-    # The recovered data stays: the garbage collector need not scan it each time.
-    gc.collect()
-    gc.freeze()
-    gc.set_threshold(GC_THRESHOLD, 20, 20)
-    try:
-        await node.start()
-    except BaseException:
-        await node.stop()
-        raise
+    with progress(logger, "opening the data directory") as on_step:
+        node = Node(
+            config, name, directory, logger, refetch=refetch, is_new=is_new, on_step=on_step
+        )
+        node.observer.certificate_end_s = certificate.end_s
+        # The recovered data stays: the garbage collector need not scan it each time.
+        gc.collect()
+        gc.freeze()
+        gc.set_threshold(GC_THRESHOLD, 20, 20)
+        on_step("opening the ports")
+        try:
+            await node.start()
+        except BaseException:
+            await node.stop()
+            raise
     logger.info(
         "serving",
         host=node.own.host,

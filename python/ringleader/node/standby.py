@@ -34,6 +34,7 @@ from ringleader.node.peers.codec import Request
 from ringleader.node.peers.peer import Peer, Responder
 from ringleader.node.peers.peers import Peers
 from ringleader.node.shards import rejoin
+from ringleader.node.start import listen
 from ringleader.storage.directory import locked
 
 
@@ -147,8 +148,9 @@ async def wait(
             stack.enter_context(locked(directory / "log"))
         stack.push_async_callback(health.stop)
         stack.push_async_callback(standby.peers.stop)
-        await standby.peers.start()
-        await health.start(standby.own.listen, standby.own.http_port)
+        own = standby.own
+        await listen(own, "peer_port", standby.peers.start())
+        await listen(own, "http_port", health.start(own.listen, own.http_port))
         said, quiet_until_s = "", time.monotonic() + WAITS_QUIETLY_S
         while not stop.is_set() and (why := standby.waiting):
             if why != said and time.monotonic() > quiet_until_s:
