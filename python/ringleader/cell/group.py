@@ -20,6 +20,7 @@ class Settings:
         election_s: the group's election timeout; waits for the leader are multiples of it.
         password: what a connection must show as the user "default"; b"": none.
         super_password: of the user "super", whom no ACL restricts; b"": no such user.
+        second_password, second_super_password: are accepted too; b"": none.
         all_words: also answer the four-letter words that show sessions and paths.
         random: returns so many random bytes.
     """
@@ -33,6 +34,8 @@ class Settings:
     watches_max: int = 100_000
     password: bytes = field(default=b"", repr=False)
     super_password: bytes = field(default=b"", repr=False)
+    second_password: bytes = field(default=b"", repr=False)
+    second_super_password: bytes = field(default=b"", repr=False)
     all_words: bool = False
     random: Callable[[int], bytes] = os.urandom
 

@@ -290,8 +290,12 @@ class Speaker:
         if scheme != b"digest":  # an address or a certificate counts without being asked for
             return any(each.startswith(scheme + b":") for each in self.who)
         user, _, password = credential.partition(b":")
-        wanted = {b"default": settings.password, b"super": settings.super_password}.get(user)
-        if wanted and not hmac.compare_digest(_hashed(password), _hashed(wanted)):
+        known = {
+            b"default": (settings.password, settings.second_password),
+            b"super": (settings.super_password, settings.second_super_password),
+        }
+        wanted = [_hashed(each) for each in known.get(user, ()) if each]
+        if wanted and not sum(hmac.compare_digest(_hashed(password), each) for each in wanted):
             return False
         if wanted:
             self._is_admitted = True

@@ -243,6 +243,7 @@ class Node:
                 host=self.own.listen,
                 port=self.own.port,
                 password=config.password,
+                second_password=config.second_password,
                 is_protected=self._is_protected,
                 tls=tls.client_port(config.tls),
                 readonly_lag_s=config.readonly_bound_ms / 1000,

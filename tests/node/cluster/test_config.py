@@ -119,6 +119,17 @@ def test_what_editors_add_is_no_part_of_a_password(
         assert parse_config(given, path=str(tmp_path / "cluster.toml")).password == "hush"
 
 
+def test_two_passwords(monkeypatch: pytest.MonkeyPatch) -> None:
+    given = cluster(password_env="RINGLEADER_TEST_PASSWORD")
+    monkeypatch.setenv("RINGLEADER_TEST_PASSWORD", "\ufeffhush\r\nquiet\r\n")
+    config = parse_config(given)
+    assert (config.password, config.second_password) == ("hush", "quiet")
+    assert "quiet" not in repr(config) + to_toml(config)
+    for wrong, words in (("a\n \n", "empty"), ("\r\nb", "empty"), ("a\nb\nc", "two lines")):
+        monkeypatch.setenv("RINGLEADER_TEST_PASSWORD", wrong)
+        assert words in refused(given)
+
+
 def test_a_file_as_windows_writes_it(tmp_path: Path) -> None:
     path = tmp_path / "cluster.toml"
     text = to_toml(parse_config(cluster(), path=str(path)))

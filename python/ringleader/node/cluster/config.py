@@ -166,6 +166,7 @@ class ClusterConfig:
         wan: simulated round trips in ms between datacenters, for tests on one machine.
         round_trips: expected round trips in ms between datacenters.
         password: the password of clients; "": none.
+        second_password: is accepted too, so that a rotation refuses nobody; "": none.
         locks: None without a lock service.
         protected_mode: without a password, a new cluster serves only clients on the node's own
             machine.
@@ -192,8 +193,10 @@ class ClusterConfig:
     limits: Limits = field(default_factory=Limits)
     tls: Tls = field(default_factory=Tls)
     password: str = field(default="", repr=False)
+    second_password: str = field(default="", repr=False)
     locks: Locks | None = None
     super_password: str = field(default="", repr=False)
+    second_super_password: str = field(default="", repr=False)
     password_file: str = ""
     password_env: str = ""
     protected_mode: bool = True

@@ -236,12 +236,12 @@ def _parsed(
     log_level = log.text("level", "info", among=LOG_LEVELS)
     log_format = log.text("format", "auto", among=LOG_FORMATS)
     log.done()
-    password = _password(top, folder, password_file, password_env) if secrets else ""
+    password, second = _passwords(top, folder, password_file, password_env) if secrets else ("", "")
     locks_table = Table(top.take("locks", {}), "locks", faults)
     locks = _locks(locks_table, nodes) if "locks" in given else None
-    super_password = ""
+    supers = ("", "")
     if secrets and locks and locks.super_file:
-        super_password = _password_in(locks_table, "super_file", folder / locks.super_file)
+        supers = _passwords_in(locks_table, "super_file", folder / locks.super_file)
     times, auto = _timing(timing)
     top.done()
     layout = _layout(nodes, shards, replicas, leaders, faults)
@@ -262,7 +262,8 @@ def _parsed(
         limits=bounds, tls=tls, password=password, password_file=password_file,
         password_env=password_env, protected_mode=protected_mode, data_dir=data_dir,
         log_level=log_level, log_format=log_format, auto=auto, path=path,
-        locks=locks, super_password=super_password,
+        locks=locks, second_password=second,
+        super_password=supers[0], second_super_password=supers[1],
     )  # fmt: skip
 
 
@@ -488,37 +489,42 @@ def _locks(table: Table, nodes: tuple[NodeConfig, ...]) -> Locks:
     return made
 
 
-def _password(top: Table, folder: Path, file: str, env: str) -> str:
+def _passwords(top: Table, folder: Path, file: str, env: str) -> tuple[str, str]:
     if file and env:
         top.fault("password_env", "cannot be combined with password_file: remove one of them")
     elif env:
         if env not in os.environ:
             top.fault("password_env", f"{env} is not set in the environment")
-        return _checked_password(top, "password_env", os.environ.get(env, ""))
+        return _checked_passwords(top, "password_env", os.environ.get(env, ""))
     elif file:
-        return _password_in(top, "password_file", folder / file)
-    return ""
+        return _passwords_in(top, "password_file", folder / file)
+    return "", ""
 
 
-def _password_in(table: Table, key: str, path: Path) -> str:
+def _passwords_in(table: Table, key: str, path: Path) -> tuple[str, str]:
     found = _check_readable(table, key, str(path))
     if not table.faults:
         try:
-            return _checked_password(table, key, found.decode())
+            return _checked_passwords(table, key, found.decode())
         except UnicodeDecodeError:
             table.fault(key, "is not valid UTF-8")
-    return ""
+    return "", ""
 
 
-def _checked_password(top: Table, key: str, given: str) -> str:
-    password = plain_text(given)
-    if not top.faults and not password:
+def _checked_passwords(top: Table, key: str, given: str) -> tuple[str, str]:
+    """The passwords on the first line and on the second, which may be missing."""
+    first, _, second = plain_text(given).partition("\n")
+    both = plain_text(first), plain_text(second)
+    # A stray line of blanks must not become a password.
+    if not top.faults and (not both[0] or (second and not all(map(str.strip, both)))):
         top.fault(key, "the password is empty")
-    if len(password.encode(errors="surrogateescape")) > limits.PASSWORD_BYTES_MAX:
+    if any(len(each.encode(errors="surrogateescape")) > limits.PASSWORD_BYTES_MAX for each in both):
         top.fault(key, f"the password is longer than {limits.PASSWORD_BYTES_MAX} bytes")
-    if "\n" in password or "\0" in password:
-        top.fault(key, "the password contains a line break or a NUL character")
-    return password
+    if "\n" in second:
+        top.fault(key, "has more than two lines: at most two passwords are valid at a time")
+    if "\0" in given:
+        top.fault(key, "the password contains a NUL character")
+    return both
 
 
 def _layout(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import Final
 
 from ringleader.cell.commands import Bounds
@@ -51,7 +52,7 @@ class Host:
         logger: Logger,
         wake: Callable[[], None],
     ) -> None:
-        self.config = config
+        self.config = self._secrets = config
         self.locks = config.locks or Locks()
         self.charter = charter
         self.peers = peers
@@ -97,13 +98,24 @@ class Host:
             timeout_ms_min=locks.timeout_ms_min,
             timeout_ms_max=locks.timeout_ms_max,
             watches_max=locks.watches_max,
-            password=self.config.password.encode(errors="surrogateescape"),
-            super_password=self.config.super_password.encode(),
             all_words=locks.words == "all",
         )
         self.shard = shard
         self._group = CellGroup(settings, shard, self._send, self.wake)
         self.cell = self.port.cell = self._group.cell
+        self.set_passwords(self._secrets)
+
+    def set_passwords(self, config: ClusterConfig) -> None:
+        """Accept those of `config` from now on, or once the replica has begun."""
+        self._secrets = config
+        if self.cell is not None:
+            self.cell.floor.settings = replace(
+                self.cell.floor.settings,
+                password=config.password.encode(errors="surrogateescape"),
+                second_password=config.second_password.encode(errors="surrogateescape"),
+                super_password=config.super_password.encode(),
+                second_super_password=config.second_super_password.encode(),
+            )
 
     async def start(self) -> None:
         if self.is_replica:

@@ -86,7 +86,7 @@ class ClientSettings:
 
     Attributes:
         host, port: the address to listen on; port 0: any free one.
-        password: the password of the user "default"; "": none.
+        password, second_password: those of the user "default"; "": none.
         is_protected: whether remote clients are refused if there is no password.
         tls: the server's TLS context, or None.
         readonly_lag_s: how old READONLY reads may be, unless a client sets another bound.
@@ -108,6 +108,7 @@ class ClientSettings:
     host: str = "127.0.0.1"
     port: int = 0
     password: str = field(default="", repr=False)
+    second_password: str = field(default="", repr=False)
     is_protected: Callable[[], bool] = lambda: False
     tls: ssl.SSLContext | None = None
     readonly_lag_s: float = 5.0
@@ -577,6 +578,7 @@ class Server:
             router,
             cluster,
             password=settings.password or None,
+            second_password=settings.second_password,
             limits=settings.requests,
             lag_max_s=settings.readonly_lag_s,
             clients_max=settings.clients_max,

@@ -60,6 +60,7 @@ class Service:
         router: executes data commands.
         cluster: the source for INFO and CLUSTER.
         password: the password of the user "default"; None: no authentication.
+        second_password: is accepted too.
         limits: the limits of one command.
         lag_max_s: how old READONLY reads may be, unless the client sets another bound.
         clients_max: open connections.
@@ -83,6 +84,7 @@ class Service:
         cluster: Cluster,
         *,
         password: str | None = None,
+        second_password: str = "",
         limits: RequestLimits | None = None,
         lag_max_s: float = 5.0,
         clients_max: int = CLIENTS_MAX,
@@ -97,7 +99,7 @@ class Service:
     ) -> None:
         self.router = router
         self.cluster = cluster
-        self._password = _digest(password.encode(errors="surrogateescape")) if password else None
+        self.set_passwords(password, second_password)
         self.limits = limits if limits is not None else RequestLimits()
         self.lag_max_s = lag_max_s
         self.clients_max = clients_max
@@ -119,17 +121,22 @@ class Service:
         self.reset_counts()
         self._last_id = 0
 
+    def set_passwords(self, *passwords: str | None) -> None:
+        """Accept these from now on.  Clients that have authenticated stay."""
+        self._digests = [_digest(it.encode(errors="surrogateescape")) for it in passwords if it]
+
     @property
     def has_password(self) -> bool:
         """Whether clients have to authenticate."""
-        return self._password is not None
+        return bool(self._digests)
 
     def is_password(self, given: bytes) -> bool:
-        """Whether this is the password.  Always true if none is set.
+        """Whether this is one of the passwords.  Always true if none is set.
 
         The comparison takes constant time.
         """
-        return self._password is None or hmac.compare_digest(_digest(given), self._password)
+        digest = _digest(given)
+        return not self._digests or sum(hmac.compare_digest(digest, it) for it in self._digests) > 0
 
     def refuse_web_page(self, address: str) -> None:
         """Count and log a client that is closed because it sent HTTP."""
