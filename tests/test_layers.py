@@ -81,10 +81,19 @@ NODE_MAY_IMPORT: dict[str, set[str]] = {
     "shards": {"cluster", "peers", "replies"},
     "start": {"cluster", "monitor"},
     "store": {"replies"},
-    "locks": {"cluster", "shards", "peers", "monitor", "accept", "tls"},
+    "locks": {"cluster", "shards", "peers", "monitor", "accept"},
     "redis": {"cluster", "shards", "store", "accept", "replies"},
 }
-NODE_ASSEMBLY = {"__init__", "certificates", "node", "observer", "serve", "standby", "views"}
+NODE_ASSEMBLY = {
+    "__init__",
+    "certificates",
+    "node",
+    "observer",
+    "reload",
+    "serve",
+    "standby",
+    "views",
+}
 #: What each layer may import from outside the standard library.
 OUTSIDE: dict[str, set[str]] = {
     "_native": {"numpy", "typing_extensions"},  # stubs: no run-time import

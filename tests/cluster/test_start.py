@@ -116,9 +116,12 @@ def test_what_may_pass_is_told_from_what_stays(
 def test_systemd_starts_it_again_unless_that_is_of_no_use() -> None:
     """The unit of the page agrees with the codes above."""
     (text,) = re.findall(r"```ini\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
-    unit = configparser.RawConfigParser()
+    unit = configparser.RawConfigParser(strict=False)  # the last of a repeated key counts
     unit.read_string(text)
     assert unit["Service"]["Restart"] == "on-failure"
     assert unit["Service"]["RestartPreventExitStatus"].split() == [str(NEVER)]
+    assert unit["Service"]["ExecReload"] == "/bin/kill -HUP $MAINPID"
+    # SIGHUP ends a node that is still importing its code, and systemd calls that a clean exit.
+    assert unit["Service"]["RestartForceExitStatus"] == "SIGHUP"
     # An address may be missing for longer than five starts take.
     assert unit["Unit"]["StartLimitIntervalSec"] == "0"

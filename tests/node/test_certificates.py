@@ -153,7 +153,7 @@ def test_a_running_node_warns_again(ca: Authority, monkeypatch: pytest.MonkeyPat
 
         config = configured(ca, ca.issue("eu-1", SAN, to_days=20), clients=False)
         logger: Any = SimpleNamespace(warning=warning)
-        await asyncio.wait_for(serve.until(stop, config, "eu-1", logger), 20)
+        await asyncio.wait_for(serve.until(stop, lambda: config, "eu-1", logger), 20)
 
     asyncio.run(wait())
     assert len(told) >= 2

@@ -40,10 +40,15 @@ class Context(ssl.SSLContext):
     """An `SSLContext` for `reasoned` handshakes."""
 
     sslobject_class = _Object
+    #: Makes new connections in its place.  A context cannot forget an authority, and a failed
+    #: `load_cert_chain` leaves it unusable, so it is never changed.
+    successor: Context | None = None
 
     def wrap_bio(
         self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *args: Any, **named: Any
     ) -> ssl.SSLObject:
+        if self.successor is not None:
+            return self.successor.wrap_bio(incoming, outgoing, *args, **named)
         made = super().wrap_bio(incoming, outgoing, *args, **named)
         assert isinstance(made, _Object)
         made.outgoing, made.failures = outgoing, _failures.get()

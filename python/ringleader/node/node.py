@@ -157,6 +157,7 @@ class Node:
         self.metrics = Metrics(self.status)
         self.metrics.know({node.name: node.dc for node in config.nodes})
         self.health = HealthServer(self.status, self.metrics.page)
+        self.contexts = tls.Contexts.of(config.tls)
         self.peers = Peers(
             config,
             name,
@@ -169,8 +170,8 @@ class Node:
             level=self.level,
             disks=self.disks,
             queue_bytes_max=config.limits.peer_queue_bytes_max,
-            server_ssl=tls.peer_port(config.tls),
-            client_ssl=tls.peer_dial(config.tls),
+            server_ssl=self.contexts.peers,
+            client_ssl=self.contexts.dial,
             verify_names=config.tls.peers,
         )
         self.peers.charter = charter
@@ -245,7 +246,7 @@ class Node:
                 password=config.password,
                 second_password=config.second_password,
                 is_protected=self._is_protected,
-                tls=tls.client_port(config.tls),
+                tls=self.contexts.clients,
                 readonly_lag_s=config.readonly_bound_ms / 1000,
                 clients_max=config.limits.clients_max,
                 clients_bytes_max=config.limits.clients_bytes_max,
@@ -441,7 +442,7 @@ class Node:
         await listen(self.own, "peer_port", self.peers.start())
         await listen(self.own, "http_port", self.health.start(self.own.listen, self.own.http_port))
         await listen(self.own, "port", self.server.start())
-        await listen(self.own, "locks_port", self.locks.start())
+        await listen(self.own, "locks_port", self.locks.start(self.contexts.locks))
         self.observer.start(self.disk.path)
         self._every(self.config.tick_ms / 1000, self._tick)
         self._every(ATTEND_PERIOD_S, self._attend)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import os
 import signal
 import sys
 import traceback
+from collections.abc import Callable
 from pathlib import Path
 
 from ringleader.errors import ClusterFileError
@@ -15,6 +17,7 @@ from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.monitor import logs
 from ringleader.node.monitor.logs import Logger
 from ringleader.node.node import Node
+from ringleader.node.reload import Reloader
 from ringleader.node.start import progress
 
 if sys.platform != "win32":
@@ -29,6 +32,7 @@ else:
 GC_THRESHOLD = 50_000
 #: How often a running node looks at its certificate again.
 CERTIFICATE_PERIOD_S = 86_400.0
+_STDERR = 2
 
 
 def run(
@@ -38,6 +42,7 @@ def run(
     *,
     refetch: bool = False,
     is_new: bool = False,
+    as_written: ClusterConfig | None = None,
 ) -> int:
     """Serve until SIGTERM or SIGINT.  Returns the exit code: 0, or 1 after a failure while running.
 
@@ -46,6 +51,7 @@ def run(
         name: the node's name.
         directory: the data directory; default: the one that the cluster file gives.
         refetch, is_new: see `Node`.
+        as_written: the cluster file, if `config` differs from it.  SIGHUP compares with it.
 
     Raises:
         ClusterFileError, IdentityError, StorageError: the node cannot start.
@@ -53,22 +59,24 @@ def run(
     """
     where = directory if directory is not None else config.directory(name)
     with asyncio.Runner(loop_factory=_new_loop) as runner:
-        return runner.run(_serve(config, name, where, refetch, is_new))
+        return runner.run(_serve(config, as_written or config, name, where, refetch, is_new))
 
 
 async def _serve(
-    config: ClusterConfig, name: str, directory: Path, refetch: bool, is_new: bool
+    config: ClusterConfig,
+    as_written: ClusterConfig,
+    name: str,
+    directory: Path,
+    refetch: bool,
+    is_new: bool,
 ) -> int:
+    stop, reload = _signals()
     logger = logs.configure(config.log_level, config.log_format, node=name)
     certificate = certificates.examined(config, name)
     if certificate.fatal:
         raise ClusterFileError("\n".join(certificate.fatal))
     for warning in (*certificate.faults, *certificate.advice, *config.warnings()):
         logger.warning("advice on the cluster file", advice=warning)
-    stop = asyncio.Event()
-    loop = asyncio.get_running_loop()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop.set)
     if refetch and not await standby.wait(config, name, directory, logger, stop):
         return 0
     with progress(logger, "opening the data directory") as on_step:
@@ -93,8 +101,11 @@ async def _serve(
         shards=len(node.layout.of(name)),
         dc=node.dc,
     )
+    reloader = Reloader(node, as_written)
+    reloading = asyncio.create_task(reloader.follow(reload), name="reload")
     try:
-        await until(stop, config, name, logger)
+        await until(stop, lambda: reloader.latest, name, logger)
+        reloading.cancel()
         logger.info("stopping")
         await node.stop()
     except Exception as error:  # a failure while running, not a refusal to start
@@ -106,7 +117,29 @@ async def _serve(
     return 0 if node.failed is None else 1
 
 
-async def until(stop: asyncio.Event, config: ClusterConfig, name: str, logger: Logger) -> None:
+def _signals() -> tuple[asyncio.Event, asyncio.Event]:
+    """Handle signals.  Returns the events that ask to stop, and to reload."""
+    stop, reload = asyncio.Event(), asyncio.Event()
+    had_terminal = os.isatty(_STDERR)
+
+    def hang_up() -> None:
+        if had_terminal and not os.isatty(_STDERR):
+            # The terminal was closed, and each line of the log would raise an error.
+            os.dup2(os.open(os.devnull, os.O_WRONLY), _STDERR)
+            stop.set()
+        else:
+            reload.set()
+
+    loop = asyncio.get_running_loop()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, stop.set)
+    loop.add_signal_handler(signal.SIGHUP, hang_up)
+    return stop, reload
+
+
+async def until(
+    stop: asyncio.Event, config: Callable[[], ClusterConfig], name: str, logger: Logger
+) -> None:
     """Wait for `stop`, and warn once a day of a certificate that expires soon."""
     while True:
         try:
@@ -115,7 +148,7 @@ async def until(stop: asyncio.Event, config: ClusterConfig, name: str, logger: L
         except TimeoutError:
             pass
         try:
-            found = certificates.examined(config, name)
+            found = certificates.examined(config(), name)
         except ClusterFileError as error:
             found = certificates.Findings(fatal=[str(error)])
         for warning in (*found.fatal, *found.faults, *found.advice):

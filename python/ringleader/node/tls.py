@@ -3,13 +3,34 @@
 from __future__ import annotations
 
 import ssl
+from typing import NamedTuple
 
 from ringleader.errors import ClusterFileError
 from ringleader.node.cluster.config import Tls
 from ringleader.node.handshake import Context
 
 
-def client_port(tls: Tls) -> ssl.SSLContext | None:
+class Contexts(NamedTuple):
+    """All contexts of a node; None: no TLS there."""
+
+    clients: Context | None
+    locks: Context | None
+    peers: Context | None
+    dial: Context | None
+
+    @classmethod
+    def of(cls, tls: Tls) -> Contexts:
+        """Read the files.  Raises as `peer_port`."""
+        return cls(client_port(tls), locks_port(tls), peer_port(tls), peer_dial(tls))
+
+    def renew(self, newer: Contexts) -> None:
+        """Use `newer` for new connections.  Open ones stay."""
+        for context, successor in zip(self, newer, strict=True):
+            if context is not None:
+                context.successor = successor
+
+
+def client_port(tls: Tls) -> Context | None:
     """The context of the port for clients; None: no TLS.
 
     Raises:
@@ -18,7 +39,7 @@ def client_port(tls: Tls) -> ssl.SSLContext | None:
     return any_port(tls) if tls.clients else None
 
 
-def locks_port(tls: Tls) -> ssl.SSLContext | None:
+def locks_port(tls: Tls) -> Context | None:
     """As `client_port`, but a client may show a certificate of the cluster's authority."""
     context = client_port(tls)
     if context is not None and tls.ca:
@@ -27,7 +48,7 @@ def locks_port(tls: Tls) -> ssl.SSLContext | None:
     return context
 
 
-def peer_port(tls: Tls) -> ssl.SSLContext | None:
+def peer_port(tls: Tls) -> Context | None:
     """The context of the port for other nodes, which must show a certificate; None: no TLS.
 
     Raises:
@@ -41,7 +62,7 @@ def peer_port(tls: Tls) -> ssl.SSLContext | None:
     return context
 
 
-def peer_dial(tls: Tls) -> ssl.SSLContext | None:
+def peer_dial(tls: Tls) -> Context | None:
     """The context of connections to other nodes; None: no TLS.
 
     Raises:
@@ -57,7 +78,7 @@ def peer_dial(tls: Tls) -> ssl.SSLContext | None:
     return context
 
 
-def any_port(tls: Tls) -> ssl.SSLContext:
+def any_port(tls: Tls) -> Context:
     """The context of a port that shows the node's certificate, and asks clients for none.
 
     Raises:

@@ -78,6 +78,8 @@ def serve(
 ) -> None:
     """Run one node of a cluster.
 
+    SIGHUP reloads certificates, passwords and the log level; after any error, none of them.
+
     SIGTERM and SIGINT stop it cleanly: it hands over leadership, answers pending commands and
     closes its data.  Exit codes: 0 stopped on request; 1 start it again: it failed while running,
     or cannot start yet (an address is missing, a port or the directory is in use, the disk is
@@ -114,11 +116,12 @@ def serve(
         return
     with needed("node", "a node"):
         from ringleader.node.serve import run
-    config = _with_files(config)
     if until_eof:
         threading.Thread(target=_stop_at_eof, name="until eof", daemon=True).start()
     try:
-        code = run(config, name, data, refetch=refetch, is_new=is_new)
+        code = run(
+            _with_files(config), name, data, refetch=refetch, is_new=is_new, as_written=config
+        )
     except OSError as error:
         if error.errno in PASSING or isinstance(error, socket.gaierror):
             raise Later(in_words(error)) from error

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -117,10 +118,10 @@ class Host:
                 second_super_password=config.second_super_password.encode(),
             )
 
-    async def start(self) -> None:
+    async def start(self, context: ssl.SSLContext | None) -> None:
         if self.is_replica:
             own = self.config.node(self.peers.name)
-            await self.port.start(own.listen, own.locks_port)
+            await self.port.start(own.listen, own.locks_port, context)
 
     def send(self, messages: Sequence[Message]) -> None:
         """The cell's `Transport`.  A node without clients learns of a commit from the next batch or

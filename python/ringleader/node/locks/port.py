@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+import ssl
 from collections import Counter
 from operator import attrgetter
 from typing import Any, cast
@@ -11,7 +12,6 @@ from typing import Any, cast
 from ringleader.cell.service import Cell
 from ringleader.cell.speaker import Speaker
 from ringleader.limits import CELL_STRANGERS_MAX, CLIENT_BACKLOG_MAX, CLIENT_TLS_SECONDS
-from ringleader.node import tls
 from ringleader.node.accept import TlsListener, host_of, is_from_here
 from ringleader.node.cluster.config import ClusterConfig
 
@@ -52,13 +52,12 @@ class Port:
         self.refused: Counter[str] = Counter()
         self._listener: asyncio.Server | TlsListener | None = None
 
-    async def start(self, host: str, port: int) -> None:
+    async def start(self, host: str, port: int, context: ssl.SSLContext | None) -> None:
         """Listen.
 
         Raises:
             OSError: the address is not available.
         """
-        context = tls.locks_port(self.config.tls)
         if context is None:
             self._listener = await asyncio.get_running_loop().create_server(
                 lambda: _Connection(self), host, port, backlog=CLIENT_BACKLOG_MAX

@@ -18,7 +18,7 @@ from structlog.typing import FilteringBoundLogger
 
 from ringleader.limits import LOG_VALUE_CHARACTERS_MAX
 
-__all__ = ["Logger", "configure"]
+__all__ = ["Logger", "configure", "set_level"]
 
 Logger = FilteringBoundLogger
 
@@ -31,6 +31,8 @@ LEVELS = {
 #: The value is hidden if its key contains one of these.
 _SECRETS = ("password", "passwd", "secret", "token", "authorization", "credential", "private_key")
 _HIDDEN = "(hidden)"
+#: Only holds the level.  A structlog logger would keep the one that it was made with.
+_threshold = logging.NullHandler()
 
 
 def configure(
@@ -68,11 +70,12 @@ def configure(
         processors=[
             structlog.contextvars.merge_contextvars,
             structlog.processors.add_log_level,
+            _filtered,
             structlog.processors.TimeStamper(fmt="iso", utc=True, key="time"),
             _censored,
             *render,
         ],
-        wrapper_class=structlog.make_filtering_bound_logger(LEVELS[level]),
+        wrapper_class=structlog.make_filtering_bound_logger(logging.DEBUG),
         logger_factory=structlog.WriteLoggerFactory(file=out),
         cache_logger_on_first_use=False,
     )
@@ -81,8 +84,22 @@ def configure(
     for handler in [each for each in root.handlers if isinstance(each, _Forward)]:
         root.removeHandler(handler)
     root.addHandler(_Forward(logger))
-    root.setLevel(max(LEVELS[level], logging.INFO))
+    set_level(level)
     return logger
+
+
+def set_level(level: str) -> None:
+    """Change the level of all loggers, also of those that exist."""
+    _threshold.setLevel(LEVELS[level])
+    logging.getLogger().setLevel(max(LEVELS[level], logging.INFO))
+
+
+def _filtered(
+    logger: Any, method: str, event: MutableMapping[str, Any]
+) -> MutableMapping[str, Any]:
+    if LEVELS.get(event["level"], logging.CRITICAL) < _threshold.level:
+        raise structlog.DropEvent
+    return event
 
 
 class _Forward(logging.Handler):
