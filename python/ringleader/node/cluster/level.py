@@ -4,7 +4,7 @@ A release knows all levels up to `NEWEST`.  Everything that an older release can
 (log records, snapshots, messages, replicated commands) belongs to a level.  Nodes write and send it
 only if that level is in force:
 
-    if level.in_force >= 2: ...
+    if level.in_force >= 3: ...
 
 docs/formats/log.md, "Levels", lists the content of each level.  The level in force never falls.  It
 can rise only while all nodes of the cluster are connected and know the next level.  Then it rises
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 #: The level of the first release.
 FIRST: Final = 1
 #: The highest level that this release knows.
-NEWEST: Final = 2
+NEWEST: Final = 3
 
 
 class Level:
