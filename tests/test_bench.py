@@ -187,3 +187,11 @@ def test_answers_that_change_are_refused(harness: Any) -> None:
     ours = harness.Contestant("ringleader", lambda: next(answers), 1, "ours")
     with pytest.raises(AssertionError, match="answered otherwise"):
         harness.measure(harness.Case("a case", "call", [ours]))
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
+def test_large_requests_get_their_answers() -> None:
+    command = [sys.executable, "-m", "bench.stalls", "--scale", "0.01", "--no-redis"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert len(done.stdout.splitlines()) == 2 + 9

@@ -1,0 +1,242 @@
+"""How long others wait for one client's large request: three nodes, beside one Redis.
+
+    python -m bench.stalls [--scale 0.1] [--only WORD ...] [--no-redis] [--keep DIR]
+
+Another process sends PING to each server every 5 ms.  The table has the longest wait, and the most
+CPU time that a node's event loop used during one wait.  That leaves out waiting for a core, and
+spans up to two turns.  Needs Linux.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import multiprocessing
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import urllib.request
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import dataclass
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+import hiredis
+
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests"))
+
+from cluster.processes import Cluster, Connection, free_ports, wait_until
+
+VALUE = b"v" * 100
+
+
+def connect(port: int) -> Connection:
+    return Connection(socket.create_connection(("127.0.0.1", port), timeout=300))
+
+
+@dataclass
+class Servers:
+    """`pids` is by port.  `terms` changes with every election."""
+
+    pids: dict[int, int]
+    terms: Callable[[], int] = lambda: 0
+
+    def megabytes(self) -> int:
+        pages = (Path(f"/proc/{pid}/statm").read_text().split()[1] for pid in self.pids.values())
+        return max(map(int, pages)) * 4096 // 10**6
+
+
+@contextmanager
+def ours(directory: Path, shards: int) -> Iterator[Servers]:
+    with Cluster(directory, settings={"shards": shards}) as cluster:
+        cluster.start()
+        nodes = list(cluster.nodes.values())
+
+        def terms() -> int:
+            with urllib.request.urlopen(f"http://127.0.0.1:{nodes[0].http_port}/status") as page:
+                return sum(shard["term"] for shard in json.load(page)["shards"])
+
+        time.sleep(3)  # leads go to the preferred nodes
+        yield Servers({node.port: node.process.pid for node in nodes if node.process}, terms)
+
+
+@contextmanager
+def redis(directory: Path, shards: int) -> Iterator[Servers]:
+    directory.mkdir(parents=True)
+    (port,) = free_ports(1)
+    command = f"redis-server --bind 127.0.0.1 --port {port} --appendonly yes".split()
+    with subprocess.Popen(command, cwd=directory, stdout=subprocess.DEVNULL) as process:
+        try:
+            wait_until(lambda: connect(port), "Redis serves").close()
+            yield Servers({port: process.pid})
+        finally:
+            process.terminate()
+
+
+def ping(pids: dict[int, int], pipe: Any) -> None:
+    """Until told to stop.  Then sends the longest wait and the most CPU time in one, in ms."""
+
+    def one(port: int) -> tuple[float, float]:
+        used = Path(f"/proc/{pids[port]}/schedstat")
+        wait = cpu = 0
+        with connect(port) as connection:
+            while not pipe.poll(0.005):
+                cpu_ns, began_ns = int(used.read_text().split()[0]), time.monotonic_ns()
+                assert connection.call("PING") == b"PONG"
+                wait = max(wait, time.monotonic_ns() - began_ns)
+                cpu = max(cpu, int(used.read_text().split()[0]) - cpu_ns)
+        return wait / 1e6, cpu / 1e6
+
+    with ThreadPoolExecutor(len(pids)) as pool:
+        found = pool.map(one, pids)
+        pipe.send("begun")
+        pipe.send([max(column) for column in zip(*found, strict=True)])
+
+
+class Client:
+    """The one who asks for much.  Each reply is checked."""
+
+    def __init__(self, port: int, scale: float) -> None:
+        self.connection = connect(port)
+        self.million = int(1_000_000 * scale)
+        self.many = [b"key:%d" % at for at in range(self.million // 10)]
+
+    def call(self, *command: Any) -> Any:
+        reply = self.connection.call(*command)
+        if isinstance(reply, Exception):
+            raise reply
+        return reply
+
+    def _pairs(self, head: tuple[str, ...], keys: Iterator[bytes], value: bytes) -> None:
+        while part := [item for key in islice(keys, 1000) for item in (key, value)]:
+            self.call(*head, *part)
+
+    def _pipeline(self, commands: Iterable[tuple[Any, ...]]) -> None:
+        packed = list(map(hiredis.pack_command, commands))
+        sender = threading.Thread(target=self.connection.sock.sendall, args=(b"".join(packed),))
+        sender.start()
+        errors = [reply for _ in packed if (reply := self.connection.reply()) != b"OK"]
+        sender.join()
+        if errors:
+            raise errors[0]
+
+    def write(self) -> None:
+        self._pairs(("MSET",), (b"key:%d" % at for at in range(5 * self.million)), VALUE)
+
+    def overwrite(self) -> None:
+        for _ in range(50):
+            self._pairs(("MSET",), iter(self.many), VALUE)
+
+    def keys(self) -> None:
+        assert len(self.call("KEYS", "*")) == self.call("DBSIZE")
+
+    def scan(self) -> None:
+        cursor = b"0"
+        for slot in range(100):
+            cursor, _ = self.call("SCAN", cursor, "COUNT", 1000)
+            assert self.call("RANDOMKEY")
+            count = self.connection.call("CLUSTER", "COUNTKEYSINSLOT", slot * 160)
+            assert isinstance(count, int) or "cluster support disabled" in str(count)
+
+    def hgetall(self) -> None:
+        self._pairs(("HSET", "hash"), (b"%d" % at for at in range(self.million)), VALUE)
+        assert len(self.call("HGETALL", "hash")) == 2 * self.million
+        self.call("DEL", "hash")
+
+    def several(self) -> None:
+        self.call("MSET", *(item for key in self.many for item in (key, VALUE)))
+        assert self.call("MGET", *self.many) == [VALUE] * len(self.many)
+        assert self.call("EXISTS", *self.many) == self.call("DEL", *self.many) == len(self.many)
+
+    def pipeline(self) -> None:
+        self._pipeline(("SET", b"key:%d" % at, VALUE) for at in range(self.million))
+
+    def large(self) -> None:
+        value = bytes(10 * self.million)
+        for key in "abc":  # of different leaders
+            self.call("SET", key, value)
+            assert self.call("GET", key) == value
+
+    def expire(self) -> None:
+        due_s = int(time.time() + 2 + 45e-6 * self.million)
+        self._pipeline(("SET", at, VALUE, "EXAT", due_s) for at in range(self.million))
+        assert time.time() < due_s, "the keys expired before all were written"
+        time.sleep(due_s - time.time() + 15e-6 * self.million)
+        assert self.call("DBSIZE") == 0
+
+
+#: By the number of shards.  Each case finds the keys of those before it.
+CASES = {
+    6: {
+        "writes 5 million keys": Client.write,
+        "overwrites 10^5, 50 times": Client.overwrite,
+        "`KEYS *`": Client.keys,
+        "`SCAN`, `RANDOMKEY`, `COUNTKEYSINSLOT`": Client.scan,
+        "`HSET`, `HGETALL`, `DEL`: 10^6 fields": Client.hgetall,
+        "`MSET`, `MGET`, `EXISTS`, `DEL`: 10^5 keys": Client.several,
+        "pipelines 10^6 `SET`s": Client.pipeline,
+        "`SET`, `GET`: 10 MB": Client.large,
+    },
+    24: {"lets 10^6 keys expire at once, 24 shards": Client.expire},
+}
+
+
+def measure(servers: Servers, case: Callable[[Client], None], scale: float) -> list[str]:
+    """The cells of one row."""
+    near, far = multiprocessing.Pipe()
+    others = multiprocessing.Process(target=ping, args=(servers.pids, far), daemon=True)
+    others.start()
+    far.close()
+    near.recv()
+    terms, client, failure = servers.terms(), Client(next(iter(servers.pids)), scale), ""
+    began_s = time.monotonic()
+    with client.connection:
+        try:
+            case(client)
+        except (hiredis.HiredisError, OSError) as error:
+            failure = f" FAILED: {error}"
+    took_s = time.monotonic() - began_s
+    time.sleep(scale)  # followers finish later
+    near.send("stop")
+    wait, cpu = near.recv()
+    others.join()
+    cells = [f"{wait:.0f}{failure}", f"{cpu:.0f}", str(servers.terms() - terms)]
+    print(case.__name__, *cells, f"{took_s:.1f} s, {servers.megabytes()} MB", file=sys.stderr)
+    return cells
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m bench.stalls", description=__doc__)
+    names = [case.__name__ for cases in CASES.values() for case in cases.values()]
+    parser.add_argument("--scale", type=float, default=1.0, help="multiplies all sizes")
+    parser.add_argument("--only", nargs="+", choices=names, default=names)
+    parser.add_argument("--no-redis", action="store_true")
+    parser.add_argument("--keep", type=Path, help="a new folder for the data and logs")
+    chosen = parser.parse_args()
+    rows: dict[str, list[str]] = {}
+    with tempfile.TemporaryDirectory() as scratch:
+        for shards, cases in CASES.items():
+            wanted = {title: case for title, case in cases.items() if case.__name__ in chosen.only}
+            if not wanted:
+                continue
+            for start in [ours] if chosen.no_redis else [ours, redis]:
+                directory = Path(chosen.keep or scratch) / f"{start.__name__}-{shards}"
+                with start(directory, shards) as servers:
+                    for title, case in wanted.items():
+                        cells = measure(servers, case, chosen.scale)
+                        rows.setdefault(title, []).extend(cells if start is ours else cells[:1])
+    print("| one client | others wait, ms | CPU, ms | elections | Redis: wait, ms |")
+    print("| --- | ---: | ---: | ---: | ---: |")
+    for title, cells in rows.items():
+        print(f"| {title} | {' | '.join(cells)} |")
+    return int(any("FAILED" in cell for cells in rows.values() for cell in cells))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
