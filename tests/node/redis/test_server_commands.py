@@ -41,7 +41,7 @@ def test_they_reach_the_shard_of_their_key() -> None:
 def test_the_first_release_is_never_sent_one(line: str) -> None:
     talk = Talk()
     talk.router.level.in_force = 1
-    assert "needs level 2" in talk.line(line)
+    assert "needs level 3" in talk.line(line)
     talk.line("MULTI")
-    assert "needs level 2" in talk.line(line)
+    assert "needs level 3" in talk.line(line)
     assert talk.router.begun_count == 0

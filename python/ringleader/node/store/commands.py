@@ -154,7 +154,7 @@ INTERNAL: Final = _table(
 )
 
 #: The level of each command that the first release lacks.
-_LEVELS: Final = {b"MEMORY": 2, b"OBJECT": 2}
+_LEVELS: Final = {b"MEMORY": 3, b"OBJECT": 3}
 
 _ALL: Final = COMMANDS | INTERNAL
 #: All commands, by name in upper and in lower case.
