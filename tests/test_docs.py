@@ -239,6 +239,8 @@ def test_the_manual_stays_short() -> None:
     root = Path(__file__).parent.parent
     most = {"README.md": 600, "CONTRIBUTING.md": 700, "docs/performance.md": 2_000}
     pages = {*root.glob("docs/**/*.md"), *(root / name for name in most)}
-    words = {page: len(page.read_text(encoding="utf-8").split()) for page in pages}
+    # The bars and rules of tables are not words.
+    texts = {page: page.read_text(encoding="utf-8").split() for page in pages}
+    words = {page: sum(w not in ("|", "---", "---:") for w in text) for page, text in texts.items()}
     assert sum(words.values()) <= 25_000
     assert not [name for name, count in most.items() if words[root / name] > count]
