@@ -18,4 +18,4 @@ from ringleader.placement import HashRing, Node, Replicas
 
 __all__ = ["HashRing", "Node", "Replicas", "__version__"]
 
-__version__ = "0.1.0"
+__version__ = "0.2.0"
