@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -14,6 +15,7 @@ if TYPE_CHECKING:
     from rich.console import Console, RenderableType
 
 EXIT_UNWELL = 1
+ASK_AGAIN_S = 0.2
 
 
 @click.command()
@@ -28,6 +30,13 @@ EXIT_UNWELL = 1
     help="Exit with 1 unless all nodes, shards and the lock service are ready.",
 )
 @click.option(
+    "--wait",
+    "wait_s",
+    type=click.IntRange(1, 86_400),
+    metavar="SECONDS",
+    help="As --check, but give problems this long to end.",
+)
+@click.option(
     "--timeout",
     "seconds",
     type=click.FloatRange(0.05, 60),
@@ -36,7 +45,7 @@ EXIT_UNWELL = 1
     help="Seconds to wait for each node's answer.",
 )
 def status(
-    directory: str | None, file: str | None, as_json: bool, check: bool, seconds: float
+    directory: str | None, file: str | None, as_json: bool, check: bool, wait_s: int | None, seconds: float
 ) -> None:
     """Show the nodes and shards of a cluster.
 
@@ -59,14 +68,19 @@ def status(
     else:
         assert file is not None
         config = load_config(file, secrets=False)
-    seen = asyncio.run(watch(config, pids=pids, seconds=seconds))
+    end_s = time.monotonic() + (wait_s or 0)
+    while True:
+        seen = asyncio.run(watch(config, pids=pids, seconds=seconds))
+        if is_serving(seen) or time.monotonic() >= end_s:
+            break
+        time.sleep(ASK_AGAIN_S)
     if as_json:
         click.echo(json.dumps(seen, indent=1))
     else:
         from ringleader.cli.tables import console
 
         show(console(), seen)
-    if check and not is_serving(seen):
+    if (check or wait_s) and not is_serving(seen):
         click.get_current_context().exit(EXIT_UNWELL)
 
 
