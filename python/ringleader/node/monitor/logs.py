@@ -8,6 +8,7 @@ send to `logging` appear here, too.
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import sys
 from collections.abc import Mapping, MutableMapping
@@ -64,6 +65,7 @@ def configure(
             structlog.processors.ExceptionRenderer(
                 structlog.tracebacks.ExceptionDictTransformer(show_locals=False)
             ),
+            _ordered,
             structlog.processors.JSONRenderer(default=str, ensure_ascii=False),
         ]
     structlog.configure(
@@ -76,7 +78,7 @@ def configure(
             *render,
         ],
         wrapper_class=structlog.make_filtering_bound_logger(logging.DEBUG),
-        logger_factory=structlog.WriteLoggerFactory(file=out),
+        logger_factory=lambda *_: _Writer(out),
         cache_logger_on_first_use=False,
     )
     logger: Logger = structlog.get_logger().bind(**bound)
@@ -100,6 +102,21 @@ def _filtered(
     if LEVELS.get(event["level"], logging.CRITICAL) < _threshold.level:
         raise structlog.DropEvent
     return event
+
+
+def _ordered(logger: Any, method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
+    """A pager cuts long lines: when and what come first."""
+    return {key: event.get(key) for key in ("time", "level", "event")} | dict(event)
+
+
+class _Writer(structlog.WriteLogger):
+    """Drops a line that cannot be written.  A full disk must not break off the work that logs."""
+
+    def msg(self, message: str) -> None:
+        with contextlib.suppress(OSError):
+            super().msg(message)
+
+    debug = info = warning = error = critical = exception = msg
 
 
 class _Forward(logging.Handler):

@@ -8,7 +8,6 @@ tick.  A thread could not do this: it would not get the GIL during a long call o
 from __future__ import annotations
 
 import atexit
-import contextlib
 import signal
 import threading
 import time
@@ -68,10 +67,9 @@ class SlowTurns:
             doing = max(samples, key=samples.__getitem__, default="unknown")
             if cpu_s < took_s / 2:
                 doing = f"mostly waiting, for a CPU or the system, in: {doing}"
-            with contextlib.suppress(OSError):  # a log on a full disk must not stop the ticks
-                self._logger.warning(
-                    "slow turn", ms=round(took_s * 1000), cpu_ms=round(cpu_s * 1000), doing=doing
-                )
+            self._logger.warning(
+                "slow turn", ms=round(took_s * 1000), cpu_ms=round(cpu_s * 1000), doing=doing
+            )
         self._begin()
 
     def _begin(self) -> None:
