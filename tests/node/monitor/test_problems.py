@@ -68,6 +68,11 @@ def test_a_warning_passes_the_check(changes: dict[str, Any], words: str) -> None
     assert first_line(seen) == f"b: warning: {words}"
 
 
+def test_a_failed_disk_is_one_problem() -> None:
+    shards = [{"id": number, "failed": "no space"} for number in range(2)]
+    assert problems(seen_with(failed="no space", shards=shards)) == ["b: failed: no space"]
+
+
 def test_others_are_not_blamed_for_a_dead_node() -> None:
     left = status(peers={"a": {"connected": False}}, shards=[{"id": 0}, {"id": 1}])
     seen = merged(CONFIG, {"a": "refused", "b": left, "c": left})
@@ -79,7 +84,9 @@ def test_others_are_not_blamed_for_a_dead_node() -> None:
     [
         ({}, 200, 200),
         ({"shards": [FIRST, {"id": 1}]}, 200, 503),
-        ({"shards": [], "cut_off": True}, 503, 200),
+        ({"shards": [], "cut_off": True}, 503, 503),
+        ({"disk_short": True}, 200, 503),
+        ({"certificate_left_s": -1}, 200, 503),
         ({"failed": "no space"}, 503, 503),
         ({"waiting": "it lost its data"}, 503, 503),
     ],

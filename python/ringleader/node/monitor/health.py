@@ -2,7 +2,7 @@
 
     GET /live       200 while the node's event loop runs
     GET /ready      200 if the node works and reaches a leader, or 503 and the reasons, one per line
-    GET /health     200 if it works and each of its shards has a leader, or 503 and the reasons
+    GET /health     the same, if also its shards have leaders, and disk and certificate are in order
     GET /status     the node's `status()` as JSON, which `ringleader status` collects
     GET /metrics    metrics for Prometheus
 
@@ -176,9 +176,24 @@ def faults(status: NodeStatus) -> list[str]:
         found.append(f"the lock service failed: {locks['failed']}")
     stopped: dict[str, list[int]] = {}
     for shard in status.get("shards", []):
-        if reason := shard.get("failed"):
+        if (reason := shard.get("failed")) and reason != failed:
             stopped.setdefault(reason, []).append(shard["id"])
     return found + [f"shard {listed(numbers)} failed: {why}" for why, numbers in stopped.items()]
+
+
+def dangers(status: NodeStatus) -> list[str]:
+    """What needs an operator now, although the node may still serve."""
+    found = []
+    if status.get("disk_short"):
+        found.append(f"the disk is nearly full: {free_space(status)}")
+    if status.get("certificate_left_s", 1) <= 0:
+        found.append("its certificate or authority has expired: renew it")
+    return found
+
+
+def free_space(status: NodeStatus) -> str:
+    """For a message."""
+    return f"{status.get('disk_free_bytes', 0) // 2**20:,} MiB free"
 
 
 def leaderless(status: NodeStatus) -> list[int]:
@@ -198,10 +213,10 @@ def unready(status: NodeStatus) -> list[str]:
 
 def troubles(status: NodeStatus) -> list[str]:
     """What is wrong with this node or one of its shards."""
-    found = faults(status)
+    found = faults(status) + dangers(status)
     if named := listed(leaderless(status)):
         found.append(f"no known leader for shard {named}: check that most of its replicas are up")
-    return found
+    return found or unready(status)
 
 
 class HealthServer:

@@ -22,6 +22,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 from collections.abc import Mapping
 from typing import Any
 
@@ -34,7 +35,9 @@ from ringleader.node.monitor.health import (
     SOON_DAYS,
     LocksStatus,
     NodeStatus,
+    dangers,
     faults,
+    free_space,
     leaderless,
     listed,
 )
@@ -80,6 +83,8 @@ async def ask(node: NodeConfig, *, seconds: float = ANSWER_SECONDS) -> NodeStatu
     try:
         code, body = await fetch(node.host, node.http_port, seconds=seconds)
     except (OSError, ValueError) as error:
+        if (number := getattr(error, "errno", 0) or 0) > 0:  # asyncio's words hide the reason
+            return f"{os.strerror(number).lower()} at {node.host}:{node.http_port}"
         return getattr(error, "strerror", None) or str(error) or type(error).__name__
     if code != 200:
         return body[:200].decode(errors="replace").strip()
@@ -193,11 +198,7 @@ def _problems(
     status = answers.get(name, "was not asked")
     if isinstance(status, str):
         return [status if status.startswith("no answer") else f"no answer: {status}"]
-    found = faults(status)
-    if status.get("disk_short"):
-        found.append(f"the disk is nearly full: {_free(status)}")
-    if status.get("certificate_left_s", 1) <= 0:
-        found.append("its certificate or authority has expired: renew it")
+    found = faults(status) + dangers(status)
     for other, peer in status.get("peers", {}).items():
         if peer.get("connected") is False and not isinstance(answers.get(other, ""), str):
             found.append(f"not connected to {other}: {peer.get('trouble') or 'connecting'}")
@@ -214,14 +215,10 @@ def _warnings(status: NodeStatus) -> list[str]:
     if status.get("refuses_writes"):
         found.append("writes that add data are refused: memory_bytes_max, or disk space")
     if status.get("disk_low") and not status.get("disk_short"):
-        found.append(f"disk space is low: {_free(status)}")
+        found.append(f"disk space is low: {free_space(status)}")
     if 0 < (days := status.get("certificate_left_s", 0) / 86_400) < SOON_DAYS:
         found.append(f"its certificate or authority expires in {days:.1f} days")
     return [each for each in found if each]
-
-
-def _free(status: NodeStatus) -> str:
-    return f"{status.get('disk_free_bytes', 0) // 2**20:,} MiB free"
 
 
 def _locks(config: ClusterConfig, answers: Mapping[str, NodeStatus | str]) -> dict[str, Any] | None:
