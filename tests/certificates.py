@@ -41,7 +41,7 @@ class Authority:
         pem: its certificate.
     """
 
-    def __init__(self, folder: Path, name: str = "ca") -> None:
+    def __init__(self, folder: Path, name: str = "ca", days: int = 3650) -> None:
         folder.mkdir(parents=True, exist_ok=True)
         self.folder, self.name = folder, name
         self.pem = folder / f"{name}.pem"
@@ -49,7 +49,7 @@ class Authority:
         (folder / "index.txt").touch()
         openssl(
             folder,
-            *("req", "-x509", *_NEW, "-subj", f"/CN={name}", "-days", "3650"),
+            *("req", "-x509", *_NEW, "-subj", f"/CN={name}", "-days", str(days)),
             *("-keyout", f"{name}.key", "-out", self.pem.name),
         )
 

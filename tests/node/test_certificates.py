@@ -148,13 +148,25 @@ def test_a_running_node_warns_again(ca: Authority, monkeypatch: pytest.MonkeyPat
 
         def warning(event: str, *, advice: str) -> None:
             told.append(advice)
-            if len(told) == 2:
+            if len(told) == 4:
                 stop.set()
 
         config = configured(ca, ca.issue("eu-1", SAN, to_days=20), clients=False)
         logger: Any = SimpleNamespace(warning=warning)
-        await asyncio.wait_for(serve.until(stop, lambda: config, "eu-1", logger), 20)
+        await asyncio.wait_for(serve.until(stop, lambda: config, "eu-1", logger, lambda: 1.0), 20)
 
     asyncio.run(wait())
-    assert len(told) >= 2
-    assert all("expires on 20" in words for words in told)
+    assert all("expires on 20" in words for words in told[::2])
+    assert all("renewed, but not in use" in words for words in told[1::2])
+
+
+@pytest.mark.parametrize("peers", [True, False])
+def test_of_two_authorities_the_end_of_the_signer_counts(tmp_path: Path, peers: bool) -> None:
+    old, new = Authority(tmp_path / "old", days=10), Authority(tmp_path / "new")
+    both = tmp_path / "both.pem"
+    both.write_text(old.pem.read_text() + new.pem.read_text())
+    for signer in (old, new):
+        cert = signer.issue("eu-1", SAN, "authorityKeyIdentifier=keyid")
+        seen = examined(configured(signer, cert, ca=str(both), peers=peers), "eu-1")
+        assert seen.fatal == seen.faults == []
+        assert any("both.pem expires" in words for words in seen.advice) == (signer is old)

@@ -6,6 +6,7 @@ that its extendedKeyUsage allows servers but not clients.  A node is both, to ev
 
 from __future__ import annotations
 
+import contextlib
 import ssl
 import time
 from collections.abc import Sequence
@@ -78,9 +79,25 @@ def examined(config: ClusterConfig, name: str) -> Findings:
             _advise_for_clients(settings, own, config.node(name).host, found)
     if certificate is not None:
         _tell_end(f"tls.cert: {settings.cert}", [certificate], found)
-    if dial is not None:
-        _tell_end(f"tls.ca: {settings.ca}", dial.get_ca_certs(), found)
+        if settings.ca:
+            _tell_end(f"tls.ca: {settings.ca}", _signers(settings), found)
     return found
+
+
+def _signers(settings: Tls) -> list[dict[str, Any]]:
+    """The authorities of `tls.ca` that vouch for the certificate.  Names do not tell: an old
+    authority and its successor often have the same."""
+    bundle, server = _client(settings), tls.any_port(settings)
+    signers: list[dict[str, Any]] = []
+    for authority in bundle.get_ca_certs(binary_form=True):
+        client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        client.check_hostname = False
+        client.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        client.load_verify_locations(cadata=authority)
+        with contextlib.suppress(ssl.SSLError):
+            _shaken(client, server)
+            signers += client.get_ca_certs()
+    return signers
 
 
 def _try_as_peer(

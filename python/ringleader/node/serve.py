@@ -104,7 +104,9 @@ async def _serve(
     reloader = Reloader(node, as_written)
     reloading = asyncio.create_task(reloader.follow(reload), name="reload")
     try:
-        await until(stop, lambda: reloader.latest, name, logger)
+        await until(
+            stop, lambda: reloader.latest, name, logger, lambda: node.observer.certificate_end_s
+        )
         reloading.cancel()
         logger.info("stopping")
         await node.stop()
@@ -138,7 +140,11 @@ def _signals() -> tuple[asyncio.Event, asyncio.Event]:
 
 
 async def until(
-    stop: asyncio.Event, config: Callable[[], ClusterConfig], name: str, logger: Logger
+    stop: asyncio.Event,
+    config: Callable[[], ClusterConfig],
+    name: str,
+    logger: Logger,
+    in_use_end_s: Callable[[], float | None],
 ) -> None:
     """Wait for `stop`, and warn once a day of a certificate that expires soon."""
     while True:
@@ -148,8 +154,10 @@ async def until(
         except TimeoutError:
             pass
         try:
-            found = certificates.examined(config(), name)
+            found = await asyncio.to_thread(certificates.examined, config(), name)
         except ClusterFileError as error:
             found = certificates.Findings(fatal=[str(error)])
+        if (end_s := in_use_end_s()) and found.end_s and found.end_s > end_s:
+            found.advice.append("its files are renewed, but not in use: reload this node (SIGHUP)")
         for warning in (*found.fatal, *found.faults, *found.advice):
             logger.warning("the certificate", advice=warning)
