@@ -45,7 +45,12 @@ ASK_AGAIN_S = 0.2
     help="Seconds to wait for each node's answer.",
 )
 def status(
-    directory: str | None, file: str | None, as_json: bool, check: bool, wait_s: int | None, seconds: float
+    directory: str | None,
+    file: str | None,
+    as_json: bool,
+    check: bool,
+    wait_s: int | None,
+    seconds: float,
 ) -> None:
     """Show the nodes and shards of a cluster.
 
