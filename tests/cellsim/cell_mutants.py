@@ -125,6 +125,8 @@ MUTANTS = {
     "sync-without-lease": Mutant("S7", *_UNCERTAIN, "network"),
     "sync-by-old-round": Mutant("S7", Speaker._start, "round > self._synced", "self._synced < 0"),
     "sync-does-nothing": Mutant(HISTORY, reads.needs_sync, "op == Op.SYNC or ", "", "network"),
+    "write-waits-for-ever": Mutant(
+        "S8", Courier.attend, "> self.settings.patience_s", "> 1e9", "disk"),
     "C1-restore-forgets-caches": Mutant("cache", Machine._load, "in session.caches", "in ()"),
     "C2-one-path-only": Mutant("cache", Speaker.invalidate, "in changes", "in changes[:1]"),
     "C2-old-confirmation-counts": Mutant("cache", Caches.is_over, ">= hold.zxid", "> 0"),

@@ -95,6 +95,23 @@ def test_a_leader_without_a_quorum_expires_nobody(consensus: str) -> None:
     assert not cluster.checker.coverage["cell: sessions expired"]
 
 
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+@pytest.mark.parametrize(("nodes", "reason"), [(1, "limits.patience_ms"), (3, "no leader")])
+def test_waits_end_though_a_fault_stays(
+    consensus: str, nodes: int, reason: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The disk of a sole replica hangs, or the majority is lost."""
+    lan, faults = PROFILES["lan-3"], FAULTS["none"]
+    cluster = Cluster(lan, faults, 1, consensus=consensus, scenario=Cells(), nodes=nodes)
+    cluster.clock.run(SECOND)
+    if nodes == 1:
+        monkeypatch.setattr(type(cluster.nodes[1].storage), "write", lambda *_: None)
+    else:
+        cluster.network.partition([1], [2], [3])
+    cluster.clock.run(15 * SECOND)
+    assert cluster.workload.world.replicas[1].cell.floor.closed[reason]
+
+
 @pytest.mark.parametrize("seed", [20, 116])
 def test_a_slow_log_recovers(seed: int) -> None:
     """These logs take one entry in a round trip.  Copies of `Expire` and `Lead` clogged them."""

@@ -233,7 +233,7 @@ MUTANTS = (
     _mutant(
         "two looks at the clock",
         {13},
-        4,
+        18,
         "between the question whether a key is due and the read, the clock may go on",
         (
             SHARD,
@@ -273,10 +273,11 @@ MUTANTS = (
     _mutant(
         "reads after one that is due",
         {16},
-        1,
+        2,
         "reads behind one that goes through the log are answered before it",
         (
             SHARD,
+            "                self._waiting_s.insert(0, asked_s)\n"
             "                waiting.insert(0, taken[place:])\n"
             "                self._order_reads()\n"
             "                return\n",
@@ -445,7 +446,7 @@ MUTANTS = (
     _mutant(
         "time goes back",
         {5},
-        1,
+        23,
         "a leader whose clock is behind takes the time back",
         (
             STORE,
@@ -528,11 +529,39 @@ MUTANTS = (
     _mutant(
         "watched again",
         {16},
-        2,
+        3,
         "a key that was watched long enough, modified and watched again is as it was",
         (INTERNAL, "    if fresh:\n", "    if False:\n"),
         setting=_WATCH_MS,
         budget=200,
+    ),
+    _mutant(
+        "a batch waits on",
+        {16},
+        1,
+        "only the driver ends a batch, after up to twice the patience",
+        (SHARD, "        self._arrivals.note(self.sequence, now_s, self.settled)\n", ""),
+        setting=_CUT_OFF,
+    ),
+    _mutant(
+        "a read waits on",
+        {16},
+        22,
+        "only the driver ends a read barrier",
+        (SHARD, "self._waiting and self._waiting_s[0] < old_s", "False"),
+        setting=_CUT_OFF,
+    ),
+    _mutant(
+        "a stale read waits on",
+        {16},
+        2,
+        "a READONLY read without a majority waits for as long as its MAXLAG",
+        (
+            SHARD,
+            "        if self._stale:\n            self._probe(",
+            "        if False:\n            self._probe(",
+        ),
+        setting=_CUT_OFF,
     ),
 )
 BY_NAME = {mutant.name: mutant for mutant in MUTANTS}

@@ -29,6 +29,8 @@ class Client(Protocol):
         """The leader counts the session as alive at `sent_s`, when it had sent so many pings."""
         ...
 
+    def close(self, reason: str) -> None: ...
+
 
 class _Round(NamedTuple):
     sent_s: float
@@ -127,9 +129,12 @@ class Courier:
         """Send the news, and commands that may have been lost.  Called every `CELL_NEWS_S`."""
         now_s, election_s = self.group.now_s(), self.settings.election_s
         self._has_clients = has_clients
-        for parcel in self._parcels.values():
+        for client, parcel in list(self._parcels.items()):
             if parcel.since_s is None:
                 parcel.since_s, parcel.patience_s = now_s, _RETRY * election_s
+            elif now_s - parcel.since_s > self.settings.patience_s:
+                # S5 is not enough: a sole replica confirms news even while its disk hangs.
+                client.close("limits.patience_ms")
             elif now_s - parcel.since_s >= parcel.patience_s:
                 parcel.patience_s *= 2  # an overloaded leader must not get ever more copies
                 self._outbox += parcel.commands

@@ -14,11 +14,13 @@ from ringleader.cell.caches import Hold
 from ringleader.cell.group import Settings
 from ringleader.cell.speaker import Speaker
 from ringleader.cellsim.truth import Truth
+from ringleader.cellsim.wire import xids
 from ringleader.consensus.log import Entries
 from ringleader.consensus.ready import BytesSource, SnapshotSource
-from ringleader.limits import SHARD_GATHER_S
+from ringleader.limits import CELL_GREETING_S, CELL_NEWS_S, SHARD_GATHER_S
 from ringleader.node.locks.group import CellGroup, CellMachine, ignore
 from ringleader.node.shards.shard import Clock, Shard
+from ringleader.sim.clock import PPM
 from ringleader.sim.cluster import Cluster, SimNode
 from ringleader.sim.workload import USER_COMMAND
 
@@ -134,6 +136,8 @@ class Replica:
             replicas=tuple(map(str, cluster.nodes)),
             bounds=c.Bounds(cache_ms=truth.mirror.cache_ms),
             election_s=cluster.election_us / 1e6,
+            # Half of the runs wait long: a new connection would hide a command that was lost.
+            patience_s=(20 if cluster.seed % 4 < 2 else 2000) * truth.unit_us / 1e6,
             timeout_ms_min=1,
             random=self.random.randbytes,
         )
@@ -208,6 +212,8 @@ class Replica:
             self.truth.clock.after(TURN_US, self._tick)
             if self._missed is None:
                 self.do(self._turn)
+                for socket in self.sockets:
+                    socket.check_wait()
         elif not self.node.power:  # the kernel has outlived the process
             for socket in [*self.sockets]:
                 socket.close()
@@ -254,6 +260,22 @@ class Socket:
         self._ends = (self._to_server, partial(on_data, self))
         #: For each direction: nothing arrives before this time.
         self._free_us = [0, 0]
+        self._received = bytearray()
+        #: The xids that the server owes, and how long it has run since it answered one.
+        self._owed: list[int] = []
+        self._waited_us = 0
+
+    def check_wait(self) -> None:
+        """Rule S8.  Called every `TURN_US` while the process runs."""
+        if not self._owed or self.speaker is None:
+            return
+        truth, settings = self.replica.truth, self.replica.cell.settings
+        self._waited_us += TURN_US
+        write_s = settings.patience_s + truth.mirror.cache_ms / 1000
+        most_s = max(write_s, self.speaker.timeout_ms / 1000) if self._owed[0] else CELL_GREETING_S
+        waited_s = self._waited_us / 1e6 * (1 - truth.cluster.faults.clock.drift_ppm_max / PPM)
+        if waited_s > most_s + 4 * CELL_NEWS_S:
+            truth.violate("S8", f"request {self._owed[0]} still waits after {waited_s:.3f} s")
 
     @property
     def session(self) -> int:
@@ -278,6 +300,8 @@ class Socket:
             self.speaker = self.replica.cell.accept(self, ())
             self.replica.sockets.append(self)
         if data:
+            self._received += data
+            self._owed += [xid for xid in xids(self._received) if xid >= 0]
             self.speaker.feed(data)
         else:
             self.speaker.close()
@@ -286,6 +310,10 @@ class Socket:
     def write(self, data: bytes, /) -> None:
         if self.session in self.replica.truth.expired:
             self.replica.truth.violate("S5", f"the expired {self.session:#x} gets an answer")
+        for xid in xids(bytearray(data)):
+            if xid in self._owed:
+                self._owed.remove(xid)
+                self._waited_us = 0
         self.send(data, 1)
 
     def close(self) -> None:

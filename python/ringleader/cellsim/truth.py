@@ -15,7 +15,7 @@ from ringleader.cellsim.wire import Request
 from ringleader.sim.clock import PPM
 from ringleader.sim.cluster import Cluster
 
-#: The parts of invariant 16.  S1 to S7 are those of `ringleader.cell`.
+#: The parts of invariant 16.  S1 to S8 are those of `ringleader.cell`.
 RULES: Final = {
     "S1": "a connection attaches once, and is told the truth about its session",
     "S2": "each write takes effect once, in its connection's order, as it was sent",
@@ -24,6 +24,7 @@ RULES: Final = {
     "S5": "a running node has closed a connection before its session expires, and none answers it",
     "S6": "what a client sees never goes back, and it gets exactly its events, before their change",
     "S7": "a read behind a sync sees all that was committed before",
+    "S8": "under any faults, a request is answered in time, or its connection is closed",
     "holders": "no claim holds behind one that excludes it, and generations only grow",
     "belief": "clients that are not in doubt never believe in claims that exclude each other",
     "sequencer": "a sequencer is judged by a current state, so a service takes no late write",

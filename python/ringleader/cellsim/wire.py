@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from ringleader.cell import commands as c
@@ -44,6 +44,13 @@ class Request:
 
 def frame(xid: int, op: int, body: bytes = b"") -> bytes:
     return buffer(jute.REQUEST.pack(xid, op) + body)
+
+
+def xids(stream: bytearray) -> Iterator[int]:
+    """Take all whole frames, and yield the xid of each.  A greeting and its answer have 0."""
+    while len(stream) >= (end := 4 + int.from_bytes(stream[:4])):
+        yield INT.unpack_from(stream, 4)[0]
+        del stream[:end]
 
 
 def read(op: int, path: bytes, *, watches: bool = False, is_current: bool = False) -> Request:

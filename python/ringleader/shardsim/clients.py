@@ -91,6 +91,7 @@ class Record:
         self.returned_us: int | None = None
         self.applied_us = 0
         self.floor = shard.workload.cluster.checker.committed_last
+        shard.unanswered[self] = None
 
     def __repr__(self) -> str:
         args = self.args[:1] if self.args[0] == b"EXEC" else self.args
@@ -136,6 +137,7 @@ class Record:
         if self.state != WAITING:
             self.violate(15, f"is {state} now, but was {self.state} before")
         self.state = state
+        del shard.unanswered[self]
         workload = shard.workload
         self.returned_us = workload.cluster.clock.now_us
         workload.cluster.note(state, shard.node.id, self)

@@ -10,7 +10,8 @@ It adds these checks to the group's invariants, numbered as in `sim.checker`:
     15  a command is answered once; a refused command never takes effect
     16  the other guarantees of `node.shards.shard`: commands take effect in the order they were
         sent (rule 4), also across keys; a stale read is as fresh as its bound (rule 6); an EXEC
-        takes effect if and only if no watched key was modified
+        takes effect if and only if no watched key was modified; under any faults, no command waits
+        beyond its patience (rule 7)
 """
 
 from __future__ import annotations

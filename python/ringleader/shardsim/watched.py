@@ -218,18 +218,18 @@ class WatchedDriver:
         name = USER_COMMAND.pack(0, watched.node.number, workload.batch_count)
         workload.truth.batches[name] = (records, workload.cluster.clock.now_us)
         if batch:
-            watched.under_way += 1
+            watched.proposed.append(records[0])
 
         def settle(outcome: Outcome) -> None:
             if not watched.lives:
                 return
-            if batch:
+            if batch and records[0] in watched.proposed:
                 last = done.__self__.last  # type: ignore[attr-defined]
                 if outcome.kind == "applied" and last <= watched.void_last:
                     watched.violate(
                         16, f"{batch} takes effect after earlier commands were rejected"
                     )
-                watched.under_way -= 1
+                watched.proposed.remove(records[0])
             done(outcome)
             watched.check_counts()
 
@@ -239,7 +239,8 @@ class WatchedDriver:
 class WatchedShard(Shard):
     """The real `Shard`, with checks around it.
 
-    under_way   batches with commands whose outcome is not known.
+    proposed    the first command of each batch whose outcome is not known.
+    unanswered  commands, each with the time of the first `look` at it.
     overdue_us  the true time since which a key is overdue at this leader, or None.
     overdue     the leader's term, and the moment at which that key should have expired.
     told_ms     the last result of `time_ms`.
@@ -252,7 +253,9 @@ class WatchedShard(Shard):
         self.node = node
         self.life = node.life
         self.time = time
-        self.under_way = 0
+        self.proposed: list[Record] = []
+        self.unanswered: dict[Record, float | None] = {}
+        self.patience_s = node.driver.patience_ticks * workload.cluster.profile.tick_us / 1e6
         self.flush_due = False
         self.overdue_us: int | None = None
         self.overdue = (0, 0)
@@ -279,6 +282,10 @@ class WatchedShard(Shard):
     @property
     def lives(self) -> bool:
         return self.node.up and self.node.life == self.life
+
+    @property
+    def under_way(self) -> int:
+        return len(self.proposed)
 
     def violate(self, number: int, text: str) -> None:
         self.workload.cluster.checker.violate(number, self.node.id, text)
@@ -354,17 +361,30 @@ class WatchedShard(Shard):
 
     @staticmethod
     def _unknown(shard: Any, commands: list[list[bytes]], waiters: list[Any]) -> None:
+        if waiters[0] in shard.proposed:  # the shard gave up before its driver
+            shard.proposed.remove(waiters[0])
         for args, record in zip(commands, waiters, strict=True):
             assert args is record.args
             record.lose()
 
     # --- periodic work -------------------------------------------------------------------------
 
+    def _check_waits(self) -> None:
+        now_s = self.time.now_s()
+        for record, seen_s in self.unanswered.items():
+            if seen_s is None:
+                self.unanswered[record] = now_s
+            elif now_s - seen_s > self.patience_s + 1e-6:
+                record.violate(16, f"still waits after {now_s - seen_s:.3f} s (rule 7)")
+
     def look(self, _: None) -> None:
-        """Call `attend`, as a node does every few ticks, and check that due keys expire."""
+        """Do a node's periodic work, and check that waits end and due keys expire."""
         self.attend()
+        if self.lives:
+            self.end_waits(self.patience_s)
         if not self.lives:
             return
+        self._check_waits()
         due_ms = self.machine.next_due_ms
         now_us = self.workload.cluster.clock.now_us
         if due_ms is None or due_ms > self.time_ms() or not self.leads:

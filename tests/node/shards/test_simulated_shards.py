@@ -18,9 +18,11 @@ from ringleader.node.replies import NULL_ARRAY
 from ringleader.node.shards import shard
 from ringleader.shardsim.mirror import KeyModel, Mirror
 from ringleader.shardsim.scenario import Shards
+from ringleader.sim.cluster import Cluster
 from ringleader.sim.family import FAMILIES
 from ringleader.sim.linearizability import Operation
 from ringleader.sim.linearizability import check as check_history
+from ringleader.sim.profiles import FAULTS, PROFILES, SECOND
 from ringleader.sim.runner import Settings, Total, run_many
 from ringleader.sim.runner import run as run_once
 
@@ -98,6 +100,17 @@ def test_a_short_queue(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shard, "SHARD_QUEUE_COMMANDS_MAX", 3)
     total = sound(SMALL, range(1, 4))
     assert total.coverage["answers TRYAGAIN"]
+
+
+@pytest.mark.parametrize("consensus", FAMILIES)
+def test_waits_end_while_the_majority_stays_lost(consensus: str) -> None:
+    lan, faults = PROFILES["lan-3"], FAULTS["none"]
+    cluster = Cluster(lan, faults, 1, consensus=consensus, scenario=Shards(), clients=12)
+    cluster.clock.run(SECOND)
+    cluster.network.partition([1], [2], [3])
+    cluster.clock.run(5 * SECOND)
+    early = [each for each in cluster.workload.records if each.invoked_us < 4 * SECOND]
+    assert {each.state for each in early} == {"done", "refused", "lost"}
 
 
 def test_the_same_seed_gives_the_same_run() -> None:

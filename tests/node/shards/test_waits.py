@@ -42,8 +42,7 @@ def test_all_is_answered_while_links_break_for_good(consensus: str, seed: int) -
             origin = random.choice([node.origin, Origin(0.5), reader()])
             asked.append((node.name, command, node.ask(*command, origin=origin)))
             run(group, random.choice([0, 0.01, 0.1]))
-    # Twice the patience behind a batch that is in flight, and once for a leader.
-    run(group, 3.1 * group["a"].router.patience_s)
+    run(group, 1.1 * group["a"].router.patience_s)
     assert [each for each in asked if not each[2]] == []
 
 

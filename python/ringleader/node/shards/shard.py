@@ -18,6 +18,7 @@ guarantees:
  6. `read_stale` answers only from a state that has every write acknowledged more than `lag_max_s`
     ago.  The replica learns its age by occasional reads through the leader (*probes*): a read index
     requested at time t covers every write acknowledged before t.
+ 7. No command waits here for longer than the patience of `end_waits`, plus two of its periods.
 
 A leader's time is its wall clock.  After a leader with a fast clock, the store's time may be ahead
 of it.  Time then continues from the store's, slowed by `CLOCK_SLEW`, until the wall clock has
@@ -56,6 +57,7 @@ from ringleader.limits import (
     SHARD_SNAPSHOT_DIVISOR,
 )
 from ringleader.node.replies import ReplyError
+from ringleader.node.shards.arrivals import Arrivals
 from ringleader.node.shards.machine import Command, Machine
 from ringleader.node.shards.routing import PENDING, Origin
 
@@ -163,6 +165,8 @@ class _Batch:
         self.is_given_back = False
 
     def done(self, outcome: Outcome) -> None:
+        if self.ended:
+            return  # `end_waits` came first
         shard = self.shard
         shard.inflight -= 1
         if not shard.inflight:
@@ -262,6 +266,9 @@ class Shard:
         #: order.
         self._reads: list[_Read] = []
         self._waiting: list[list[_Read]] = []
+        #: When each of these lists began.
+        self._waiting_s: list[float] = []
+        self._arrivals = Arrivals()
         #: Stale reads that wait for a probe: (args, waiter, lag_max_s, since when).
         self._stale: list[tuple[Args, Waiter, float, float]] = []
         #: The earliest time for another probe, unless the last one is answered.
@@ -444,6 +451,8 @@ class Shard:
             self.sequence += len(reads)
             reads.clear()
         self._waiting.clear()
+        self._arrivals.note(self.sequence, self._waiting_s[0], self.settled)
+        self._waiting_s.clear()
 
     def read(
         self,
@@ -472,6 +481,7 @@ class Shard:
             if not self._reads:
                 self._reads = []
                 self._waiting.append(self._reads)
+                self._waiting_s.append(self.clock.now_s())
                 self.on_dirty(self)
             self._reads.append((command, args, waiter, origin))
             return PENDING
@@ -498,8 +508,7 @@ class Shard:
         """
         if self._reads:
             reads, self._reads = self._reads, []
-            asked_s = self.clock.now_s()
-            self.driver.read(lambda outcome: self._read_all(reads, asked_s, outcome))
+            self.driver.read(lambda outcome: self._read_all(reads, outcome))
         now_s = self.clock.now_s()
         while self._commands and not self._is_giving_back:
             if self.inflight and (
@@ -544,7 +553,8 @@ class Shard:
         self._is_giving_back = False
         for batch in batches:
             self.meter.commands("write", "refused", len(batch.commands))
-            self.on_refused(self, batch.commands, batch.waiters, batch.origins, batch.begun_s)
+            since_s = self._arrivals.of(batch.last - len(batch.commands) + 1, batch.begun_s)
+            self.on_refused(self, batch.commands, batch.waiters, batch.origins, since_s)
         if not self._commands:
             return
         commands, self._commands = self._commands, []
@@ -555,7 +565,8 @@ class Shard:
         else:
             self.settled = self.sequence
         self.meter.commands("write", "refused", len(commands))
-        self.on_refused(self, commands, waiters, origins, self.clock.now_s())
+        since_s = self._arrivals.of(self.sequence - len(commands) + 1, self.clock.now_s())
+        self.on_refused(self, commands, waiters, origins, since_s)
 
     def _answer(self, waiters: list[Waiter], replies: list[Any]) -> None:
         """Give each waiter its reply.  If one raises, the others still get theirs."""
@@ -576,7 +587,7 @@ class Shard:
         with contextlib.suppress(Exception):
             waiter.resolve(UNSPEAKABLE)
 
-    def _read_all(self, reads: list[_Read], asked_s: float, outcome: Outcome) -> None:
+    def _read_all(self, reads: list[_Read], outcome: Outcome) -> None:
         """Handle the outcome of a read barrier."""
         if not reads:
             return  # they were answered, or went into the queue
@@ -589,7 +600,8 @@ class Shard:
         taken = [read for others in waiting[:end] for read in others]
         for others in waiting[:end]:
             others.clear()
-        del waiting[:end]
+        asked_s = self._waiting_s[0]
+        del waiting[:end], self._waiting_s[:end]
         if refused:
             self.meter.commands("read", "refused", len(taken))
             commands, waiters = [read[1] for read in taken], [read[2] for read in taken]
@@ -600,6 +612,7 @@ class Shard:
         for place, (command, args, waiter, _) in enumerate(taken):
             if machine.expires and machine.is_due(command, args, wall_ms):
                 # Through the log.  Later reads too: they may have the same caller.
+                self._waiting_s.insert(0, asked_s)
                 waiting.insert(0, taken[place:])
                 self._order_reads()
                 return
@@ -651,9 +664,17 @@ class Shard:
                 waiter.resolve(self._too_old(lag_max_s))
 
     def end_waits(self, patience_s: float) -> None:
-        """Let no stale read wait longer than this, whatever its bound.  Called with `attend`."""
+        """Rule 7.  Called with `attend`.  The driver's own timeout does not cover the queue."""
+        now_s = self.clock.now_s()
+        old_s = now_s - patience_s
+        self._arrivals.note(self.sequence, now_s, self.settled)
+        while self._batches and self._arrivals.of(self.settled + 1, now_s) < old_s:
+            self._batches[0].done(Outcome("unknown"))
+        if self._arrivals.of(self.settled + 1, now_s) < old_s:
+            self._give_back([])
+        if self._waiting and self._waiting_s[0] < old_s:
+            self._read_all(self._waiting[0], Outcome("refused"))
         if self._stale:
-            now_s = self.clock.now_s()
             self._probe(now_s)  # the last one may have been lost, or refused before the read came
             self._refuse_stale(now_s, patience_s)
 
