@@ -389,7 +389,12 @@ CELL_DATA_BYTES_MAX: Final = 2**20
 CELL_REQUEST_BYTES_MAX: Final = CELL_DATA_BYTES_MAX + 2**10
 CELL_PATH_BYTES_MAX: Final = 4096
 CELL_ACL_BYTES_MAX: Final = 2**14
-CELL_MULTI_MAX: Final = 10_000
+#: Operations of a multi, and of all commands that a leader has in flight: one turn applies them.
+CELL_MULTI_MAX: Final = 1_000
+CELL_FLIGHT_OPERATIONS: Final = 1_000
+#: One slice of long work, such as a snapshot.
+CELL_PIECE_ITEMS: Final = 256
+CELL_PIECE_BYTES: Final = 2**17
 #: In one multi: sequencers, and the bytes of its different ACLs.  Both take long to check.
 CELL_SEQUENCERS_MAX: Final = 8
 CELL_MULTI_ACL_BYTES_MAX: Final = 2**16
@@ -431,7 +436,9 @@ CELL_TURN_WATCH_BYTES: Final = 2**12
 #: znodes, for about so many removals.
 CELL_NEWS_S: Final = 0.1
 CELL_SWEEP_ZNODES: Final = 2_000
-CELL_REMOVALS_MAX: Final = 2_000
+CELL_REMOVALS_MAX: Final = 1_000
+#: One turn removes so many watches of closed connections.
+CELL_SWEEP_WATCHES: Final = 4_000
 #: A leader that stood still for longer starts all timeouts again.
 CELL_STALL_S: Final = 0.5
 

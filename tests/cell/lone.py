@@ -62,6 +62,9 @@ class Lone:
     def propose(self, commands: Sequence[c.Command]) -> None:
         self._proposed += commands
 
+    def admit(self) -> None:
+        pass
+
     def when_current(self, call: Callable[[], None]) -> None:
         if not self.is_stuck:
             call()

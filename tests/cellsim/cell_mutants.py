@@ -13,10 +13,11 @@ import inspect
 import json
 import sys
 import textwrap
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
+from unittest.mock import patch
 
 from ringleader.cell import holders, reads
 from ringleader.cell.caches import Caches
@@ -28,6 +29,9 @@ from ringleader.cell.stream import Stream
 from ringleader.cell.tracker import Tracker
 from ringleader.cellsim.scenario import Cells
 from ringleader.cellsim.session import Session
+from ringleader.errors import InvariantViolation
+from ringleader.sim.cluster import Cluster
+from ringleader.sim.profiles import FAULTS, PROFILES
 from ringleader.sim.runner import SECOND, Settings, run
 
 SEEDS = range(1, 201)
@@ -41,12 +45,29 @@ def settings(seed: int, **more: Any) -> Settings:
     return Settings(seed, consensus="raft" if seed % 2 else "paxos", **usual | more)
 
 
+def running(seed: int, nodes: int) -> Cluster:
+    lan, faults, consensus = PROFILES["lan-3"], FAULTS["none"], settings(seed).consensus
+    cluster = Cluster(lan, faults, seed, consensus=consensus, scenario=Cells(), nodes=nodes)
+    cluster.clock.run(SECOND)
+    return cluster
+
+
+def hang_the_disk(seed: int) -> Cluster:
+    """The disk of a sole replica never completes a write again."""
+    cluster = running(seed, 1)
+    with patch.object(type(cluster.nodes[1].storage.inner), "write"):
+        cluster.clock.run(15 * SECOND)
+    return cluster
+
+
 class Mutant(NamedTuple):
     found_by: str
     function: Any
     old: str
     new: str
     faults: str = "all"
+    #: Runs in place of the usual simulation.
+    story: Callable[[int], object] | None = None
 
     @contextmanager
     def put_in(self) -> Iterator[None]:
@@ -67,6 +88,13 @@ class Mutant(NamedTuple):
         """The first seed that finds it, and what it says."""
         with self.put_in():
             for seed in seeds:
+                if self.story is not None:
+                    try:
+                        self.story(seed)
+                    except InvariantViolation as violation:
+                        if f"rule {self.found_by}:" in str(violation):
+                            return seed, str(violation)
+                    continue
                 chosen = settings(seed, faults=self.faults)
                 failure = run(chosen, scenario=Cells([self.found_by])).failure
                 if failure and (
@@ -126,7 +154,7 @@ MUTANTS = {
     "sync-by-old-round": Mutant("S7", Speaker._start, "round > self._synced", "self._synced < 0"),
     "sync-does-nothing": Mutant(HISTORY, reads.needs_sync, "op == Op.SYNC or ", "", "network"),
     "write-waits-for-ever": Mutant(
-        "S8", Courier.attend, "> self.settings.patience_s", "> 1e9", "disk"),
+        "S8", Courier.attend, "> self.settings.patience_s", "> 1e9", "none", hang_the_disk),
     "C1-restore-forgets-caches": Mutant("cache", Machine._load, "in session.caches", "in ()"),
     "C2-one-path-only": Mutant("cache", Speaker.invalidate, "in changes", "in changes[:1]"),
     "C2-old-confirmation-counts": Mutant("cache", Caches.is_over, ">= hold.zxid", "> 0"),
@@ -138,7 +166,7 @@ MUTANTS = {
         "cache", Speaker.invalidate, "tree.zxid", "tree.zxid - 1"),
     "C5-client-caches-overtaken": Mutant(
         "cache", Session._on_read, "zxid < it.invalidated", "False"),
-    "restore-forgets-term": Mutant(MIRROR, Machine.restore, "saved.term", "0"),
+    "restore-forgets-term": Mutant(MIRROR, Machine.restoring, "= saved_term", "= 0"),
     "open-before-the-bounds": Mutant(MIRROR, Cell.receive, "if self.machine.term:", "if True:"),
     # With all faults, a run ends with a new leader, which gets everything again.
     "never-sent-again": Mutant(

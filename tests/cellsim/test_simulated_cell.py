@@ -6,7 +6,7 @@ from dataclasses import replace
 from random import Random
 
 import pytest
-from cellsim.cell_mutants import MUTANTS, SEEDS, recorded, settings
+from cellsim.cell_mutants import MUTANTS, SEEDS, hang_the_disk, recorded, running, settings
 from click.testing import CliRunner
 
 from ringleader.cell.commands import Expire, Lead
@@ -95,21 +95,21 @@ def test_a_leader_without_a_quorum_expires_nobody(consensus: str) -> None:
     assert not cluster.checker.coverage["cell: sessions expired"]
 
 
-@pytest.mark.parametrize("consensus", ["raft", "paxos"])
-@pytest.mark.parametrize(("nodes", "reason"), [(1, "limits.patience_ms"), (3, "no leader")])
-def test_waits_end_though_a_fault_stays(
-    consensus: str, nodes: int, reason: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The disk of a sole replica hangs, or the majority is lost."""
-    lan, faults = PROFILES["lan-3"], FAULTS["none"]
-    cluster = Cluster(lan, faults, 1, consensus=consensus, scenario=Cells(), nodes=nodes)
-    cluster.clock.run(SECOND)
-    if nodes == 1:
-        monkeypatch.setattr(type(cluster.nodes[1].storage), "write", lambda *_: None)
-    else:
-        cluster.network.partition([1], [2], [3])
+@pytest.mark.parametrize("seed", [1, 4])
+def test_waits_end_though_a_fault_stays(seed: int) -> None:
+    assert hang_the_disk(seed).workload.world.replicas[1].cell.floor.closed["limits.patience_ms"]
+    cluster = running(seed, 3)
+    cluster.network.partition([1], [2], [3])
     cluster.clock.run(15 * SECOND)
-    assert cluster.workload.world.replicas[1].cell.floor.closed[reason]
+    assert cluster.workload.world.replicas[1].cell.floor.closed["no leader"]
+
+
+@pytest.mark.parametrize("seed", range(1, 5))
+def test_the_rules_hold_with_tiny_slices(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ringleader.cell.gate.CELL_FLIGHT_OPERATIONS", 3)
+    for module in ("service", "pieces"):
+        monkeypatch.setattr(f"ringleader.cell.{module}.CELL_PIECE_ITEMS", 1)
+    sound(settings(seed))
 
 
 @pytest.mark.parametrize("seed", [20, 116])

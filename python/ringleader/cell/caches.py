@@ -20,11 +20,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
-from ringleader.cell import paths
+from ringleader.cell import paths, rights
 from ringleader.cell.commands import Dropped
 from ringleader.cell.group import Group, Settings
 from ringleader.cell.machine import Machine
 from ringleader.cell.tree import Change
+from ringleader.limits import CELL_INVALIDATED_MAX
 
 
 @dataclass(slots=True)
@@ -51,12 +52,17 @@ class Caches:
         self.waiting: dict[Callable[[], None], Hold] = {}
 
     def concerned(self, changes: list[Change]) -> dict[int, list[Change]]:
-        """The sessions that may have cached what changed, each with its changes."""
-        found: dict[int, list[Change]] = {}
+        """The sessions that may have cached what changed, each with its changes.  Too many for one
+        invalidation become one change of the empty path, which stands for all."""
+        below: dict[bytes, dict[Change, None]] = {}
         for change in changes:
             for above in paths.covering(change[1], self.machine.cached):
-                for session in self.machine.cached.get(above, ()):
-                    found.setdefault(session, []).append(change)
+                below.setdefault(above, {})[change] = None
+        found: dict[int, list[Change]] = {}
+        for above, own in below.items():
+            is_few = len({path for _, path, _ in own}) <= CELL_INVALIDATED_MAX
+            for session in self.machine.cached.get(above, ()):
+                found.setdefault(session, []).extend(own if is_few else [(0, b"", rights.OPEN)])
         return found
 
     def hold(self, sessions: Iterable[int]) -> Hold:

@@ -53,6 +53,10 @@ class Group(Protocol):
         """Queue commands for the log.  They may be lost."""
         ...
 
+    def admit(self) -> None:
+        """Go on with commands that `propose` had no room for.  Called in each turn."""
+        ...
+
     def when_current(self, call: Callable[[], None]) -> None:
         """Call once the machine has all that was committed before now; maybe at once, or never."""
         ...

@@ -5,13 +5,13 @@ Time changes nothing by itself.  What is due goes by a command of the leader.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final, Literal
 
 import msgspec
 
 from ringleader.cell import commands as c
-from ringleader.cell import holders, paths, rights
+from ringleader.cell import holders, paths, pieces, rights
 from ringleader.cell.commands import Bounds, Int32, Natural, Record, Refused, Time
 from ringleader.cell.tree import Change, Tree, Znode
 from ringleader.cell.writes import Writes
@@ -47,17 +47,11 @@ class Session(Record):
     caches: tuple[bytes, ...] = ()
 
 
-class _Snapshot(Record):
-    version: Literal[1]
-    zxid: Natural
-    now: Time
-    term: int
-    bounds: Bounds
-    sessions: list[Session]
-    nodes: dict[bytes, Znode]
-
-
-_SNAPSHOT = msgspec.msgpack.Decoder(_Snapshot)
+#: A snapshot is one array: version, zxid, time, term and bounds; the sessions; the znodes.
+_HEAD_FIELDS, _FIELDS = 5, 7
+_HEAD = msgspec.msgpack.Decoder(tuple[Literal[1], Natural, Time, int, Bounds])
+_SESSIONS = msgspec.msgpack.Decoder(list[Session])
+_NODES = msgspec.msgpack.Decoder(dict[bytes, Znode])
 
 
 class Observer:
@@ -87,19 +81,13 @@ class Machine:
 
     def __init__(self) -> None:
         self.observer = Observer()
-        self._load(Tree(), 0, Bounds(), [])
-
-    def _load(self, tree: Tree, term: int, bounds: Bounds, sessions: list[Session]) -> None:
-        self.tree = tree
-        self.term = term
-        self.writes = Writes(tree, bounds)
-        self.sessions = {each.id: each for each in sessions}
-        self.attached = {each.attachment: each for each in sessions}
-        self._by_secret = {each.secret: each for each in sessions}
+        self.tree = Tree()
+        self.term = 0
+        self.writes = Writes(self.tree, Bounds())
+        self.sessions: dict[int, Session] = {}
+        self.attached: dict[int, Session] = {}
+        self._by_secret: dict[bytes, Session] = {}
         self.cached: dict[bytes, dict[int, Session]] = {}
-        for session in sessions:
-            for path in session.caches:
-                self.cached.setdefault(path, {})[session.id] = session
 
     # --- the log --------------------------------------------------------------------------------
 
@@ -123,8 +111,16 @@ class Machine:
         return results
 
     def snapshot(self) -> bytes:
-        tree, bounds, sessions = self.tree, self.writes.bounds, list(self.sessions.values())
-        return c.encode(_Snapshot(1, tree.zxid, tree.now, self.term, bounds, sessions, tree.nodes))
+        return self._head() + c.encode(self.tree.nodes)
+
+    def cut(self) -> pieces.Cut:
+        """The `snapshot` as of now, to be read while the machine goes on."""
+        return pieces.Cut(self._head(), self.tree.nodes.copy())
+
+    def _head(self) -> bytes:
+        tree, sessions = self.tree, list(self.sessions.values())
+        fields = 1, tree.zxid, tree.now, self.term, self.writes.bounds, sessions
+        return b"".join([pieces.header(pieces.ARRAY, _FIELDS), *map(c.encode, fields)])
 
     def restore(self, source: SnapshotSource) -> None:
         """Replace the state.
@@ -132,20 +128,42 @@ class Machine:
         Raises:
             FormatError: this is no snapshot of a cell; nothing has changed.
         """
-        saved = c.decode(_SNAPSHOT, source.read(0, source.total_bytes))
-        tree = Tree(saved.nodes)
-        tree.zxid, tree.now = saved.zxid, saved.now
-        if not tree.ephemerals.keys() <= {each.id for each in saved.sessions}:
+        for _ in self.restoring(source):
+            pass
+
+    def restoring(self, source: SnapshotSource) -> Iterator[None]:
+        """`restore` in slices.  Clients read the old state until the new one is whole."""
+        scanner, new, tree = pieces.Scanner(source), Machine(), Tree(is_bare=True)
+        if scanner.count(pieces.ARRAY) != _FIELDS:
+            raise FormatError("this is no snapshot of the lock service")
+        _, tree.zxid, tree.now, saved_term, bounds = scanner.values(_HEAD_FIELDS, _HEAD)
+        for sessions in scanner.parts(pieces.ARRAY, _SESSIONS):
+            for session in sessions:
+                new._load(session, tree.zxid)
+            yield
+        yield from tree.loading(scanner.parts(pieces.MAP, _NODES))
+        scanner.end()
+        if not tree.ephemerals.keys() <= new.sessions.keys():
             raise FormatError("an ephemeral znode has no session")
-        for field in ("id", "attachment", "secret"):
-            if len({getattr(each, field) for each in saved.sessions}) < len(saved.sessions):
-                raise FormatError(f"two sessions have the same {field}")
-        for each in saved.sessions:
-            is_past = 0 < each.id - SESSION_BASE <= each.attachment <= saved.zxid
-            if not is_past or len(set(each.caches)) < len(each.caches):
-                raise FormatError(f"the session {each.id:#x} is invalid")
-        self._load(tree, saved.term, saved.bounds, saved.sessions)
+        old, sessions_before = self.tree, self.sessions
+        self.tree, self.writes = tree, Writes(tree, bounds)
+        self.term = saved_term
+        self.sessions, self.attached = new.sessions, new.attached
+        self._by_secret, self.cached = new._by_secret, new.cached
         self.observer.on_restore()
+        tables = old.children, old.listing_bytes, old.ephemerals, old.timed, old.nodes
+        yield from pieces.emptying(sessions_before, *tables)
+
+    def _load(self, session: Session, zxid: int) -> None:
+        id, attachment, secret = session.id, session.attachment, session.secret
+        if id in self.sessions or attachment in self.attached or secret in self._by_secret:
+            raise FormatError("two sessions have the same id, attachment or secret")
+        is_past = 0 < id - SESSION_BASE <= attachment <= zxid
+        if not is_past or len(set(session.caches)) < len(session.caches):
+            raise FormatError(f"the session {id:#x} is invalid")
+        self.sessions[id] = self.attached[attachment] = self._by_secret[secret] = session
+        for path in session.caches:
+            self.cached.setdefault(path, {})[id] = session
 
     # --- commands -------------------------------------------------------------------------------
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 
 from msgspec.structs import replace
 
@@ -74,6 +75,13 @@ class Reads:
             raise Refused(Code.RECONFIG_DISABLED if op == Op.RECONFIG else Code.UNIMPLEMENTED)
         return handler(op, reader, client)
 
+    def is_long(self, op: int, frame: bytes) -> bool:
+        """Whether the answer may take milliseconds."""
+        if op not in (Op.GET_CHILDREN, Op.GET_CHILDREN2):
+            return op in (Op.MULTI_READ, Op.GET_EPHEMERALS, Op.COUNT_DESCENDANTS)
+        path = Reader(frame, jute.REQUEST.size).string()
+        return path == claims.SESSIONS or len(self.machine.tree.children.get(path, ())) > _SLICE
+
     def _find(self, path: bytes) -> Znode:
         """A znode of the tree, or one that the server makes up."""
         tree = self.machine.tree
@@ -121,7 +129,7 @@ class Reads:
         if op == Op.GET_DATA:
             return jute.buffer(node.data) + tree.stat(path, node)
         names = self._sessions() if path == claims.SESSIONS else tree.children.get(path, ())
-        return jute.strings(names) + (tree.stat(path, node) if op == Op.GET_CHILDREN2 else b"")
+        return _listing(names) + (tree.stat(path, node) if op == Op.GET_CHILDREN2 else b"")
 
     def _sessions(self) -> list[bytes]:
         owned = self.machine.tree.ephemerals
@@ -223,6 +231,19 @@ class Reads:
                 else:
                     unchanged.append(path)
             self.watches.add(client, unchanged, kind)
+
+
+def _listing(names: Collection[bytes]) -> bytes:
+    """As `jute.strings`.  Children have no order, and names of one length are joined at once."""
+    if len(names) <= _SLICE:
+        return jute.strings(names)
+    ordered, pieces, at = sorted(names, key=len), [INT.pack(len(names))], 0
+    while at < len(ordered):
+        size = len(ordered[at])
+        end = bisect_right(ordered, size, at, min(at + _SLICE, len(ordered)), key=len)
+        pieces.append(INT.pack(size).join([b"", *ordered[at:end]]))
+        at = end
+    return b"".join(pieces)
 
 
 def _missed(node: Znode | None, kind: int, seen: int, *, existed: bool) -> int:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import islice
+
 from ringleader.cell import commands as c
 from ringleader.cell import words
 from ringleader.cell.caches import Caches
@@ -14,7 +16,7 @@ from ringleader.cell.stream import Transport
 from ringleader.cell.tracker import Tracker
 from ringleader.cell.tree import Change
 from ringleader.cell.watches import Watches
-from ringleader.limits import CELL_NEWS_S, CELL_STRANGERS_MAX, CELL_TURN_S
+from ringleader.limits import CELL_NEWS_S, CELL_PIECE_ITEMS, CELL_STRANGERS_MAX, CELL_TURN_S
 
 
 class Cell(Observer):
@@ -87,9 +89,11 @@ class Cell(Observer):
         if now_s >= self._attend_s:
             self._attend_s = now_s + CELL_NEWS_S
             self._attend(now_s)
+        self.group.admit()
         self.courier.send()
         self.courier.settle()  # a leader has answered itself
         self.caches.turn()
+        self.watches.sweep()
 
     def _serve(self, until_s: float) -> None:
         """Connections take turns.  Those that are left over come first next time."""
@@ -104,16 +108,18 @@ class Cell(Observer):
         """Write to the clients, and ask for another turn if work is left."""
         floor = self.floor
         if floor.dirty:
-            dirty, floor.dirty = floor.dirty, {}
-            for speaker in dirty:
+            for speaker in list(islice(floor.dirty, CELL_PIECE_ITEMS)):
+                del floor.dirty[speaker]
                 speaker.flush()
-        if floor.busy:
+        if floor.busy or floor.dirty or self.watches.leaving:
             self.group.wake()
 
     def _attend(self, now_s: float) -> None:
         floor, is_cut_off = self.floor, self.courier.is_cut_off
         misplaced = CONNECTING if is_cut_off else READ_ONLY
-        for each in [s for s in floor.speakers if now_s > s.until_s or s.state == misplaced]:
+        due = [s for s in floor.speakers if now_s > s.until_s or s.state == misplaced]
+        floor.dirty.update(dict.fromkeys(due[CELL_PIECE_ITEMS:]))  # `flush` closes late ones too
+        for each in due[:CELL_PIECE_ITEMS]:
             if now_s > each.until_s:
                 each.close("no confirmed news")
             elif is_cut_off:

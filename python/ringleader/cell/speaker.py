@@ -327,6 +327,8 @@ class Speaker:
                 code = outcome
             elif len(started) - (self._written - self._applied) >= limits.CELL_STARTED_READS_MAX:
                 return
+            elif started and floor.reads.is_long(op, frame):
+                return  # behind a write, it would run outside of any turn's budget
             elif round > self._synced and reads.needs_sync(op, frame):
                 if self.state == ATTACHED:
                     floor.courier.sync(self, round, self._on_synced)

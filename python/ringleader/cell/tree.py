@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from typing import Final, TypeAlias
@@ -24,7 +23,7 @@ from ringleader.cell.commands import (
     Time,
 )
 from ringleader.errors import FormatError
-from ringleader.limits import CELL_CONTAINER_MS
+from ringleader.limits import CELL_CONTAINER_MS, CELL_PIECE_ITEMS
 from ringleader.locks.jute import STAT, Code, Event
 
 CONFIG: Final = b"/zookeeper/config"
@@ -83,19 +82,13 @@ class Tree:
     placeholders    the paths of placeholders.
     used            subtree with a quota -> its znodes, and the bytes of their data.
     size            bytes of all paths, data and ACLs.
-
-    Raises:
-        FormatError: `nodes` is not a tree.
     """
 
-    def __init__(self, nodes: dict[bytes, Znode] | None = None) -> None:
-        if nodes is None:
-            nodes = {path: Znode(b"", rights.OPEN) for path in BUILT_IN}
-            nodes[CONFIG].acl = rights.encode([(rights.READ, b"world", b"anyone")])
+    def __init__(self, *, is_bare: bool = False) -> None:
         self.zxid = 0
         self.now = 0
         self.changes: list[Change] = []
-        self.nodes = nodes
+        self.nodes: dict[bytes, Znode] = {}
         self.children: dict[bytes, dict[bytes, int]] = {}
         self.listing_bytes: dict[bytes, int] = {}
         self.ephemerals: dict[int, dict[bytes, None]] = {}
@@ -104,7 +97,10 @@ class Tree:
         self.used: dict[bytes, tuple[int, int]] = {}
         self.size = 0
         self._undo: list[Callable[[], object]] | None = None
-        self._index_all()
+        if not is_bare:
+            nodes = {path: Znode(b"", rights.OPEN) for path in BUILT_IN}
+            nodes[CONFIG].acl = rights.encode([(rights.READ, b"world", b"anyone")])
+            list(self.loading([nodes]))
 
     # --- reading --------------------------------------------------------------------------------
 
@@ -189,10 +185,11 @@ class Tree:
         node.aversion = _next(node.aversion)
 
     def edit(self, path: bytes) -> Znode:
-        """The znode, for a change of its fields."""
-        node = self.nodes[path]
+        """The znode, for a change of its fields.  It is a copy: a cut may hold the old one."""
+        old = self.nodes[path]
+        node = self.nodes[path] = replace(old)
         if self._undo is not None:
-            self._undo.append(partial(self._put_back, path, replace(node)))
+            self._undo.append(partial(self._put_back, path, old))
         return node
 
     @contextmanager
@@ -224,32 +221,39 @@ class Tree:
 
     # --- indexes --------------------------------------------------------------------------------
 
-    def _index_all(self) -> None:
-        """As `_link` for each znode, but faster: the node stands still meanwhile."""
-        nodes = self.nodes
+    def loading(self, parts: Iterable[dict[bytes, Znode]]) -> Iterator[None]:
+        """Fill a bare tree, in slices.  A child may come before its parent.
+
+        Raises:
+            FormatError: the znodes are not a tree.
+        """
+        nodes, used = self.nodes, {}
+        for part in parts:
+            for path, node in part.items():
+                above, slash, name = path.rpartition(b"/")
+                if path in nodes or not (path == b"/" or (slash and name and above != b"/")):
+                    raise FormatError(f"{path!r} is no path, or occurs twice")
+                if name:
+                    self._link(path, node)
+                else:
+                    nodes[path] = node
+                    self._count(path, 1, len(node.data or b""), len(path) + len(node.acl))
+                if subject := quotas.subject(path, quotas.LIMITS):
+                    used[subject] = 0, 0
+            yield
         if not all(path in nodes and nodes[path].kind == PERSISTENT for path in BUILT_IN):
             raise FormatError("a built-in znode is missing")
-        found: defaultdict[bytes, dict[bytes, int]] = defaultdict(dict)
-        for path, node in nodes.items():
-            above, slash, name = path.rpartition(b"/")
-            if slash and name:
-                found[above][name] = node.czxid
-            elif path != b"/":
-                raise FormatError(f"{path!r} is no path")
-            if node.kind != PERSISTENT:
-                self._index_of(node)[path] = None
-            self.size += len(path) + len(node.acl) + len(node.data or b"")
-        subjects, limits = [], quotas.LIMITS[1:]
-        for above, names in found.items():
-            path = above or b"/"
-            if above == b"/" or path not in nodes or nodes[path].kind in (EPHEMERAL, PLACEHOLDER):
+        for count, path in enumerate(self.children, 1):
+            if path not in nodes or nodes[path].kind in (EPHEMERAL, PLACEHOLDER):
                 raise FormatError(f"the znodes in {path!r} have no parent")
-            self.children[path] = names
-            self.listing_bytes[path] = sum(map(len, names)) + len(names) * NAME_OVERHEAD
-            if limits in names:
-                subjects.append(quotas.subject(above + quotas.LIMITS, quotas.LIMITS))
-        for subject in sorted(filter(None, subjects), reverse=True):  # inner ones first
-            self.used[subject] = self._usage(subject)
+            if not count % CELL_PIECE_ITEMS:
+                yield
+        self.used = used
+        for count, (path, node) in enumerate(nodes.items() if used else (), 1):
+            data_bytes = len(node.data or b"")
+            self._count(path, 1, data_bytes, -data_bytes)  # `size` has them already
+            if not count % CELL_PIECE_ITEMS:
+                yield
 
     def _usage(self, subtree: bytes) -> tuple[int, int]:
         """Counts what `used` is to hold for a new quota."""

@@ -101,7 +101,7 @@ class Writes:
         if (more := len(op.data or b"") - len(node.data or b"")) > 0:
             self._check_room(path, 0, more, 0)
         tree.set_data(path, op.data)
-        return tree.stat(path, node)
+        return tree.stat(path, tree.nodes[path])
 
     def _set_acl(self, op: c.SetAcl, who: Identities) -> bytes:
         node = self.tree.get(op.path)
@@ -110,7 +110,7 @@ class Writes:
         if (more := len(op.acl) - len(node.acl)) > 0:
             self._check_room(op.path, 0, 0, more)
         self.tree.set_acl(op.path, op.acl)
-        return self.tree.stat(op.path, node)
+        return self.tree.stat(op.path, self.tree.nodes[op.path])
 
     def _set_delay(self, path: bytes, text: bytes | None, who: Identities) -> bytes:
         lock = path.removeprefix(claims.DELAY)

@@ -96,7 +96,7 @@ class Locks:
         super_file: has the password of the user "super", whom no ACL restricts.
         timeout_ms_min, timeout_ms_max: a session's timeout is brought into this range.
         znodes_max, bytes_max, sessions_max: of the cell.  Paths and ACLs count as bytes, too.
-        ephemerals_max, watches_max: of one session.
+        ephemerals_max, watches_max: of one session.  Its ephemerals all go in one turn.
         clients_max: connections of one node.
     """
 
@@ -109,7 +109,7 @@ class Locks:
     znodes_max: int = 250_000
     bytes_max: int = 2**27
     sessions_max: int = 20_000
-    ephemerals_max: int = 20_000
+    ephemerals_max: int = 2_000
     watches_max: int = 100_000
     clients_max: int = 8_000
 

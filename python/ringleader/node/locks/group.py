@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from ringleader.cell import commands as c
+from ringleader.cell.gate import Gate
 from ringleader.cell.group import Settings
 from ringleader.cell.machine import Machine
 from ringleader.cell.service import Cell
@@ -74,6 +75,7 @@ class CellGroup:
         self.time_ms = shard.time_ms
         self.when_current = shard.when_current
         self._send = send
+        self._gate = Gate(shard.machine, self._enqueue)
         self.cell = Cell(settings, shard.machine, self)
 
     def leadership(self) -> tuple[str | None, int]:
@@ -82,8 +84,18 @@ class CellGroup:
 
     def propose(self, commands: Sequence[Any]) -> None:
         if self.shard.leads:
-            for command in commands:
-                self.shard.enqueue(command, self)
+            self._gate.settle(self.shard.settled)
+            self._gate.add(commands)
+
+    def admit(self) -> None:
+        if self._gate.waiting:
+            if self.shard.leads:
+                self._gate.settle(self.shard.settled)
+            else:
+                self._gate.clear()
+
+    def _enqueue(self, command: Any) -> int:
+        return self.shard.enqueue(command, self)
 
     def send(self, node: str, message: c.Message) -> None:
         if node == self.name:
