@@ -209,3 +209,24 @@ def test_slow_answers_do_not_spoil_a_right_clock() -> None:
         world.clocks["a"].hear(name, int(world.true.wall_ms), 2500, None)
     assert world.is_set
     assert world.run(1) == 0
+
+
+def test_a_fast_guess_ends_when_more_clocks_are_heard() -> None:
+    """Else these two could lead a quorum of four with their time."""
+    world = World(6, a=600_000, b=600_000)
+    world.run(5)
+    world.start("c", 0)
+    world.start("d", 0)
+    world.run(0.25)
+    assert world.run(5) == 0
+    assert "no majority" in str(world.clocks["a"].warning)
+
+
+def test_a_machine_that_was_frozen_takes_the_others_time_at_once() -> None:
+    """Slewing would take hours, and the keys that it wrote as a leader would expire early."""
+    world = World(3, a=0, b=0, c=0)
+    world.run(1)
+    world.true.pass_s(600)
+    world.clocks["a"].now_s = lambda: world.true.elapsed_s - 600
+    world.run(0.25)
+    assert world.run(5) == 0

@@ -15,7 +15,9 @@ A node that starts takes no part in consensus until its time is set, to the firs
     2  after `CLOCK_WAIT_S`, the time of peers that have theirs by 1 or 2;
     3  a guess: the median of the clocks heard, and of two the earlier, which deletes no key.
 
-Only a guess is corrected by a step, once.  While the median is not known, the node keeps its time.
+A guess steps back as more clocks are heard, and to the right time once that is known.  Any other
+time steps only if a majority of the nodes use the median and this one does not: its machine was
+frozen together with its elapsed time.  While the median is not known, the node keeps its time.
 """
 
 from __future__ import annotations
@@ -142,6 +144,8 @@ class NodeClock:
         if abs(self.behind_ms) <= CLOCK_SKEW_MS_MAX:
             return None
         how = f"{abs(self.behind_ms) / 1000:.1f} s {'ahead of' if self.behind_ms > 0 else 'behind'}"
+        if not self._is_sure:
+            return f"its clock is {how} another, and no majority says which is right: check NTP"
         return f"its clock is {how} the cluster's time, which it uses instead: check NTP"
 
     # --- the clocks of peers ----------------------------------------------------------------------
@@ -181,21 +185,33 @@ class NodeClock:
 
     def _set(self) -> None:
         """Apply the three rules of the module docstring."""
-        if self._is_sure:
-            return
         now_s, own_ms, fresh = self.now_s(), self._own_ms(), self._fresh()
+        times = [each.offset_ms - each.ahead_ms for each in fresh if each.ahead_ms is not None]
+        right_ms = self._median_ms(own_ms)
+        if self._is_sure:
+            if right_ms is not None:
+                agree = sum(abs(each - right_ms) <= CLOCK_SKEW_MS_MAX for each in times)
+                # Nodes that slew together reach the bound at slightly different moments.
+                is_far = abs(self._offset_ms - right_ms) > 2 * CLOCK_SKEW_MS_MAX
+                if is_far and agree >= self._majority:
+                    self._step(own_ms, right_ms)
+            return
         if self._enough_s is None or not (fresh or self._leads_alone):
             self._enough_s = now_s + CLOCK_WAIT_S
         has_waited = now_s >= self._enough_s
-        times = [each.offset_ms - each.ahead_ms for each in fresh if each.ahead_ms is not None]
-        if (right_ms := self._median_ms(own_ms)) is not None:
+        if right_ms is not None:
             self._is_sure = True
         elif has_waited and times:
             right_ms, self._is_sure = median_low(times), True
-        elif has_waited and not self.is_set:
+        elif has_waited or (self.is_set and fresh):
             right_ms = median_low([own_ms, *(each.offset_ms for each in fresh)])
+            if self.is_set:
+                right_ms = min(right_ms, self._offset_ms)
         else:
             return
+        self._step(own_ms, right_ms)
+
+    def _step(self, own_ms: float, right_ms: float) -> None:
         step_ms = _prefer(self._offset_ms, _prefer(own_ms, right_ms)) - self._offset_ms
         self._offset_ms += step_ms
         self.behind_ms -= step_ms
