@@ -350,6 +350,30 @@ def test_a_log_is_kept_until_every_shard_has_a_leader(used: Path, tmp_path: Path
     assert asyncio.run(begins(tmp_path / "empty")) == [False, True, True]
 
 
+def test_a_log_is_kept_while_the_other_stops_or_has_failed(tmp_path: Path) -> None:
+    async def look() -> None:
+        standby = Standby(config(2), "n1", tmp_path / "n1")
+        standby.has_log, peers = True, standby.peers
+        peers.is_whole = lambda peer_name: True  # type: ignore[method-assign]
+        assert standby.waiting is None
+        peers._peer("n2").is_draining = True
+        assert "n2" in str(standby.waiting)
+        peers._peer("n2").is_draining = False
+        peers.abouts = lambda: {"n2": About(no_room=True)}  # type: ignore[method-assign]
+        assert "full or failed: n2" in str(standby.waiting)
+
+    asyncio.run(look())
+
+
+def test_no_way_back_is_promised_once_the_log_is_gone(used: Path) -> None:
+    async def waiting() -> str:
+        return str(Standby(config(), "n1", used).waiting)
+
+    assert "To go back" in asyncio.run(waiting())
+    Life(used, refetch=True).run(lambda node: None)
+    assert "unfinished" in asyncio.run(waiting())
+
+
 def test_shards_that_are_back_stay_back(used: Path) -> None:
     def joined(node: Node) -> None:
         node._on_joined(0)

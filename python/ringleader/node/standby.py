@@ -26,6 +26,7 @@ from ringleader.node.cluster import disks, identity, level
 from ringleader.node.cluster.about import About
 from ringleader.node.cluster.charter import Charter
 from ringleader.node.cluster.config import ClusterConfig
+from ringleader.node.cluster.refetch import Refetch
 from ringleader.node.monitor.health import HealthServer, LocksStatus, NodeStatus
 from ringleader.node.monitor.logs import Logger
 from ringleader.node.monitor.metrics import Metrics
@@ -58,6 +59,7 @@ class Standby:
         self.charter = Charter(directory, config.cell.replicas if config.cell else ())
         self.groups = config.groups_of(name) if self.charter.is_founded else config.layout.of(name)
         self.has_log = any((directory / "log").glob("*.log"))
+        self._has_begun = bool(Refetch(directory, anew=True).shards)
         #: The shards that each connected peer leads.
         self._led: dict[str, list[int]] = {}
         self.peers = _Onlooker(
@@ -91,15 +93,23 @@ class Standby:
         else:
             self._led.pop(peer, None)
 
+    def _stays(self, name: str) -> bool:
+        """A peer that is stopping may be the next to come back with --refetch."""
+        return self.peers.is_whole(name) and not self.peers.draining(name)
+
     @property
     def waiting(self) -> str | None:
         """Why the node cannot begin to fetch, or None."""
-        lacks = rejoin.lacking(self.own.name, self.groups, self.peers.is_whole)
+        lacks = rejoin.lacking(self.own.name, self.groups, self._stays)
         # A peer also calls itself whole if its disk has failed, or its release cannot say
         # otherwise.  A leader shows that a quorum works.  Pairs have none; the cell's is not told.
         led = {number for numbers in self._led.values() for number in numbers}
+        full = {name for name, about in self.peers.abouts().items() if about and about.no_room}
+        sound = {name for name in self.peers.names if self._stays(name)} - full
         for group in self.groups:
             if len(group.replicas) == 2 or group.number == CELL_GROUP:
+                if self.has_log:
+                    lacks |= rejoin.lacking(self.own.name, [group], sound.__contains__)
                 continue
             if group.number not in led:
                 lacks.setdefault(group.number, [])
@@ -107,9 +117,14 @@ class Standby:
                 return None
         if not lacks or (not self.has_log and len(lacks) < len(self.groups)):
             return None
+        why = rejoin.in_words(lacks)
+        if full:
+            why += f"; disk full or failed: {', '.join(sorted(full))}"
+        if self._has_begun:
+            return f"{why}.  An earlier --refetch is unfinished: a start without it continues that"
         return (
-            f"--refetch has changed nothing yet: {rejoin.in_words(lacks)}.  To go back, start it "
-            "on its old directory without --refetch"
+            f"--refetch has changed nothing yet: {why}.  To go back, start it on its old "
+            "directory without --refetch"
         )
 
     def status(self) -> NodeStatus:
