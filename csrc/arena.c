@@ -127,6 +127,22 @@ void rl_region_shrink(rl_region *region, size_t used, size_t needed) {
     (void)resize_heap(region, wanted);
 }
 
+size_t rl_region_shed(rl_region *region, size_t bytes) {
+#if defined(__linux__)
+    bytes = bytes / PAGES_ROUND * PAGES_ROUND;
+    if (region->mapped && bytes && munmap(region->data, bytes) == 0) {
+        region->data += bytes;
+        region->bytes -= bytes;
+        region->mapped -= bytes;
+        return bytes;
+    }
+#else
+    (void)region;
+    (void)bytes;
+#endif
+    return 0;
+}
+
 void rl_region_free(rl_region *region) {
 #if defined(__linux__)
     if (region->mapped) {

@@ -22,6 +22,10 @@ int rl_region_grow(rl_region *region, size_t used, size_t needed);
 /* Give back what is beyond `needed` (>= used) bytes, as far as that is possible. */
 void rl_region_shrink(rl_region *region, size_t used, size_t needed);
 
+/* Give back whole pages among the first `bytes` (less than the region holds).  The rest stays at
+ * its address.  Returns how far `data` has advanced: 0 unless the region is pages. */
+size_t rl_region_shed(rl_region *region, size_t bytes);
+
 void rl_region_free(rl_region *region);
 
 #endif

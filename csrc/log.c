@@ -225,16 +225,36 @@ static size_t dead_bytes(const rl_log *log) {
     return 2 * WORD_BYTES * log->head + (size_t)(log->start - log->arena->origin);
 }
 
+/* The most payload that one call moves, and the most that it gives back: about 2 ms each. */
+enum { SLIDE_BYTES_MAX = 8 << 20, SHED_BYTES_MAX = 16 << 20 };
+
+/* Whether the payload is too large to move. The pages before it are given back instead. */
+static int stays(const rl_log *log) {
+    return log->arena->payload.mapped && log->end - log->start > SLIDE_BYTES_MAX;
+}
+
+/* Give back some pages of compacted payload. The arena must not be held. */
+static void shed(rl_log *log, size_t most) {
+    rl_arena *a = log->arena;
+    size_t dead = (size_t)(log->start - a->origin);
+    a->origin += rl_region_shed(&a->payload, dead < most ? dead : most);
+}
+
 /* Move the entries to the start of the arena, which must not be held. */
 static void slide(rl_log *log) {
     rl_arena *a = log->arena;
     if (log->count) {
         memmove(rl_arena_terms(a), log->terms, WORD_BYTES * log->count);
         memmove(rl_arena_ends(a), log->ends, WORD_BYTES * log->count);
-        memmove(a->payload.data, rl_log_payload(log, log->start), (size_t)(log->end - log->start));
+    }
+    if (stays(log)) {
+        shed(log, SHED_BYTES_MAX);
+    } else {
+        size_t live = (size_t)(log->end - log->start);
+        if (live) memmove(a->payload.data, rl_log_payload(log, log->start), live);
+        a->origin = log->start;
     }
     log->head = 0;
-    a->origin = log->start;
     point(log);
 }
 
@@ -259,6 +279,8 @@ int rl_log_reserve(rl_log *log, size_t slots, size_t bytes) {
         slide(log); /* the arena was held during compaction */
         if (rl_log_has_room(log, slots, bytes)) return RL_RESERVE_OK;
     }
+    /* More than it grows by, so that the compacted pages run out. */
+    if (stays(log)) shed(log, bytes < SHED_BYTES_MAX / 8 ? SHED_BYTES_MAX / 8 : bytes + bytes / 2);
     used = log->head + log->count;
     if (!sizes(used, log->end - a->origin, slots, bytes, &columns_needed, &payload_needed))
         return RL_RESERVE_NO_MEMORY;
@@ -523,7 +545,7 @@ void rl_log_compact(rl_log *log, size_t count) {
     /* Keep up to four times the recent peak: the log will grow again. */
     if (room_bytes(a) / 4 > log->peak) {
         size_t columns_used = WORD_BYTES * log->count;
-        size_t payload_used = (size_t)(log->end - log->start);
+        size_t payload_used = (size_t)(log->end - a->origin);
         size_t columns_kept = a->terms.bytes / 2, payload_kept = a->payload.bytes / 2;
         if (columns_kept < columns_used) columns_kept = columns_used;
         if (payload_kept < payload_used) payload_kept = payload_used;

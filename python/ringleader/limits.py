@@ -185,6 +185,17 @@ WAL_GROUP_MAX: Final = 2**24 - 1
 SNAPSHOTS_SAVED_MAX: Final = 2
 #: A snapshot is written and synced in pieces of this size, so that the disk's queue stays short.
 SNAPSHOT_PIECE_BYTES: Final = 2**22
+#: A deleted file of this size is closed by another thread, because that frees all its blocks.
+FILE_LARGE_BYTES: Final = 2**22
+#: The records of a batch are joined into one buffer only up to this size.
+WAL_JOIN_BYTES_MAX: Final = 2**20
+#: Time in each turn for all replicas to apply entries, and to send and restore snapshots.
+REPLICAS_TURN_S: Final = 0.005
+#: One slice of a backlog of committed entries. A single entry may be larger.
+APPLY_SLICE_BYTES: Final = 2**16
+APPLY_SLICE_ENTRIES: Final = 16
+#: Beyond this backlog a replica applies as much as it takes in, even if the turn has no time left.
+APPLY_BACKLOG_BYTES_MAX: Final = 2**26
 #: A snapshot file has one checksum per page of this size.
 SNAPSHOT_PAGE_BYTES: Final = 2**16
 CLUSTER_NAME_BYTES_MAX: Final = 255

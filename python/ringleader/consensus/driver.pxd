@@ -49,6 +49,15 @@ cdef class Driver:
     cdef int64_t _patience_due
     cdef int64_t _applied_term
     cdef bint _terms_stay
+    cdef object _pacer
+    cdef bint _resumes
+    cdef int64_t _owed
+    cdef object _feed
+    cdef object _slices
+    cdef object _held
+    cdef object _postponed
+    cdef list _receipts
+    cdef int64_t _receipts_due
 
     cpdef receive(self, message)
     cpdef receive_all(self, messages)
@@ -59,6 +68,10 @@ cdef class Driver:
     @cython.locals(messages=list)
     cdef _handle(self, Ready ready)
     cpdef _durable(self, Ready ready)
+    cdef _report(self, Ready ready)
+    cdef _apply_paced(self, Ready ready)
+    cdef bint _has_backlog(self) except -1
+    cdef _apply_slice(self)
     @cython.locals(last=int64_t, term=int64_t)
     cdef _apply(self, entries)
     @cython.locals(
@@ -72,7 +85,7 @@ cdef class Driver:
     )
     cdef _settle(self, entries, results)
     cdef _settle_lost(self, int64_t term)
-    cdef _fail(self, error)
+    cpdef _fail(self, error)
     cdef _skip_to(self, int64_t index)
     cdef _expect(self, _Proposal proposal)
     @cython.locals(proposal=_Proposal)

@@ -9,17 +9,19 @@ through three small interfaces:
     StateMachine   the replicated application
 
 The driver never blocks and reads no clock. A timer calls `tick()`, the network calls `receive()`,
-and the disk calls the callback of `Storage.write`.
+and the disk calls the callback of `Storage.write`. For large states, see `consensus.pacing`.
 """
 
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Sequence
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Protocol
 
 from ringleader.consensus.log import ENTRY_BYTES, Block, Entries, Log
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
+from ringleader.consensus.pacing import CutFeed, Pacer
 from ringleader.consensus.ready import (
     BytesSource,
     HardState,
@@ -31,7 +33,12 @@ from ringleader.consensus.ready import (
 )
 from ringleader.errors import MisuseError, NotLeader, ProposalRefused
 from ringleader.kernels import hashing
-from ringleader.limits import DRIVER_PENDING_MAX
+from ringleader.limits import (
+    APPLY_BACKLOG_BYTES_MAX,
+    APPLY_SLICE_BYTES,
+    APPLY_SLICE_ENTRIES,
+    DRIVER_PENDING_MAX,
+)
 
 
 class Recovered:
@@ -201,6 +208,7 @@ class Driver:
         snapshot_bytes: log size that triggers a snapshot. With None, only `take_snapshot()` does.
         keep_entries: entries to keep before a snapshot's index, for lagging followers.
         patience_ticks: timeout. An unanswered read then ends as refused, a proposal as unknown.
+        pacer: spreads long work over the turns of an event loop; see `consensus.pacing`.
 
     If the storage or the state machine fails, its state is unknown. The driver then stops for good,
     and `failed` holds the error.
@@ -217,6 +225,7 @@ class Driver:
         snapshot_bytes: int | None = None,
         keep_entries: int = 1024,
         patience_ticks: int = 50,
+        pacer: Pacer | None = None,
     ) -> None:
         self.core = core
         self.storage = storage
@@ -239,9 +248,30 @@ class Driver:
         self._patience_due = patience_ticks
         self._applied_term = 0
         self._terms_stay = core.terms_stay
+        self._pacer: Any = pacer
+        #: Whether the pacer will call `_resume`.
+        self._resumes = False
+        #: With a pacer: the last entry that the core has handed over for applying.
+        self._owed = 0
+        self._feed: CutFeed | None = None
+        #: The rest of the restore of `_held[0].snapshot`.
+        self._slices: Iterator[None] | None = None
+        #: Durable writes that the core learns of after that restore, in order.
+        self._held: deque[Ready] = deque()
+        #: Costly messages that came when the turn had no time.
+        self._postponed: deque[Any] = deque()
+        #: The reply to the last durable chunk of a snapshot, and the tick at which to repeat it.
+        self._receipts: list[Any] = []
+        self._receipts_due = 0
         snapshot: Snapshot | None = getattr(core, "snapshot", None)
         if snapshot is not None and machine is not None:
-            machine.restore(snapshot.source)
+            for _ in self._restore(snapshot) or ():
+                pass
+
+    @property
+    def restoring(self) -> bool:
+        """Whether the machine holds only a part of a snapshot. Do not read it meanwhile."""
+        return self._slices is not None
 
     # --- input -------------------------------------------------------------------------------
 
@@ -256,18 +286,22 @@ class Driver:
         if self._reads_ready and core.leader != core.id and getattr(core, "disk_hangs", False):
             # A hanging disk blocks applying, so another node can answer sooner.
             self._refuse_behind(core.now)
+        if self._slices is not None and core.now >= self._receipts_due and self.failed is None:
+            self._repeat_receipts()
         self.pump()
 
     def receive(self, message: Any) -> None:
         """Process one message."""
-        self.core.step(message)
+        if self._pacer is None or not self._postpones(message):
+            self.core.step(message)
         self.pump()
 
     def receive_all(self, messages: Sequence[Any]) -> None:
         """Process several messages, and batch the resulting writes and replies."""
         step = self.core.step
         for message in messages:
-            step(message)
+            if self._pacer is None or not self._postpones(message):
+                step(message)
         self.pump()
 
     def propose(self, commands: Sequence[bytes], done: Done) -> None:
@@ -354,6 +388,9 @@ class Driver:
 
     def _handle(self, ready: Ready) -> None:
         messages = ready.messages
+        if self._pacer is not None and ready.chunks:
+            # Ask for more chunks only when these are on disk, or they would pile up in memory.
+            ready.early = 0
         if ready.early == len(messages):
             if messages:
                 self.transport.send(messages)
@@ -367,7 +404,9 @@ class Driver:
         if ready.placed is not None:
             for placed in ready.placed:
                 self._place(placed)
-        if ready.committed is not None:
+        if self._pacer is not None:
+            self._apply_paced(ready)
+        elif ready.committed is not None:
             self._apply(ready.committed)
         if ready.reads is not None:
             for read in ready.reads:
@@ -376,16 +415,23 @@ class Driver:
     def _durable(self, ready: Ready) -> None:
         if self.failed is not None:
             return
+        if ready.snapshot is not None:
+            ready.snapshot.source = self.storage.open_snapshot()
+        if self._held or (ready.snapshot is not None and self._begin_restore(ready.snapshot)):
+            self._held.append(ready)
+            self._resume_soon()
+        else:
+            self._report(ready)
+
+    def _report(self, ready: Ready) -> None:
+        """Tell the core and the peers that `ready` is durable, and its snapshot restored."""
         self._unwritten -= 1
         snapshot = ready.snapshot
-        if snapshot is not None:
-            snapshot.source = self.storage.open_snapshot()
-            if self.machine is not None:
-                try:
-                    self.machine.restore(snapshot.source)
-                except BaseException as error:
-                    self._fail(error)
-                    raise
+        if ready.chunks and self._pacer is not None:
+            # Only Raft has such replies. A Multi-Paxos replica fetches the log while it restores.
+            self._receipts = [it for it in ready.messages if not getattr(it, "installed", True)][
+                -1:
+            ]
         self.core.persisted(ready)
         if ready.early < len(ready.messages):
             self.transport.send(ready.messages[ready.early :])
@@ -467,6 +513,8 @@ class Driver:
     def _fail(self, error: BaseException) -> None:
         """Stop for good, and end all pending proposals and reads."""
         self.failed = error
+        if self._feed is not None:
+            self._feed.end()
         waiting = [item[2] for item in self._proposals] + list(self._tickets.values())
         readers = [done for _, done in self._reads.values()]
         readers += [item[3] for item in self._reads_ready]
@@ -508,7 +556,7 @@ class Driver:
             return
         if not read.index:
             done(Outcome("refused", leader=self.core.leader))
-        elif read.index <= self.core.last_applied:
+        elif read.index <= self.core.last_applied and self._slices is None:
             done(Outcome("applied"))
         else:
             self._sequence += 1
@@ -540,6 +588,114 @@ class Driver:
             for done in behind:
                 done(Outcome("refused", leader=self.core.leader))
 
+    # --- work in slices ----------------------------------------------------------------------
+
+    def _postpones(self, message: Any) -> bool:
+        if not isinstance(message, self._pacer.costly):
+            return False
+        if not self._postponed and self._pacer.has_time():
+            return False
+        if len(self._postponed) < DRIVER_PENDING_MAX:
+            self._postponed.append(message)
+        self._resume_soon()
+        return True
+
+    def _apply_paced(self, ready: Ready) -> None:
+        if ready.committed is not None:
+            self._owed = ready.committed.last
+            # While a view of the log exists, the log can grow only by copying all of itself.
+            ready.committed = None
+        while self._has_backlog() and self._pacer.has_time():
+            self._apply_slice()
+        if not self._has_backlog():
+            return
+        if ready.block is not None:
+            allowed = max(APPLY_BACKLOG_BYTES_MAX, self._backlog_bytes() - ready.block.nbytes)
+            while self._has_backlog() and self._backlog_bytes() > allowed:
+                self._apply_slice()
+        self._resume_soon()
+
+    def _has_backlog(self) -> bool:
+        """Whether entries wait to be applied. A received snapshot replaces them."""
+        applied = self.core.last_applied
+        return applied < self._owed and self.core.log.base <= applied
+
+    def _backlog_bytes(self) -> int:
+        return self.core.log.payload_size(self.core.last_applied + 1, self._owed + 1)
+
+    def _apply_slice(self) -> None:
+        first = self.core.last_applied + 1
+        end = min(first + APPLY_SLICE_ENTRIES, self._owed + 1)
+        self._apply(self.core.log.entries(first, end, APPLY_SLICE_BYTES))
+
+    def _resume_soon(self) -> None:
+        if not self._resumes:
+            self._resumes = True
+            self._pacer.soon(self._resume)
+
+    def _resume(self) -> None:
+        """Do one slice of each kind of work that waits."""
+        self._resumes = False
+        if self.failed is not None:
+            return
+        self._pumping = True  # a callback that proposes must not start the next slice
+        try:
+            if self._held:
+                self._restore_slice()
+            elif self._has_backlog():
+                self._apply_slice()
+            if self._postponed:
+                self.core.step(self._postponed.popleft())
+        except BaseException as error:
+            self._fail(error)
+            raise
+        finally:
+            self._pumping = False
+        if self._held or self._postponed or self._has_backlog():
+            self._resume_soon()
+        self.pump()
+
+    def _restore(self, snapshot: Snapshot) -> Iterator[None] | None:
+        """Restore the machine, or return the slices that will."""
+        machine: Any = self.machine
+        if self._pacer is not None and hasattr(machine, "restoring"):
+            return iter(machine.restoring(snapshot.source))
+        if machine is not None:
+            machine.restore(snapshot.source)
+        return None
+
+    def _begin_restore(self, snapshot: Snapshot) -> bool:
+        """Returns whether slices are left."""
+        try:
+            self._slices = self._restore(snapshot)
+        except BaseException as error:
+            self._fail(error)
+            raise
+        return self._slices is not None
+
+    def _restore_slice(self) -> None:
+        """To the core, a restore is a slow write: until it ends, the replica applies nothing,
+        acknowledges nothing, and is not asked to lead."""
+        held = self._held
+        if self._slices is not None:
+            for _ in self._slices:
+                return
+            self._slices = None
+        elif held[0].snapshot is not None and self._begin_restore(held[0].snapshot):
+            return
+        self._report(held.popleft())
+        for _ in range(APPLY_SLICE_ENTRIES):
+            if held and held[0].snapshot is None:
+                self._report(held.popleft())
+
+    def _repeat_receipts(self) -> None:
+        """Show the snapshot's sender that this replica lives, so that it keeps the log after the
+        snapshot. A duplicate is safe: the network may make one too."""
+        core: Any = self.core
+        if self._receipts and self._receipts[0].term == core.term:
+            self._receipts_due = core.now + core.config.election_ticks // 3
+            self.transport.send(self._receipts)
+
     # --- snapshots ---------------------------------------------------------------------------
 
     def take_snapshot(self) -> None:
@@ -556,8 +712,14 @@ class Driver:
         membership = core.membership_at(index)
         if not membership.voters:
             return  # a joining node has no configuration to record yet
+        machine: Any = self.machine
+        save_pieces: Any = getattr(self.storage, "save_pieces", None)
+        data = b""
         try:
-            data = self.machine.snapshot() if self.machine is not None else b""
+            if self._pacer is not None and save_pieces is not None and hasattr(machine, "cut"):
+                self._feed = CutFeed(machine.cut(), self._pacer, self._fail)
+            elif machine is not None:
+                data = machine.snapshot()
         except BaseException as error:
             self._fail(error)
             raise
@@ -569,13 +731,17 @@ class Driver:
 
         def done() -> None:
             self._saving = False
+            self._feed = None
             # A newer one may have been installed meanwhile.
             if self.failed is None and index > max(core.log.base, self._snapshot_index()):
                 snapshot.source = self.storage.open_snapshot()
                 core.compact(snapshot, max(keep_from, core.log.base + 1))
 
         try:
-            self.storage.save_snapshot(snapshot, keep_from, done)
+            if self._feed is not None:
+                save_pieces(snapshot, self._feed.pull, keep_from, done)
+            else:
+                self.storage.save_snapshot(snapshot, keep_from, done)
         except BaseException as error:
             self._fail(error)
             raise

@@ -58,6 +58,7 @@ from ringleader.node.peers.peers import Peers
 from ringleader.node.redis.requests import RequestLimits
 from ringleader.node.redis.server import ClientSettings, Server
 from ringleader.node.shards import rejoin
+from ringleader.node.shards.pacer import LoopPacer
 from ringleader.node.shards.rejoin import Pair, Rejoining, Returning
 from ringleader.node.shards.replica import ShardTransport, driver_of
 from ringleader.node.shards.router import Router
@@ -195,6 +196,7 @@ class Node:
         self._turn_due = False
         self._timers: list[asyncio.TimerHandle] = []
         self._stopping = False
+        self.pacer = LoopPacer(self.loop, self._try, self._schedule_turn)
         begun = identity.log_incarnation(directory)
         self.disk = Directory(directory / "log")
         self.disk.observe = self._on_sync
@@ -416,7 +418,9 @@ class Node:
         machine = CellMachine() if is_cell else Store()
         transport = self.locks if is_cell else ShardTransport(self.peers, number)
         storage = self.wal.group(number)
-        driver = driver_of(self.config, self.name, spec, members, storage, transport, machine)
+        driver = driver_of(
+            self.config, self.name, spec, members, storage, transport, machine, self.pacer
+        )
         self.clock.drivers.append(driver)
         shard = self.groups[number] = Shard(
             number,
@@ -478,6 +482,7 @@ class Node:
             timer.cancel()
         self.observer.stop()
         await self.health.stop()
+        self.pacer.close()
         self.loop.remove_reader(self.disk.fileno())
         self.disk.close()
 

@@ -203,6 +203,10 @@ class WatchedDriver:
     def failed(self) -> BaseException | None:
         return self.inner.failed
 
+    @property
+    def restoring(self) -> bool:
+        return self.inner.restoring
+
     def propose(self, commands: Sequence[bytes], done: Callable[[Outcome], None]) -> None:
         watched = self.watched
         workload = watched.workload

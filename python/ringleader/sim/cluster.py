@@ -1,7 +1,7 @@
 """A group of nodes in one process, on simulated disks, links and clocks.
 
-Each node is a `consensus.driver.Driver` over a core, as in a real process. This module wraps its
-storage, transport and state machine, so the checker sees every step and a crash can come between
+Each node is a `consensus.driver.Driver` over a core, as in a real process. `sim.wrappers` wraps
+its storage, transport and machine, so the checker sees every step and a crash can come between
 any two. After the fault phase everything is healed, and the group must recover in limited time.
 """
 
@@ -9,22 +9,19 @@ from __future__ import annotations
 
 import hashlib
 import struct
-from collections import deque
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
-from operator import attrgetter
 from random import Random
 from typing import Any
 
 from ringleader.consensus.config import CoreConfig
-from ringleader.consensus.driver import Driver, Recovered
-from ringleader.consensus.log import Entries
+from ringleader.consensus.driver import Driver
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
 from ringleader.consensus.paxos.ballot import describe as describe_ballot
 from ringleader.consensus.paxos.ballot import round_of
 from ringleader.consensus.quorum import Majority
 from ringleader.consensus.raft.groups import Envelope, RaftGroups
-from ringleader.consensus.ready import FoundedState, Ready, Snapshot, SnapshotSource
+from ringleader.consensus.ready import FoundedState
 from ringleader.errors import (
     InvariantViolation,
     MembershipError,
@@ -38,8 +35,10 @@ from ringleader.sim.family import CoreFactory, family
 from ringleader.sim.groups import Neighbours, messages_of
 from ringleader.sim.nemesis import Decision, Nemesis, schedule
 from ringleader.sim.network import Network
+from ringleader.sim.paced import PacedMachine, SimPacer
 from ringleader.sim.profiles import DiskFaults, Faults, Profile
 from ringleader.sim.workload import KeyValue, Pending, Scenario, Undecided, describe
+from ringleader.sim.wrappers import SimMachine, SimStorage, SimTransport
 from ringleader.storage.record import LogIdentity
 from ringleader.storage.wal import GroupStorage
 
@@ -167,7 +166,8 @@ class SimNode:
             self.checker.coverage["snapshots resumed after a restart"] += 1
         self.busy = True
         self.checker.started(self.id, self.core, hard_state, snapshot, log)
-        self.machine = SimMachine(self)
+        paced = cluster.faults.pieces.paced and cluster.neighbours is None
+        self.machine = PacedMachine(self) if paced else SimMachine(self)
         self.storage = SimStorage(self, inner)
         self.up = True
         self.fuse = -1
@@ -185,6 +185,7 @@ class SimNode:
             SimTransport(self),
             None if self.bare else self.machine,
             keep_entries=cluster.keep_entries,
+            pacer=SimPacer(self) if paced else None,
         )
         self.busy = False
         self.ticker = Ticker(self.clock, cluster.profile.tick_us, self.tick)
@@ -380,6 +381,8 @@ class SimNode:
         def settle(outcome: Any) -> None:
             if self.life != life or not self.up:
                 return
+            if outcome.kind == "applied":
+                self.machine.check_whole("answers from")
             self.waiting.pop(pending, None)
             pending(outcome)
 
@@ -418,127 +421,6 @@ class SimNode:
             self.driver.change_config(change)
         except (NotLeader, MembershipError, ProposalRefused):
             self.checker.coverage["membership changes refused"] += 1
-
-
-class SimStorage:
-    """Wraps a node's storage for checks and crashes."""
-
-    __slots__ = ("_confirmed", "_driver_done", "dead", "inner", "node")
-
-    def __init__(self, node: SimNode, inner: Any) -> None:
-        self.node = node
-        self.inner = inner
-        self.dead = False
-        self._driver_done: deque[Callable[[Ready], None]] = deque()
-
-    failed = property(attrgetter("inner.failed"))  # read at every tick
-
-    def load(self) -> Recovered:
-        loaded: Recovered = self.inner.load()
-        return loaded
-
-    def write(self, ready: Ready, done: Callable[[Ready], None]) -> None:
-        node = self.node
-        if node.fuse >= 0:
-            node.burn()
-        node.checker.wrote(node.id, node.core, ready)
-        self._driver_done.append(done)
-        self.inner.write(ready, self._done)
-        if node.fuse >= 0:
-            node.burn()
-
-    def _done(self, ready: Ready) -> None:
-        if not self.dead:
-            self.node.run(self._confirm, ready)
-
-    def _confirm(self, ready: Ready) -> None:
-        node = self.node
-        node.checker.synced(node.id, ready)
-        done = self._driver_done.popleft()
-        if node.fuse >= 0:
-            node.burn()
-        done(ready)
-
-    @property
-    def takes_snapshots(self) -> bool:
-        return bool(self.inner.takes_snapshots)
-
-    def save_snapshot(self, snapshot: Snapshot, keep_from: int, done: Callable[[], None]) -> None:
-        node = self.node
-        if node.fuse >= 0:
-            node.burn()
-        index = snapshot.index
-
-        def saved() -> None:
-            if self.dead:
-                return
-            node.checker.saved_snapshot(node.id, index)
-            node.checker.coverage["snapshots taken"] += 1
-            node.run(lambda _: done(), None)
-
-        self.inner.save_snapshot(snapshot, keep_from, saved)
-
-    def open_snapshot(self) -> SnapshotSource:
-        source: SnapshotSource = self.inner.open_snapshot()
-        return source
-
-
-class SimTransport:
-    """Wraps a node's port for checks and crashes."""
-
-    __slots__ = ("_send", "_sent", "node")
-
-    def __init__(self, node: SimNode) -> None:
-        self.node = node
-        self._send = node.port.send
-        self._sent = node.checker.sent
-
-    def send(self, messages: Sequence[Any]) -> None:
-        node = self.node
-        if node.fuse >= 0:
-            # A crash may lose the last messages.
-            for message in messages:
-                node.burn()
-                self._sent(node.id, node.core, (message,))
-                self._send((message,))
-            return
-        self._sent(node.id, node.core, messages)
-        self._send(messages)
-
-
-class SimMachine:
-    """Wraps the scenario's state machine for checks and crashes."""
-
-    __slots__ = ("inner", "node")
-
-    def __init__(self, node: SimNode) -> None:
-        self.node = node
-        self.inner = node.cluster.scenario.machine(node.cluster, node.id)
-
-    @property
-    def index(self) -> int:
-        return self.inner.index
-
-    def apply(self, entries: Entries) -> Sequence[Any]:
-        node = self.node
-        if node.fuse >= 0:
-            node.burn()
-        items = list(entries)
-        inner = self.inner
-        inner.chain = node.checker.applied(node.id, node.core, entries.first, entries.last, items)
-        inner.index = entries.last
-        results = inner.run_all(entries, items)
-        node.cluster.executed(entries.last, items, results)
-        if node.fuse >= 0:
-            node.burn()
-        return results
-
-    def snapshot(self) -> bytes:
-        return self.inner.snapshot()
-
-    def restore(self, source: SnapshotSource) -> None:
-        self.inner.restore(source)
-        self.node.checker.restored(self.node.id, self.inner.index, self.inner.chain)
 
 
 class Cluster:

@@ -264,6 +264,13 @@ class LossFaults:
 
 
 @dataclass(frozen=True)
+class Pieces:
+    """Drivers get a pacer (`sim.paced`), except in a `RaftGroups`. Not a part of `all`."""
+
+    paced: bool = False
+
+
+@dataclass(frozen=True)
 class Faults:
     name: str = "none"
     network: NetworkFaults = NetworkFaults()
@@ -273,6 +280,7 @@ class Faults:
     membership: MembershipFaults = MembershipFaults()
     groups: GroupKinds = GroupKinds()
     loss: LossFaults = LossFaults()
+    pieces: Pieces = Pieces()
 
     @property
     def parts(self) -> Iterator[str]:
@@ -351,6 +359,7 @@ FAULTS: dict[str, Faults] = {
             groups=_GROUPS,
             loss=_LOSS,
         ),
+        Faults("pieces", pieces=Pieces(paced=True)),
     )
 }
 

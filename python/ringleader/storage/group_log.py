@@ -12,6 +12,7 @@ from typing import Protocol
 from ringleader.consensus.driver import Recovered
 from ringleader.consensus.founding import Founding
 from ringleader.consensus.log import Block
+from ringleader.consensus.pacing import Pull
 from ringleader.consensus.ready import HardState, Ready, Snapshot, SnapshotChunk, SnapshotSource
 from ringleader.errors import MisuseError, StorageError
 from ringleader.limits import (
@@ -145,6 +146,12 @@ class GroupLog:
         If entries from `keep_from` on pin old segments, they are dropped too, up to the snapshot's
         index.
         """
+        self.save_pieces(snapshot, None, keep_from, done)
+
+    def save_pieces(
+        self, snapshot: Snapshot, pull: Pull | None, keep_from: int, done: Callable[[], None]
+    ) -> None:
+        """See `consensus.pacing`. Without `pull`, the bytes are those of `snapshot.source`."""
         if not 0 < keep_from <= snapshot.index + 1:
             raise MisuseError(
                 f"keep_from {keep_from}: not in 1 ... snapshot index {snapshot.index} + 1"
@@ -152,7 +159,7 @@ class GroupLog:
         self.wal._check_usable()
         if self.wal.failed is None:
             self._saving += 1
-            self.wal._save(_Saving(self, snapshot, keep_from, done))
+            self.wal._save(_Saving(self, snapshot, pull, keep_from, done))
 
     def open_snapshot(self) -> SnapshotSource:
         """See `consensus.driver.Storage`."""
@@ -437,14 +444,32 @@ class GroupLog:
 class _Saving:
     """A local snapshot whose file is being written, one piece at a time."""
 
-    __slots__ = ("done", "group", "keep_from", "number", "received", "snapshot", "wal")
+    __slots__ = (
+        "done",
+        "group",
+        "keep_from",
+        "number",
+        "pieces",
+        "pull",
+        "received",
+        "snapshot",
+        "wal",
+    )
 
     def __init__(
-        self, group: GroupLog, snapshot: Snapshot, keep_from: int, done: Callable[[], None]
+        self,
+        group: GroupLog,
+        snapshot: Snapshot,
+        pull: Pull | None,
+        keep_from: int,
+        done: Callable[[], None],
     ) -> None:
         self.group = group
         self.wal = group.wal
         self.snapshot = snapshot
+        self.pull = pull
+        #: Pulled, and not yet in the file. More are pulled only when these are durable.
+        self.pieces: deque[memoryview] = deque()
         self.keep_from = keep_from
         self.done = done
         self.number = self.wal._take_file()
@@ -458,6 +483,38 @@ class _Saving:
         self._go_on()
 
     def _go_on(self) -> None:
+        if self.pull is None:
+            self._copy_source()
+        elif self.pieces:
+            self._write_pieces()
+        else:
+            self.pull(lambda pieces: self.wal._then(None, lambda: self._take(pieces)))
+
+    def _take(self, pieces: list[bytes] | None) -> None:
+        if pieces is None:
+            self.wal.disk.delete(layout.part_name(self.number))
+            self.group._saving -= 1
+            self.wal._saved()
+        elif pieces:
+            self.pieces.extend(map(memoryview, pieces))
+            self._write_pieces()
+        else:
+            self.snapshot.checksum = self.received.checksum
+            self._end_file()
+
+    def _write_pieces(self) -> None:
+        name, room = layout.part_name(self.number), SNAPSHOT_PIECE_BYTES
+        while self.pieces and room:
+            piece = self.pieces.popleft()
+            if len(piece) > room:
+                self.pieces.appendleft(piece[room:])
+                piece = piece[:room]
+            room -= len(piece)
+            self.received.add(piece)
+            self.wal.disk.append(name, piece)
+        self.wal.disk.sync(name, self._synced)
+
+    def _copy_source(self) -> None:
         source, received, disk = self.snapshot.source, self.received, self.wal.disk
         name = layout.part_name(self.number)
         if received.total_bytes < source.total_bytes:
@@ -471,6 +528,10 @@ class _Saving:
             return
         if received.checksum != self.snapshot.checksum:
             raise StorageError(f"{self.snapshot!r}: its bytes do not match its checksum")
+        self._end_file()
+
+    def _end_file(self) -> None:
+        name, received, disk = layout.part_name(self.number), self.received, self.wal.disk
         tag = self.wal.identity.tag
         disk.append(name, received.footer(tag, self.snapshot.index, self.snapshot.term))
         disk.sync(name, self._whole)

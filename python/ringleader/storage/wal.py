@@ -32,6 +32,7 @@ from ringleader.limits import (
     SEGMENT_BYTES,
     SNAPSHOTS_SAVED_MAX,
     WAL_GROUP_MAX,
+    WAL_JOIN_BYTES_MAX,
     WAL_SEGMENT_BYTES,
     WAL_SEGMENTS_MAX,
 )
@@ -411,10 +412,13 @@ class Wal:
         return True
 
     def _append(self, parts: list[Bytes]) -> None:
-        data = parts[0] if len(parts) == 1 else b"".join(parts)
-        self._segment_bytes += len(data)
-        self.written_bytes += len(data)
-        self.disk.append(self._segment_name, data)
+        size = sum(map(len, parts))
+        self._segment_bytes += size
+        self.written_bytes += size
+        if len(parts) > 1 and size <= WAL_JOIN_BYTES_MAX:
+            parts = [b"".join(parts)]
+        for data in parts:
+            self.disk.append(self._segment_name, data)
 
     def _encode(self, parts: list[Bytes], kind: int, group: int, payload: Bytes) -> None:
         self._sequence += 1

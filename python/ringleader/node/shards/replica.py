@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from ringleader.consensus.driver import Driver, StateMachine, Storage, Transport
+from ringleader.consensus.pacing import Pacer
 from ringleader.consensus.paxos.config import Config as PaxosConfig
 from ringleader.consensus.paxos.core import MultiPaxos
 from ringleader.consensus.raft.config import Config as RaftConfig
@@ -41,6 +42,7 @@ def driver_of(
     storage: Storage,
     transport: Transport,
     machine: StateMachine,
+    pacer: Pacer | None = None,
 ) -> Driver:
     """Recover a replica from its storage.  `members` is its group until the log says otherwise."""
     recovered = storage.load()
@@ -77,4 +79,6 @@ def driver_of(
         snapshot_bytes=SHARD_SNAPSHOT_BYTES_MIN,
         keep_entries=SHARD_KEEP_ENTRIES,
         patience_ticks=config.patience_ticks,
+        # The cell reads its machine without asking the driver.
+        pacer=None if spec.number == CELL_GROUP else pacer,
     )

@@ -386,7 +386,7 @@ class Shard:
     @property
     def disk_silent_ticks(self) -> int:
         """Ticks for which the disk has had work and completed none of it."""
-        return int(self.core.disk_silent_ticks)
+        return 0 if self.driver.restoring else int(self.core.disk_silent_ticks)
 
     @property
     def snapshot_index(self) -> int:
@@ -627,7 +627,7 @@ class Shard:
         age_s = now_s - self.fresh_s
         if age_s + age_s > lag_max_s:
             self._probe(now_s)
-        if age_s <= lag_max_s and self.driver.failed is None:
+        if age_s <= lag_max_s and self.driver.failed is None and not self.driver.restoring:
             self.stale_reads += 1
             return self._read_here(args)
         if len(self._stale) >= SHARD_QUEUE_COMMANDS_MAX:
@@ -658,7 +658,7 @@ class Shard:
         waiting, self._stale = self._stale, []
         now_s = self.clock.now_s()
         for args, waiter, lag_max_s, _ in waiting:
-            if now_s - self.fresh_s <= lag_max_s:
+            if now_s - self.fresh_s <= lag_max_s and not self.driver.restoring:
                 waiter.resolve(self._read_here(args))
             else:
                 waiter.resolve(self._too_old(lag_max_s))
@@ -689,6 +689,8 @@ class Shard:
 
     def _too_old(self, lag_max_s: float) -> ReplyError:
         self.meter.commands("stale_read", "refused", 1)
+        if self.driver.restoring:
+            return ReplyError(f"STALE shard {self.number} is loading a snapshot on this node")
         age_s = self.clock.now_s() - self.fresh_s
         known = f"{age_s * 1000:.0f} ms old" if age_s < 1e9 else "of unknown age"
         return ReplyError(
@@ -724,6 +726,9 @@ class Shard:
     def attend(self) -> None:
         """Expire due keys, even without writes, and refuse stale reads that have waited too long.
         Called several times a second."""
+        if self.driver.restoring:
+            self._refuse_stale(self.clock.now_s())
+            return
         due_ms = self.machine.next_due_ms
         wall_ms = self.time_ms()
         self.machine.drop_idle(wall_ms)

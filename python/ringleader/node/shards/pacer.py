@@ -1,0 +1,89 @@
+"""Gives the long work of all replicas one budget for each turn of the event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+from ringleader.consensus.pacing import Cut
+from ringleader.consensus.paxos.messages import Fetch
+from ringleader.consensus.raft.messages import SnapshotReply
+from ringleader.limits import REPLICAS_TURN_S, SNAPSHOT_PIECE_BYTES
+
+
+class LoopPacer:
+    """A `consensus.pacing.Pacer`.  Replicas that wait take turns, one slice each.
+
+    Args:
+        run: runs a call as an event of the node.  It must not raise.
+        flush: has the writes and messages of that call sent.
+        now_s: the clock of the budget.
+    """
+
+    costly = (Fetch, SnapshotReply)
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        run: Callable[[Callable[[], None]], None],
+        flush: Callable[[], None],
+        now_s: Callable[[], float] = time.perf_counter,
+    ) -> None:
+        self._loop = loop
+        self._run = run
+        self._flush = flush
+        self._now_s = now_s
+        #: The end of this turn's budget.  Unless it is None, `_next_turn` is scheduled.
+        self._until_s: float | None = None
+        self._waiting: deque[Callable[[], None]] = deque()
+        self._thread = ThreadPoolExecutor(1, "snapshots")
+        self._closed = False
+
+    def has_time(self) -> bool:
+        if self._until_s is None:
+            self._begin_turn()
+            return True
+        return self._now_s() < self._until_s
+
+    def soon(self, call: Callable[[], None]) -> None:
+        self._waiting.append(call)
+        if self._until_s is None:
+            self._begin_turn()
+
+    def read(self, cut: Cut, done: Callable[[list[bytes] | Exception], None]) -> None:
+        def work() -> None:
+            self._loop.call_soon_threadsafe(self.soon, partial(done, _some_pieces(cut)))
+
+        if not self._closed:
+            self._thread.submit(work)
+
+    def close(self) -> None:
+        """Wait for the read in progress, and call nothing any more."""
+        self._closed = True
+        self._thread.shutdown(cancel_futures=True)
+
+    def _begin_turn(self) -> None:
+        self._until_s = self._now_s() + REPLICAS_TURN_S
+        self._loop.call_soon(self._next_turn)
+
+    def _next_turn(self) -> None:
+        self._until_s = None
+        while self._waiting and not self._closed and self.has_time():
+            self._run(self._waiting.popleft())
+            self._flush()
+
+
+def _some_pieces(cut: Cut) -> list[bytes] | Exception:
+    """Enough pieces to be worth a sync."""
+    pieces, size = [], 0
+    try:
+        while size < SNAPSHOT_PIECE_BYTES // 2 and (piece := cut.read()):
+            pieces.append(piece)
+            size += len(piece)
+    except Exception as error:
+        return error
+    return pieces

@@ -1,0 +1,148 @@
+"""A simulated node's storage, transport and machine: each step is checked, and may crash."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any
+
+from ringleader.consensus.driver import Recovered
+from ringleader.consensus.log import Entries
+from ringleader.consensus.pacing import Pull
+from ringleader.consensus.ready import Ready, Snapshot, SnapshotSource
+
+if TYPE_CHECKING:
+    from ringleader.sim.cluster import SimNode
+
+
+class SimStorage:
+    """Wraps a node's storage for checks and crashes."""
+
+    __slots__ = ("_confirmed", "_driver_done", "dead", "inner", "node")
+
+    def __init__(self, node: SimNode, inner: Any) -> None:
+        self.node = node
+        self.inner = inner
+        self.dead = False
+        self._driver_done: deque[Callable[[Ready], None]] = deque()
+
+    failed = property(attrgetter("inner.failed"))  # read at every tick
+
+    def load(self) -> Recovered:
+        loaded: Recovered = self.inner.load()
+        return loaded
+
+    def write(self, ready: Ready, done: Callable[[Ready], None]) -> None:
+        node = self.node
+        if node.fuse >= 0:
+            node.burn()
+        node.checker.wrote(node.id, node.core, ready)
+        self._driver_done.append(done)
+        self.inner.write(ready, self._done)
+        if node.fuse >= 0:
+            node.burn()
+
+    def _done(self, ready: Ready) -> None:
+        if not self.dead:
+            self.node.run(self._confirm, ready)
+
+    def _confirm(self, ready: Ready) -> None:
+        node = self.node
+        node.checker.synced(node.id, ready)
+        done = self._driver_done.popleft()
+        if node.fuse >= 0:
+            node.burn()
+        done(ready)
+
+    @property
+    def takes_snapshots(self) -> bool:
+        return bool(self.inner.takes_snapshots)
+
+    def save_snapshot(self, snapshot: Snapshot, keep_from: int, done: Callable[[], None]) -> None:
+        self.save_pieces(snapshot, None, keep_from, done)
+
+    def save_pieces(
+        self, snapshot: Snapshot, pull: Pull | None, keep_from: int, done: Callable[[], None]
+    ) -> None:
+        node = self.node
+        if node.fuse >= 0:
+            node.burn()
+        index = snapshot.index
+
+        def saved() -> None:
+            if self.dead:
+                return
+            node.checker.saved_snapshot(node.id, index)
+            node.checker.coverage["snapshots taken"] += 1
+            node.run(lambda _: done(), None)
+
+        self.inner.save_pieces(snapshot, pull, keep_from, saved)
+
+    def open_snapshot(self) -> SnapshotSource:
+        source: SnapshotSource = self.inner.open_snapshot()
+        return source
+
+
+class SimTransport:
+    """Wraps a node's port for checks and crashes."""
+
+    __slots__ = ("_send", "_sent", "node")
+
+    def __init__(self, node: SimNode) -> None:
+        self.node = node
+        self._send = node.port.send
+        self._sent = node.checker.sent
+
+    def send(self, messages: Sequence[Any]) -> None:
+        node = self.node
+        if node.fuse >= 0:
+            # A crash may lose the last messages.
+            for message in messages:
+                node.burn()
+                self._sent(node.id, node.core, (message,))
+                self._send((message,))
+            return
+        self._sent(node.id, node.core, messages)
+        self._send(messages)
+
+
+class SimMachine:
+    """Wraps the scenario's state machine for checks and crashes."""
+
+    __slots__ = ("inner", "is_torn", "node")
+
+    def __init__(self, node: SimNode) -> None:
+        self.node = node
+        self.inner = node.cluster.scenario.machine(node.cluster, node.id)
+        #: Whether a restore has begun and not ended.
+        self.is_torn = False
+
+    def check_whole(self, use: str) -> None:
+        if self.is_torn:
+            self.node.checker.violate(5, self.node.id, f"{use} a half-restored state")
+
+    @property
+    def index(self) -> int:
+        return self.inner.index
+
+    def apply(self, entries: Entries) -> Sequence[Any]:
+        node = self.node
+        if node.fuse >= 0:
+            node.burn()
+        items = list(entries)
+        inner = self.inner
+        inner.chain = node.checker.applied(node.id, node.core, entries.first, entries.last, items)
+        inner.index = entries.last
+        results = inner.run_all(entries, items)
+        node.cluster.executed(entries.last, items, results)
+        if node.fuse >= 0:
+            node.burn()
+        return results
+
+    def snapshot(self) -> bytes:
+        return self.inner.snapshot()
+
+    def restore(self, source: SnapshotSource) -> None:
+        self.inner.restore(source)
+        self.node.checker.restored(self.node.id, self.inner.index, self.inner.chain)
