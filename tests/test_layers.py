@@ -139,7 +139,7 @@ LONG: dict[str, int] = {
     "python/ringleader/consensus/raft/groups.py": 1093,
     "python/ringleader/node/redis/server.py": 817,
     "python/ringleader/placement/partitions.py": 902,
-    "python/ringleader/sim/cluster.py": 1109,
+    "python/ringleader/sim/cluster.py": 991,
     "python/ringleader/sim/invariants.py": 852,
     "python/ringleader/sim/paxos_invariants.py": 975,
     "pyx/log.pyx": 1337,

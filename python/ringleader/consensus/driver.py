@@ -429,9 +429,8 @@ class Driver:
         snapshot = ready.snapshot
         if ready.chunks and self._pacer is not None:
             # Only Raft has such replies. A Multi-Paxos replica fetches the log while it restores.
-            self._receipts = [it for it in ready.messages if not getattr(it, "installed", True)][
-                -1:
-            ]
+            replies = [it for it in ready.messages if not getattr(it, "installed", True)]
+            self._receipts = replies[-1:]
         self.core.persisted(ready)
         if ready.early < len(ready.messages):
             self.transport.send(ready.messages[ready.early :])
@@ -659,7 +658,8 @@ class Driver:
         """Restore the machine, or return the slices that will."""
         machine: Any = self.machine
         if self._pacer is not None and hasattr(machine, "restoring"):
-            return iter(machine.restoring(snapshot.source))
+            slices: Iterator[None] = machine.restoring(snapshot.source)
+            return slices
         if machine is not None:
             machine.restore(snapshot.source)
         return None

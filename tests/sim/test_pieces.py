@@ -1,0 +1,44 @@
+"""Drivers that work in slices keep all invariants, and bugs in that work are found."""
+
+from __future__ import annotations
+
+import pytest
+from mutation import DRIVER, GROUP_LOG, Setting, changes_in, run
+
+from ringleader.sim import runner
+from ringleader.sim.profiles import SECOND, faults
+
+#: File, text, its replacement, and what the simulator says.
+BUGS = {
+    "a restore ends after one slice": (
+        DRIVER,
+        "for _ in self._slices:\n                return",
+        "for _ in self._slices:\n                break",
+        "half-restored",
+    ),
+    "writes overtake a restore": (DRIVER, "if self._held or (ready", "if (ready", "oldest"),
+    "a cut is saved without its checksum": (
+        GROUP_LOG,
+        "self.snapshot.checksum = self.received.checksum",
+        "pass",
+        "snapshot",
+    ),
+}
+
+
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+@pytest.mark.parametrize("seed", range(4))
+def test_all_faults_between_slices(consensus: str, seed: int) -> None:
+    settings = runner.Settings(
+        seed, faults="all,pieces", duration_us=20 * SECOND, consensus=consensus
+    )
+    assert runner.run(settings).failure is None
+
+
+@pytest.mark.parametrize("bug", BUGS)
+def test_an_injected_bug_is_found(bug: str) -> None:
+    file, text, wrong, said = BUGS[bug]
+    changes = changes_in(file, (text, wrong))
+    for consensus in ("raft", "paxos"):
+        setting = Setting(faults=faults("network,crash,membership,pieces"), consensus=consensus)
+        assert any(said in run(changes, setting, seed).text for seed in range(20))
