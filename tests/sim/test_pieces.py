@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from mutation import DRIVER, GROUP_LOG, Setting, changes_in, run
+from sim.mutation import DRIVER, GROUP_LOG, Setting, changes_in, run
 
 from ringleader.sim import runner
 from ringleader.sim.profiles import SECOND, faults

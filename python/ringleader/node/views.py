@@ -74,7 +74,7 @@ def info(
 ) -> dict[str, dict[str, Any]]:
     """The node's sections of INFO."""
     led = [shard for shard in shards if shard.leads]
-    stores = [shard.machine for shard in shards if not shard.driver.restoring]
+    stores = [shard.machine for shard in shards if not shard.restoring]
     return {
         "Server": {
             "ringleader_version": __version__,
@@ -151,7 +151,7 @@ def shard_status(shard: Shard) -> ShardStatus:
         applied=replica.applied,
         lag=replica.lag,
         has_lease=replica.has_lease,
-        keys=0 if shard.driver.restoring else shard.machine.count,
-        bytes=0 if shard.driver.restoring else shard.machine.size,
+        keys=0 if shard.restoring else shard.machine.count,
+        bytes=0 if shard.restoring else shard.machine.size,
         failed=None if shard.failed is None else str(shard.failed),
     )

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from random import Random
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ringleader.consensus.log import Entries
 from ringleader.consensus.pacing import Cut
 from ringleader.consensus.paxos.messages import Fetch
 from ringleader.consensus.raft.messages import SnapshotReply
 from ringleader.consensus.ready import BytesSource, SnapshotSource
-from ringleader.sim.wrappers import SimMachine
-
-if TYPE_CHECKING:
-    from ringleader.sim.cluster import SimNode
+from ringleader.sim.wrappers import SimMachine, SimNode
 
 #: A snapshot is saved and restored in about this many pieces.
 _PIECES = 5

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from typing import Any, TypeAlias
 
 from ringleader.consensus.driver import Recovered
 from ringleader.consensus.log import Entries
 from ringleader.consensus.pacing import Pull
 from ringleader.consensus.ready import Ready, Snapshot, SnapshotSource
 
-if TYPE_CHECKING:
-    from ringleader.sim.cluster import SimNode
+#: A `sim.cluster.SimNode`. That module imports this one.
+SimNode: TypeAlias = Any
 
 
 class SimStorage:
@@ -124,7 +124,7 @@ class SimMachine:
 
     @property
     def index(self) -> int:
-        return self.inner.index
+        return int(self.inner.index)
 
     def apply(self, entries: Entries) -> Sequence[Any]:
         node = self.node
@@ -134,14 +134,15 @@ class SimMachine:
         inner = self.inner
         inner.chain = node.checker.applied(node.id, node.core, entries.first, entries.last, items)
         inner.index = entries.last
-        results = inner.run_all(entries, items)
+        results: Sequence[Any] = inner.run_all(entries, items)
         node.cluster.executed(entries.last, items, results)
         if node.fuse >= 0:
             node.burn()
         return results
 
     def snapshot(self) -> bytes:
-        return self.inner.snapshot()
+        data: bytes = self.inner.snapshot()
+        return data
 
     def restore(self, source: SnapshotSource) -> None:
         self.inner.restore(source)

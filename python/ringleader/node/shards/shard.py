@@ -298,6 +298,11 @@ class Shard:
         """The error that stopped this replica, or None."""
         return self.driver.failed
 
+    @property
+    def restoring(self) -> bool:
+        """Whether the machine holds only a part of a snapshot, and must not be read."""
+        return self.driver.restoring
+
     def status(self) -> ReplicaStatus:
         core = self.core
         last = core.log.last
