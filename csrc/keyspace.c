@@ -2,261 +2,263 @@
 
 #include <stdlib.h>
 
-#include "siphash.h"
+#include "crc.h"
+#include "pool.h"
+#include "xxh3.h"
 
-enum { INDEX_MIN = 8 };
+/* Fewer keys are counted when somebody asks: the counters would take more memory than they do. */
+enum { SLOTS_FROM = 512 };
 
-static uint32_t hash_of(const rl_keyspace *space, const uint8_t *key, size_t size) {
-    return (uint32_t)rl_siphash13(key, size, space->secret[0], space->secret[1]);
+rl_key rl_key_of(const uint8_t *data, size_t size) {
+    return (rl_key){data, size, rl_xxh3_bytes(data, size, 0, rl_xxh3_default_secret)};
 }
 
-static size_t room(size_t index_size) { return index_size - index_size / 3; }
+/* --- entries ---------------------------------------------------------------------------------- */
 
-/* The place in the index of a key that is there, or SIZE_MAX. */
-static size_t place_of(
-    const rl_keyspace *space, uint32_t hash, const uint8_t *key, size_t key_bytes
-) {
-    if (space->live == 0) return SIZE_MAX;
-    for (size_t place = hash & space->mask;; place = (place + 1) & space->mask) {
-        uint32_t number = space->index[place];
-        if (number == 0) return SIZE_MAX;
-        if (number == RL_KEYSPACE_GONE || space->hashes[number - 1] != hash) continue;
-        const rl_entry *entry = space->entries[number - 1];
-        if (entry->key_bytes == key_bytes && memcmp(entry->bytes, key, key_bytes) == 0) {
-            return place;
-        }
-    }
+static size_t stored(uint32_t size) { return size == RL_KEYSPACE_HASH ? sizeof(rl_table) : size; }
+
+static size_t entry_bytes(size_t key_bytes, uint32_t size) {
+    size_t total = offsetof(rl_entry, bytes) + key_bytes + stored(size);
+    return total < sizeof(rl_entry) ? sizeof(rl_entry) : total;
 }
 
-rl_entry *rl_keyspace_find(const rl_keyspace *space, const uint8_t *key, size_t key_bytes) {
-    size_t place = place_of(space, hash_of(space, key, key_bytes), key, key_bytes);
-    return place == SIZE_MAX ? NULL : space->entries[space->index[place] - 1];
-}
+/* The cost of freeing so many bytes, beyond that of an empty entry. */
+static size_t work_of(size_t size) { return size / 128; }
 
-static void put_in_index(uint32_t *index, size_t mask, uint32_t hash, size_t number) {
-    size_t place = hash & mask;
-    while (index[place] != 0) place = (place + 1) & mask;
-    index[place] = (uint32_t)(number + 1);
-}
-
-/* Room for one more key: the removed are forgotten, and the index grows if that is not enough. */
-static int make_room(rl_keyspace *space) {
-    size_t index_size = INDEX_MIN;
-    /* A third more than there are: as many keys come or go before this is done again. */
-    while (room(index_size) < space->live + space->live / 3 + 1) index_size *= 2;
-    if (room(index_size) >= UINT32_MAX) return -1;
-    uint32_t *index = calloc(index_size, sizeof *index);
-    if (index == NULL) return -1;
-    size_t capacity = room(index_size);
-    if (capacity > space->capacity) {
-        rl_entry **entries = realloc(space->entries, capacity * sizeof *entries);
-        if (entries != NULL) space->entries = entries;
-        uint32_t *hashes =
-            entries == NULL ? NULL : realloc(space->hashes, capacity * sizeof *hashes);
-        if (hashes == NULL) {
-            free(index);
-            return -1;
-        }
-        space->hashes = hashes;
-        space->capacity = capacity;
-    }
-    size_t count = 0;
-    for (size_t number = 0; number < space->used; number++) {
-        if (space->entries[number] == NULL) continue;
-        space->entries[count] = space->entries[number];
-        space->hashes[count] = space->hashes[number];
-        put_in_index(index, index_size - 1, space->hashes[count], count);
-        count++;
-    }
-    if (capacity < space->capacity) {
-        /* What cannot be given back is kept. */
-        rl_entry **entries = realloc(space->entries, capacity * sizeof *entries);
-        if (entries != NULL) space->entries = entries;
-        uint32_t *hashes = realloc(space->hashes, capacity * sizeof *hashes);
-        if (hashes != NULL) space->hashes = hashes;
-        space->capacity = capacity;
-    }
-    free(space->index);
-    space->index = index;
-    space->mask = index_size - 1;
-    space->used = count;
-    return 0;
-}
-
-static rl_entry *new_entry(
-    const uint8_t *key, size_t key_bytes, const uint8_t *value, size_t value_bytes, void *object
-) {
-    size_t size = object != NULL ? sizeof object : value_bytes;
-    if (size > SIZE_MAX - sizeof(rl_entry) - key_bytes) return NULL;
-    rl_entry *entry = malloc(sizeof(rl_entry) + key_bytes + size);
+static rl_entry *new_entry(rl_key key, const void *value, uint32_t size) {
+    rl_entry *entry = rl_pool_take(entry_bytes(key.size, size));
     if (entry == NULL) return NULL;
-    entry->key_bytes = (uint32_t)key_bytes;
-    entry->value_bytes = object != NULL ? RL_KEYSPACE_OBJECT : (uint32_t)value_bytes;
-    if (key_bytes > 0) memcpy(entry->bytes, key, key_bytes);
-    if (object != NULL) {
-        memcpy(entry->bytes + key_bytes, &object, sizeof object);
-    } else if (value_bytes > 0) {
-        memcpy(entry->bytes + key_bytes, value, value_bytes);
-    }
+    entry->number = RL_NO_NUMBER;
+    entry->refs = 1;
+    entry->key_bytes = (uint32_t)key.size;
+    entry->value_bytes = size;
+    memcpy(entry->bytes, key.data, key.size);
+    memcpy(entry->bytes + key.size, value, stored(size));
+    if (rl_entry_is_hash(entry)) rl_table_copy(rl_entry_fields(entry));
     return entry;
 }
 
-static uint64_t bytes_of(const rl_entry *entry) {
-    uint64_t size = entry->key_bytes;
-    return entry->value_bytes == RL_KEYSPACE_OBJECT ? size : size + entry->value_bytes;
+static void drop(rl_table table) {
+    rl_tree_drop(table.by_hash);
+    rl_tree_drop(table.by_number);
 }
 
-int rl_keyspace_put(
-    rl_keyspace *space,
-    const uint8_t *key,
-    size_t key_bytes,
-    const uint8_t *value,
-    size_t value_bytes,
-    void *object,
-    void **old
+static size_t release(rl_entry *entry) {
+    if (--entry->refs > 0) return 0;
+    if (rl_entry_is_hash(entry)) drop(rl_entry_fields(entry));
+    size_t size = entry_bytes(entry->key_bytes, entry->value_bytes);
+    rl_pool_give(entry, size);
+    return work_of(size);
+}
+
+int rl_keyspace_sweep(size_t work) { return rl_tree_sweep(work, release); }
+
+/* Comes before a write.  It frees more than it will take, so garbage cannot pile up. */
+static int prepare(size_t size) {
+    rl_keyspace_sweep(4 + 2 * work_of(size));
+    return rl_pool_reserve();
+}
+
+/* --- tables ----------------------------------------------------------------------------------- */
+
+static rl_entry *seek(const rl_table *table, rl_key key, rl_path *path) {
+    return rl_tree_seek(table->by_hash, key.hash, key.data, key.size, path);
+}
+
+rl_entry *rl_table_find(const rl_table *table, rl_key key) {
+    rl_path path;
+    return seek(table, key, &path);
+}
+
+rl_table rl_table_copy(rl_table table) {
+    if (table.by_hash != NULL) table.by_hash->refs++;
+    if (table.by_number != NULL) table.by_number->refs++;
+    return table;
+}
+
+static void seek_number(const rl_table *table, const rl_entry *entry, rl_path *path) {
+    rl_tree_seek(table->by_number, entry->number, entry->bytes, entry->key_bytes, path);
+}
+
+static void unlist(rl_table *table, const rl_entry *entry) {
+    rl_path path;
+    if (entry->number == RL_NO_NUMBER) return;
+    seek_number(table, entry, &path);
+    rl_tree_remove(&table->by_number, &path);
+}
+
+static void enlist(rl_table *table, rl_entry *entry) {
+    rl_path path;
+    if (entry->number == RL_NO_NUMBER) return;
+    seek_number(table, entry, &path);
+    rl_tree_insert(&table->by_number, &path, entry->number, entry, 0);
+}
+
+/* Neither the path nor its entry is shared. */
+static void renumber(rl_table *table, rl_path *path, uint64_t number) {
+    rl_entry *entry = rl_path_item(path)->to;
+    if (number == RL_SAME_NUMBER || number == entry->number) return;
+    unlist(table, entry);
+    rl_tree_renumber(path, number);
+    enlist(table, entry);
+}
+
+/* Puts an entry in the place of another, in both trees.  The path is not shared. */
+static void replace(rl_table *table, rl_path *path, rl_entry *entry) {
+    rl_entry *old = rl_path_item(path)->to;
+    rl_path_item(path)->to = entry;
+    entry->number = old->number;
+    if (old->number != RL_NO_NUMBER) {
+        rl_path listed;
+        seek_number(table, old, &listed);
+        rl_tree_unshare(&table->by_number, &listed);
+        rl_path_item(&listed)->to = entry;
+    }
+    release(old);
+}
+
+/* The entry of a path, fit to be changed; NULL when there is no memory. */
+static rl_entry *unshared(rl_table *table, rl_path *path, rl_key key) {
+    rl_tree_unshare(&table->by_hash, path);
+    rl_entry *entry = rl_path_item(path)->to;
+    if (entry->refs == 1) return entry;
+    entry = new_entry(key, rl_entry_value(entry), entry->value_bytes);
+    if (entry != NULL) replace(table, path, entry);
+    return entry;
+}
+
+/* --- keyspaces -------------------------------------------------------------------------------- */
+
+/* Adds an entry to the sums (1), or takes it out of them (-1). */
+static void account(rl_keyspace *space, const rl_entry *entry, int sign) {
+    uint64_t times = (uint64_t)sign, size = entry->value_bytes;
+    if (rl_entry_is_hash(entry)) {
+        rl_table fields = rl_entry_fields(entry);
+        size = fields.key_bytes + fields.value_bytes;
+        space->hash_count += times;
+        space->field_count += times * rl_tree_count(fields.by_hash);
+    }
+    space->table.key_bytes += times * entry->key_bytes;
+    space->table.value_bytes += times * size;
+}
+
+static uint32_t slot_of(const rl_entry *entry) {
+    return rl_redis_slot(entry->bytes, entry->key_bytes);
+}
+
+/* Returns whether the key is new.  Then its number is `first`, else `later`. */
+static int put(
+    rl_keyspace *space, rl_key key, const void *value, uint32_t size, uint64_t first, uint64_t later
 ) {
-    uint32_t hash = hash_of(space, key, key_bytes);
-    size_t place = place_of(space, hash, key, key_bytes);
-    *old = NULL;
-    if (place != SIZE_MAX) {
-        rl_entry **at = &space->entries[space->index[place] - 1];
-        rl_entry *entry = *at;
-        if (object == NULL && entry->value_bytes == value_bytes) {
-            if (value_bytes > 0) memcpy(entry->bytes + key_bytes, value, value_bytes);
+    rl_path path;
+    rl_entry *old = seek(&space->table, key, &path);
+    if (old != NULL) {
+        rl_tree_unshare(&space->table.by_hash, &path);
+        if (old->refs == 1 && old->value_bytes == size && size != RL_KEYSPACE_HASH) {
+            memcpy(old->bytes + key.size, value, size);
+            renumber(&space->table, &path, later);
             return 0;
         }
-        rl_entry *changed = new_entry(key, key_bytes, value, value_bytes, object);
-        if (changed == NULL) return -1;
-        *old = rl_entry_object(entry);
-        space->bytes += bytes_of(changed) - bytes_of(entry);
-        *at = changed;
-        free(entry);
-        return 0;
+    } else if (rl_tree_count(space->table.by_hash) == UINT32_MAX) {
+        return -1;
     }
-    if (space->used == space->capacity && make_room(space) != 0) return -1;
-    rl_entry *entry = new_entry(key, key_bytes, value, value_bytes, object);
+    rl_entry *entry = new_entry(key, value, size);
     if (entry == NULL) return -1;
-    space->entries[space->used] = entry;
-    space->hashes[space->used] = hash;
-    put_in_index(space->index, space->mask, hash, space->used);
-    space->used++;
-    space->live++;
-    space->shape++;
-    space->bytes += bytes_of(entry);
+    account(space, entry, 1);
+    if (old != NULL) {
+        account(space, old, -1);
+        replace(&space->table, &path, entry);
+        renumber(&space->table, &path, later);
+    } else {
+        entry->number = first;
+        enlist(&space->table, entry);
+        rl_tree_insert(&space->table.by_hash, &path, key.hash, entry, 1);
+        if (space->slots != NULL) space->slots[rl_redis_slot(key.data, key.size)]++;
+    }
+    return old == NULL;
+}
+
+static void begin_slots(rl_keyspace *space) {
+    rl_path path;
+    space->slots = calloc(RL_REDIS_SLOTS, sizeof *space->slots);
+    if (space->slots == NULL) return;
+    rl_entry *entry = rl_tree_at(space->table.by_hash, 0, &path);
+    for (; entry != NULL; entry = rl_tree_next(&path)) space->slots[slot_of(entry)]++;
+}
+
+int rl_keyspace_put(rl_keyspace *space, rl_key key, const void *value, uint32_t size, uint64_t expiry) {
+    if (prepare(key.size + stored(size)) != 0) return -1;
+    uint64_t first = expiry == RL_SAME_NUMBER ? RL_NO_NUMBER : expiry;
+    if (put(space, key, value, size, first, expiry) < 0) return -1;
+    if (space->slots == NULL && space->table.by_hash->total == SLOTS_FROM) begin_slots(space);
     return 0;
 }
 
-rl_entry *rl_keyspace_take(rl_keyspace *space, const uint8_t *key, size_t key_bytes) {
-    size_t place = place_of(space, hash_of(space, key, key_bytes), key, key_bytes);
-    if (place == SIZE_MAX) return NULL;
-    size_t number = space->index[place] - 1;
-    rl_entry *entry = space->entries[number];
-    space->index[place] = RL_KEYSPACE_GONE;
-    space->entries[number] = NULL;
-    space->live--;
-    space->shape++;
-    space->bytes -= bytes_of(entry);
-    return entry;
+int rl_keyspace_remove(rl_keyspace *space, rl_key key) {
+    rl_path path, alone;
+    if (rl_pool_reserve() != 0) return -1;
+    rl_entry *entry = seek(&space->table, key, &path);
+    if (entry == NULL) return 0;
+    rl_tree_remove(&space->table.by_hash, &path);
+    unlist(&space->table, entry);
+    account(space, entry, -1);
+    if (space->slots != NULL) space->slots[slot_of(entry)]--;
+    if (stored(entry->value_bytes) <= 1024) {
+        release(entry);
+    } else {
+        /* One command may remove thousands of large values: leave them to the sweep. */
+        rl_node *holder = NULL;
+        rl_tree_insert(&holder, &alone, 0, entry, 1);
+        rl_tree_drop(holder);
+    }
+    return 1;
 }
 
-void rl_keyspace_free(rl_keyspace *space) {
-    for (size_t number = 0; number < space->used; number++) free(space->entries[number]);
-    free(space->entries);
-    free(space->hashes);
-    free(space->index);
+int rl_keyspace_expire(rl_keyspace *space, rl_key key, uint64_t expiry) {
+    rl_path path;
+    if (rl_pool_reserve() != 0) return -1;
+    if (seek(&space->table, key, &path) == NULL) return 0;
+    rl_entry *entry = unshared(&space->table, &path, key);
+    if (entry == NULL) return -1;
+    renumber(&space->table, &path, expiry);
+    return 1;
+}
+
+static int put_field(rl_keyspace *fields, rl_key field, const void *value, uint32_t size) {
+    const rl_node *last = fields->table.by_number;
+    while (last != NULL && last->height > 0) last = last->items[last->count - 1].to;
+    uint64_t place = last == NULL ? 0 : last->items[last->count - 1].rank + 1;
+    return put(fields, field, value, size, place, RL_SAME_NUMBER);
+}
+
+int rl_keyspace_field(rl_keyspace *space, rl_key key, rl_key field, const void *value, uint32_t size) {
+    rl_path path;
+    if (prepare(field.size + size) != 0) return -1;
+    seek(&space->table, key, &path);
+    rl_entry *entry = unshared(&space->table, &path, key);
+    if (entry == NULL) return -1;
+    account(space, entry, -1);
+    rl_keyspace fields = {.table = rl_entry_fields(entry)};
+    int result =
+        value == NULL ? rl_keyspace_remove(&fields, field) : put_field(&fields, field, value, size);
+    memcpy(entry->bytes + key.size, &fields.table, sizeof fields.table);
+    account(space, entry, 1);
+    return result;
+}
+
+void rl_keyspace_clear(rl_keyspace *space) {
+    int is_last = space->table.by_hash != NULL && space->table.by_hash->refs == 1;
+    drop(space->table);
+    free(space->slots);
     memset(space, 0, sizeof *space);
+    /* Enough for the paths that one write has copied. */
+    if (is_last) rl_keyspace_sweep(8 * RL_TREE_FAN);
 }
 
-/* --- MessagePack ------------------------------------------------------------------------------ */
-
-static int take_length(rl_packed *packed, size_t width, uint64_t *length) {
-    if ((size_t)(packed->end - packed->at) < 1 + width) return 0;
-    *length = 0;
-    for (size_t i = 1; i <= width; i++) *length = *length << 8 | packed->at[i];
-    packed->at += 1 + width;
-    return 1;
-}
-
-/* The head of an array or a map: `few` is its mark up to 15 items, `many` that of a 16-bit count. */
-static int take_head(rl_packed *packed, uint8_t few, uint8_t many, uint32_t *count) {
-    if (packed->at == packed->end) return 0;
-    uint8_t mark = *packed->at;
-    uint64_t length;
-    if ((mark & 0xF0) == few) {
-        *count = mark & 0x0F;
-        packed->at++;
-        return 1;
-    }
-    if (mark != many && mark != many + 1) return 0;
-    if (!take_length(packed, mark == many ? 2 : 4, &length)) return 0;
-    *count = (uint32_t)length;
-    return 1;
-}
-
-int rl_packed_array(rl_packed *packed, uint32_t *count) {
-    return take_head(packed, 0x90, 0xDC, count);
-}
-
-int rl_packed_map(rl_packed *packed, uint32_t *count) {
-    return take_head(packed, 0x80, 0xDE, count);
-}
-
-int rl_packed_bytes(rl_packed *packed, const uint8_t **data, uint32_t *size) {
-    uint64_t length;
-    if (packed->at == packed->end || *packed->at < 0xC4 || *packed->at > 0xC6) return 0;
-    rl_packed after = *packed;
-    if (!take_length(&after, (size_t)1 << (*packed->at - 0xC4), &length)) return 0;
-    if ((uint64_t)(after.end - after.at) < length) return 0;
-    *data = after.at;
-    *size = (uint32_t)length;
-    packed->at = after.at + length;
-    return 1;
-}
-
-static int rl_packed_number(rl_packed *packed, uint64_t *number) {
-    if (packed->at == packed->end) return 0;
-    uint8_t mark = *packed->at;
-    if (mark < 0x80) {
-        *number = mark;
-        packed->at++;
-        return 1;
-    }
-    if (mark < 0xCC || mark > 0xCF) return 0;
-    return take_length(packed, (size_t)1 << (mark - 0xCC), number);
-}
-
-static size_t put_length(uint8_t *out, uint8_t mark, size_t width, uint32_t length) {
-    out[0] = mark;
-    for (size_t i = 0; i < width; i++) out[1 + i] = (uint8_t)(length >> 8 * (width - 1 - i));
-    return 1 + width;
-}
-
-size_t rl_pack_bytes_head(uint8_t *out, uint32_t size) {
-    if (size <= UINT8_MAX) return put_length(out, 0xC4, 1, size);
-    if (size <= UINT16_MAX) return put_length(out, 0xC5, 2, size);
-    return put_length(out, 0xC6, 4, size);
-}
-
-size_t rl_pack_map_head(uint8_t *out, uint32_t count) {
-    if (count <= 15) return put_length(out, (uint8_t)(0x80 | count), 0, 0);
-    if (count <= UINT16_MAX) return put_length(out, 0xDE, 2, count);
-    return put_length(out, 0xDF, 4, count);
-}
-
-int rl_packed_sets(rl_packed packed, uint64_t *number, uint32_t *count, const uint8_t **commands) {
-    uint32_t parts;
-    const uint8_t *data;
-    uint32_t size;
-    if (!rl_packed_array(&packed, &parts) || parts != 2) return 0;
-    if (!rl_packed_number(&packed, number) || !rl_packed_array(&packed, count)) return 0;
-    *commands = packed.at;
-    for (uint32_t i = 0; i < *count; i++) {
-        if (!rl_packed_array(&packed, &parts) || parts != 3) return 0;
-        if (!rl_packed_bytes(&packed, &data, &size) || size != 3) return 0;
-        if (memcmp(data, "SET", 3) != 0 && memcmp(data, "set", 3) != 0) return 0;
-        for (int argument = 0; argument < 2; argument++) {
-            if (!rl_packed_bytes(&packed, &data, &size) || size > RL_KEYSPACE_BYTES_MAX) return 0;
-        }
-    }
-    return packed.at == packed.end;
+size_t rl_count_in_slot(rl_node *root, size_t count, uint32_t slot) {
+    rl_path path;
+    size_t found = 0;
+    rl_entry *entry = rl_tree_at(root, 0, &path);
+    for (; entry != NULL && count-- > 0; entry = rl_tree_next(&path)) found += slot_of(entry) == slot;
+    return found;
 }

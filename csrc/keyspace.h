@@ -1,93 +1,81 @@
-/* A compact hash table of keys and values, in insertion order. An entry is one block of memory,
- * reached through an index of 32-bit numbers and two arrays.
+/* The keys of a store, and the fields of a hash: both are a table, two trees over the same entries.
  *
- *     index[hash & mask] -> entry number + 1; 0: empty; RL_KEYSPACE_GONE: deleted
- *     hashes[number], entries[number]     entries[number] is NULL where a key was removed
+ *     by_hash     all entries, by XXH3 of the key: for lookups, and the order of SCAN
+ *     by_number   those with a number: a key's expiry, or a field's place in the order first set
  *
- * The layout is that of CPython's dict since 3.6 (Raymond Hettinger, "More compact dictionaries with
- * faster iteration", python-dev, December 2012); keys are hashed by SipHash-1-3 under a secret, since
- * they are untrusted. */
+ * The hash has no secret, so that all replicas have one order.  Keys that are made to collide still
+ * cost only O(log n) comparisons.
+ *
+ * Zeros are an empty table.  All tables share one pool, so callers take turns.  But any thread may
+ * at any time read a table that nobody changes.  A call that returns -1 found no memory, and has
+ * changed nothing. */
 #ifndef RL_KEYSPACE_H
 #define RL_KEYSPACE_H
 
-#include "base.h"
+#include "tree.h"
 
-#define RL_KEYSPACE_OBJECT UINT32_MAX /* as value_bytes: the value is the address of something else */
-#define RL_KEYSPACE_GONE UINT32_MAX
+#define RL_KEYSPACE_HASH UINT32_MAX            /* as value_bytes: the value is a table */
 #define RL_KEYSPACE_BYTES_MAX (UINT32_MAX - 1) /* of a key, and of a value */
+#define RL_SAME_NUMBER (UINT64_MAX - 1)
 
-typedef struct rl_entry {
-    uint32_t key_bytes;
-    uint32_t value_bytes;
-    uint8_t bytes[]; /* the key, then the value */
-} rl_entry;
+typedef struct rl_table {
+    rl_node *by_hash, *by_number;
+    uint64_t key_bytes, value_bytes; /* sums; a hash counts as a value with its fields and values */
+} rl_table;
 
 typedef struct rl_keyspace {
-    rl_entry **entries;
-    uint32_t *hashes;
-    uint32_t *index;
-    size_t capacity; /* of entries and hashes */
-    size_t used;     /* entries, the removed among them */
-    size_t live;     /* entries that are there */
-    size_t mask;     /* of the index; invariant: more than used places */
-    uint64_t bytes;  /* of all keys, and of values that are no objects */
-    uint64_t shape;  /* changes whenever a key comes or goes */
-    uint64_t secret[2];
+    rl_table table;
+    uint64_t hash_count, field_count;
+    uint32_t *slots; /* keys in each Redis slot; NULL in small keyspaces and in copies */
 } rl_keyspace;
 
-/* Zeros are an empty one; the secret is to be set before the first key comes. */
+typedef struct rl_key {
+    const uint8_t *data;
+    size_t size;
+    uint64_t hash;
+} rl_key;
 
-/* Frees all memory; objects are the caller's. */
-void rl_keyspace_free(rl_keyspace *space);
-
-/* The entry of a key, or NULL. */
-rl_entry *rl_keyspace_find(const rl_keyspace *space, const uint8_t *key, size_t key_bytes);
-
-/* Sets a key to value[0, value_bytes), or to `object` if that is not NULL.  *old becomes the object
- * that this replaces, or NULL.  Sizes are at most RL_KEYSPACE_BYTES_MAX.  Returns 0, or -1 when there
- * is no memory: nothing is changed then.  O(1), amortized. */
-int rl_keyspace_put(
-    rl_keyspace *space,
-    const uint8_t *key,
-    size_t key_bytes,
-    const uint8_t *value,
-    size_t value_bytes,
-    void *object,
-    void **old
-);
-
-/* Takes a key out; its entry, which the caller frees, or NULL.  O(1). */
-rl_entry *rl_keyspace_take(rl_keyspace *space, const uint8_t *key, size_t key_bytes);
+rl_key rl_key_of(const uint8_t *data, size_t size);
 
 RL_INLINE const uint8_t *rl_entry_value(const rl_entry *entry) {
     return entry->bytes + entry->key_bytes;
 }
 
-RL_INLINE void *rl_entry_object(const rl_entry *entry) {
-    void *object = NULL;
-    if (entry->value_bytes == RL_KEYSPACE_OBJECT) {
-        memcpy(&object, entry->bytes + entry->key_bytes, sizeof object);
-    }
-    return object;
+RL_INLINE int rl_entry_is_hash(const rl_entry *entry) {
+    return entry->value_bytes == RL_KEYSPACE_HASH;
 }
 
-/* --- MessagePack, as far as batches and snapshots of a store need it -------------------------- */
+/* The fields of a hash, borrowed. */
+RL_INLINE rl_table rl_entry_fields(const rl_entry *entry) {
+    rl_table fields;
+    memcpy(&fields, rl_entry_value(entry), sizeof fields);
+    return fields;
+}
 
-typedef struct rl_packed {
-    const uint8_t *at, *end;
-} rl_packed;
+rl_entry *rl_table_find(const rl_table *table, rl_key key);
 
-/* Each takes one item from the front: 1, or 0 when something else, or too little, stands there. */
-int rl_packed_array(rl_packed *packed, uint32_t *count);
-int rl_packed_map(rl_packed *packed, uint32_t *count);
-int rl_packed_bytes(rl_packed *packed, const uint8_t **data, uint32_t *size);
+/* An independent copy.  O(1). */
+rl_table rl_table_copy(rl_table table);
 
-/* Bytes that the head of so many bytes, or of a map of so many items, takes; and writes it. */
-size_t rl_pack_bytes_head(uint8_t *out, uint32_t size);
-size_t rl_pack_map_head(uint8_t *out, uint32_t count);
+/* Empties it in O(1).  Most memory is freed later: by writes, and by rl_keyspace_sweep. */
+void rl_keyspace_clear(rl_keyspace *space);
 
-/* Whether packed is [number, [[SET, key, value], ...]] and nothing else: then *count says how many,
- * and *commands where the first begins. */
-int rl_packed_sets(rl_packed packed, uint64_t *number, uint32_t *count, const uint8_t **commands);
+/* Frees about `work` small entries of all keyspaces.  Returns whether more is left. */
+int rl_keyspace_sweep(size_t work);
+
+/* Sets a key to a string; or to a copy of the rl_table at `value`, if size is RL_KEYSPACE_HASH.
+ * `expiry` may be RL_NO_NUMBER or RL_SAME_NUMBER. */
+int rl_keyspace_put(rl_keyspace *space, rl_key key, const void *value, uint32_t size, uint64_t expiry);
+
+/* These return whether the key was there. */
+int rl_keyspace_remove(rl_keyspace *space, rl_key key);
+int rl_keyspace_expire(rl_keyspace *space, rl_key key, uint64_t expiry);
+
+/* Sets a field, or removes it if `value` is NULL.  The key must hold a hash.  Returns whether the
+ * number of fields changed. */
+int rl_keyspace_field(rl_keyspace *space, rl_key key, rl_key field, const void *value, uint32_t size);
+
+/* How many of the first `count` entries of a tree are in a slot. */
+size_t rl_count_in_slot(rl_node *root, size_t count, uint32_t slot);
 
 #endif

@@ -1,163 +1,138 @@
-# cython: binding=False, embedsignature=True, embedsignature.format=clinic
-"""The keys of a store: a compact mapping in C that can set a whole batch at once."""
+# cython: binding=False, embedsignature=True, embedsignature.format=clinic, auto_pickle=False
+# cython: freethreading_compatible=False
+"""The keys of a store, with their hashes and expiries.  See csrc/keyspace.h.
+
+They are no Python objects, so the garbage collector never walks them.  The GIL guards their pool.
+A *position* counts keys in the order of their hashes.  A *cursor* is the top 48 bits of a hash.
+"""
 
 cimport cython
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from cpython.ref cimport Py_DECREF, Py_INCREF
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
-from libc.stdlib cimport free
-from libc.string cimport memcpy
+from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
+from libc.string cimport memset
 
-from csrc.keyspace cimport (
-    RL_KEYSPACE_BYTES_MAX, RL_KEYSPACE_OBJECT, rl_entry, rl_entry_object, rl_entry_value,
-    rl_keyspace, rl_keyspace_find, rl_keyspace_free, rl_keyspace_put, rl_keyspace_take,
-    rl_pack_bytes_head, rl_pack_map_head, rl_packed, rl_packed_array, rl_packed_bytes,
-    rl_packed_map, rl_packed_sets,
-)
+cimport csrc.keyspace as c
+from csrc.keyspace cimport rl_entry, rl_key, rl_packed, rl_path
 
-import os
-from collections.abc import ItemsView, KeysView, Mapping, MutableMapping, ValuesView
+import sys
+from collections.abc import ItemsView, KeysView, Mapping, ValuesView
 
-from ringleader.errors import FormatError
-
-_ABSENT = object()
-#: Clients choose the keys. A secret seed per process keeps them from forcing collisions.
-_SECRET = int.from_bytes(os.urandom(8), "little"), int.from_bytes(os.urandom(8), "little")
+cdef c.rl_table _NO_FIELDS
+cdef enum:
+    _GROUP = 16
+    _GLOB_WORDS_MAX = 128
+assert <int>_GROUP <= <int>c.RL_TREE_WARM_MAX
 
 
 cdef inline bytes _bytes(const uint8_t *data, size_t size):
     return PyBytes_FromStringAndSize(<const char *>data, <Py_ssize_t>size)
 
 
-cdef inline object _value(const rl_entry *entry):
-    if entry.value_bytes == RL_KEYSPACE_OBJECT:
-        return <object>rl_entry_object(entry)
-    return _bytes(rl_entry_value(entry), entry.value_bytes)
-
-
-cdef inline const uint8_t *_data(bytes text):
+cdef inline const uint8_t *_data(text) noexcept:
     return <const uint8_t *>PyBytes_AS_STRING(text)
 
 
-cdef Py_ssize_t _check_size(Py_ssize_t size) except -1:
-    if <uint64_t>size > RL_KEYSPACE_BYTES_MAX:
-        raise OverflowError(f"{size} bytes are too many for a key or a value")
-    return size
+cdef inline Py_ssize_t _size(text) except -1:
+    if type(text) is not bytes:
+        raise TypeError(f"{text!r} is not bytes")
+    if <uint64_t>PyBytes_GET_SIZE(text) > c.RL_KEYSPACE_BYTES_MAX:
+        raise OverflowError(f"{len(text)} bytes are too many for a key or a value")
+    return PyBytes_GET_SIZE(text)
 
 
-@cython.final
-cdef class Keyspace:
-    """Keys and values in insertion order, like a dict but in half the memory.
+cdef inline rl_key _key(text) noexcept:
+    """`text` has passed `_size`."""
+    return c.rl_key_of(_data(text), <size_t>PyBytes_GET_SIZE(text))
 
-    A value is bytes or a dict of bytes. Bytes are copied, and dicts are held by reference.
 
-    Args:
-        items: a mapping, or pairs of keys and values.
+cdef int _check(list texts, Py_ssize_t step) except -1:
+    if len(texts) % step:
+        raise ValueError("a key has no value")
+    for text in texts:
+        _size(text)
+    return 0
 
-    Attributes:
-        byte_count: total size of all keys, and of all values that are bytes.
-    """
 
-    cdef rl_keyspace _space
+cdef inline int _done(int result) except -1:
+    if result < 0:
+        raise MemoryError
+    return result
 
-    def __cinit__(self):
-        self._space.secret[0], self._space.secret[1] = _SECRET
 
-    def __init__(self, items=()):
-        for key, value in items.items() if isinstance(items, Mapping) else items:
-            self[key] = value
+cdef object _value(const rl_entry *entry):
+    if not c.rl_entry_is_hash(entry):
+        return _bytes(c.rl_entry_value(entry), entry.value_bytes)
+    cdef Fields fields = Fields.__new__(Fields)
+    fields._space.table = c.rl_table_copy(c.rl_entry_fields(entry))
+    return fields
+
+
+cdef inline bint _shows(const rl_entry *entry, int64_t hide_ms) noexcept:
+    return entry != NULL and (hide_ms < 0 or entry.number > <uint64_t>hide_ms)
+
+
+cdef rl_key _key_in(c.rl_node *root, list texts, Py_ssize_t at, Py_ssize_t step) noexcept:
+    """One of many keys.  The first of each group fetches the memory for all of it."""
+    cdef uint64_t ranks[_GROUP]
+    cdef Py_ssize_t i, count
+    if (at // step) % _GROUP == 0 and len(texts) > 4:
+        count = min(<Py_ssize_t>_GROUP, (len(texts) - at) // step)
+        for i in range(count):
+            ranks[i] = _key(texts[at + i * step]).hash
+        c.rl_tree_warm(root, ranks, count)
+    return _key(texts[at])
+
+
+def sweep(size_t work):
+    """Free about `work` small entries that no keyspace holds.  Returns whether more are left."""
+    return c.rl_keyspace_sweep(work)
+
+
+def held_bytes():
+    """The memory of all keyspaces, including what is not swept yet."""
+    return c.rl_pool_bytes()
+
+
+cdef class Table:
+    """What keys and fields have in common: a mapping that can be read in parts."""
+
+    cdef c.rl_keyspace _space
 
     def __dealloc__(self):
-        cdef size_t number
-        cdef rl_entry *entry
-        for number in range(self._space.used):
-            entry = self._space.entries[number]
-            if entry != NULL and entry.value_bytes == RL_KEYSPACE_OBJECT:
-                Py_DECREF(<object>rl_entry_object(entry))
-        rl_keyspace_free(&self._space)
+        c.rl_keyspace_clear(&self._space)
 
     @property
-    def byte_count(self):
-        return self._space.bytes
+    def key_bytes(self):
+        return self._space.table.key_bytes
 
-    cdef rl_entry *_find(self, bytes key) noexcept:
-        return rl_keyspace_find(&self._space, _data(key), <size_t>PyBytes_GET_SIZE(key))
+    @property
+    def value_bytes(self):
+        return self._space.table.value_bytes
+
+    @cython.final
+    cdef rl_entry *_find(self, key) except? NULL:
+        _size(key)
+        return c.rl_table_find(&self._space.table, _key(key))
 
     def __len__(self):
-        return self._space.live
+        return c.rl_tree_count(self._space.table.by_hash)
 
-    def __contains__(self, bytes key not None):
+    def __contains__(self, key):
         return self._find(key) != NULL
 
-    def __getitem__(self, bytes key not None):
+    def __getitem__(self, key):
         cdef rl_entry *entry = self._find(key)
         if entry == NULL:
             raise KeyError(key)
         return _value(entry)
 
-    def get(self, bytes key not None, default=None, /):
-        """The value of a key, or `default`.  O(1)."""
+    def get(self, key, default=None, /):
         cdef rl_entry *entry = self._find(key)
         return default if entry == NULL else _value(entry)
 
-    def __setitem__(self, bytes key not None, value):
-        cdef const uint8_t *data = NULL
-        cdef Py_ssize_t size = 0
-        cdef void *held = NULL
-        cdef void *old
-        _check_size(PyBytes_GET_SIZE(key))
-        if type(value) is bytes:
-            data = _data(value)
-            size = _check_size(PyBytes_GET_SIZE(value))
-        elif type(value) is dict:
-            held = <void *>value
-        else:
-            raise TypeError(f"{value!r} is neither bytes nor a dict")
-        if rl_keyspace_put(
-            &self._space, _data(key), <size_t>PyBytes_GET_SIZE(key), data, <size_t>size, held, &old
-        ):
-            raise MemoryError
-        if held != NULL:
-            Py_INCREF(value)
-        if old != NULL:
-            Py_DECREF(<object>old)
-
-    def __delitem__(self, bytes key not None):
-        if self.pop(key, _ABSENT) is _ABSENT:
-            raise KeyError(key)
-
-    def pop(self, bytes key not None, default=_ABSENT, /):
-        """Remove a key. Returns its value, or `default`. O(1).
-
-        Raises:
-            KeyError: the key is missing, and no default is given.
-        """
-        cdef rl_entry *entry = self._find(key)
-        if entry == NULL:
-            if default is _ABSENT:
-                raise KeyError(key)
-            return default
-        value = _value(entry)
-        entry = rl_keyspace_take(&self._space, _data(key), <size_t>PyBytes_GET_SIZE(key))
-        if entry.value_bytes == RL_KEYSPACE_OBJECT:
-            Py_DECREF(value)
-        free(entry)
-        return value
-
     def __iter__(self):
-        cdef size_t number = 0
-        cdef uint64_t shape = self._space.shape
-        cdef rl_entry *entry
-        while True:
-            if self._space.shape != shape:
-                raise RuntimeError("keys were added or removed during iteration")
-            if number >= self._space.used:
-                return
-            entry = self._space.entries[number]
-            number += 1
-            if entry != NULL:
-                yield _bytes(entry.bytes, entry.key_bytes)
+        return iter(self.walk(0, len(self), sys.maxsize)[1])
 
     def keys(self):
         return KeysView(self)
@@ -168,35 +143,236 @@ cdef class Keyspace:
     def items(self):
         return ItemsView(self)
 
-    def dicts(self):
-        """The values that are dicts, in a list; no value that is bytes is copied.  O(n)."""
-        cdef size_t number
-        cdef rl_entry *entry
-        cdef list found = []
-        for number in range(self._space.used):
-            entry = self._space.entries[number]
-            if entry != NULL and entry.value_bytes == RL_KEYSPACE_OBJECT:
-                found.append(<object>rl_entry_object(entry))
-        return found
-
-    def copy(self):
-        """A shallow copy: dict values are shared."""
-        return Keyspace(self)
-
     def __eq__(self, other):
         if not isinstance(other, Mapping):
             return NotImplemented
-        if len(self) != len(other):
-            return False
-        for key, value in other.items():
-            if type(key) is not bytes or self.get(key, _ABSENT) != value:
-                return False
-        return True
-
-    __hash__ = None
+        return {key: self[key] for key in self} == dict(other)
 
     def __repr__(self):
-        return f"Keyspace({dict(self)!r})"
+        return f"{type(self).__name__}({dict(self)!r})"
+
+    def strings(self, list keys not None, int64_t hide_ms=-1):
+        """The value of each key; None if it is missing, a hash, or expires by `hide_ms`."""
+        cdef c.rl_table *table = &self._space.table
+        cdef rl_entry *entry
+        cdef list found = [None] * len(keys)
+        _check(keys, 1)
+        for at in range(len(keys)):
+            entry = c.rl_table_find(table, _key_in(table.by_hash, keys, at, 1))
+            if _shows(entry, hide_ms) and not c.rl_entry_is_hash(entry):
+                found[at] = _value(entry)
+        return found
+
+    def position_of(self, uint64_t cursor):
+        """The number of keys before a cursor."""
+        if cursor >> 48:
+            return len(self)
+        return c.rl_tree_below(self._space.table.by_hash, cursor << 16)
+
+    def cursor_at(self, size_t position):
+        """The cursor of the key at a position."""
+        cdef rl_path path
+        if c.rl_tree_at(self._space.table.by_hash, position, &path) == NULL:
+            raise IndexError(position)
+        return c.rl_path_item(&path).rank >> 16
+
+    def walk(self, size_t position, size_t count, int64_t size, int64_t hide_ms=-1, int slot=-1):
+        """Visit keys until `count` of them, or `size` bytes, are reached.
+
+        Returns:
+            The next position, and the keys that do not expire by `hide_ms` and are in `slot`.
+        """
+        cdef rl_path path
+        cdef list found = []
+        cdef rl_entry *entry = c.rl_tree_at(self._space.table.by_hash, position, &path)
+        while entry != NULL and count > 0 and size > 0:
+            if _shows(entry, hide_ms) and (
+                slot < 0 or c.rl_redis_slot(entry.bytes, entry.key_bytes) == <uint32_t>slot
+            ):
+                found.append(_bytes(entry.bytes, entry.key_bytes))
+            position += 1
+            count -= 1
+            size -= entry.key_bytes
+            entry = c.rl_tree_next(&path)
+        return position, found
+
+    def listed(self, size_t start, size_t count, int64_t size, bint keys=True, bint values=False):
+        """Like `walk` in the second order: fields as first set, or expiring keys by their time."""
+        cdef rl_path path
+        cdef list found = []
+        cdef rl_entry *entry = c.rl_tree_at(self._space.table.by_number, start, &path)
+        while entry != NULL and count > 0 and size > 0:
+            if keys:
+                found.append(_bytes(entry.bytes, entry.key_bytes))
+                size -= entry.key_bytes
+            if values:
+                value = _value(entry)
+                found.append(value)
+                size -= len(value)
+            start += 1
+            count -= 1
+            entry = c.rl_tree_next(&path)
+        return start, found
+
+
+@cython.final
+cdef class Fields(Table):
+    """A hash as it was when it was looked up, in the order in which its fields were first set."""
+
+    def __iter__(self):
+        return iter(self.listed(0, len(self), sys.maxsize)[1])
+
+
+@cython.final
+cdef class Keyspace(Table):
+    """Keys with their values, bytes or `Fields`, and their expiries in ms."""
+
+    @property
+    def hash_count(self):
+        return self._space.hash_count
+
+    @property
+    def field_count(self):
+        return self._space.field_count
+
+    @property
+    def expiry_count(self):
+        return c.rl_tree_count(self._space.table.by_number)
+
+    @property
+    def next_due(self):
+        """The earliest expiry, or None."""
+        if self._space.table.by_number == NULL:
+            return None
+        return self._space.table.by_number.items[0].rank
+
+    def copy(self):
+        """An independent copy.  O(1)."""
+        cdef Keyspace made = Keyspace.__new__(Keyspace)
+        made._space = self._space
+        made._space.slots = NULL
+        c.rl_table_copy(self._space.table)
+        return made
+
+    def clear(self):
+        """Remove all keys.  O(1): see `sweep`."""
+        c.rl_keyspace_clear(&self._space)
+
+    def is_hash(self, key):
+        cdef rl_entry *entry = self._find(key)
+        return entry != NULL and c.rl_entry_is_hash(entry)
+
+    def count_of(self, list keys not None, int64_t hide_ms=-1):
+        """How many of these keys exist, and do not expire by `hide_ms`."""
+        cdef c.rl_table *table = &self._space.table
+        cdef size_t count = 0
+        _check(keys, 1)
+        for at in range(len(keys)):
+            count += _shows(c.rl_table_find(table, _key_in(table.by_hash, keys, at, 1)), hide_ms)
+        return count
+
+    def count_in_slot(self, uint32_t slot, size_t skipped):
+        """The number of keys in a slot, without the `skipped` of all keys that expire first."""
+        cdef size_t count
+        if self._space.slots != NULL and slot < c.RL_REDIS_SLOTS:
+            count = self._space.slots[slot]
+        else:
+            count = c.rl_count_in_slot(self._space.table.by_hash, len(self), slot)
+        return count - c.rl_count_in_slot(self._space.table.by_number, skipped, slot)
+
+    def lasting_key(self, size_t number):
+        """The key at this position among those without an expiry."""
+        cdef rl_entry *entry = c.rl_tree_plain_at(self._space.table.by_hash, number)
+        if entry == NULL:
+            raise IndexError(number)
+        return _bytes(entry.bytes, entry.key_bytes)
+
+    def put(self, key, value, bint keeps_expiry, /):
+        """Set a key to a string."""
+        cdef uint32_t size = _size(value)
+        cdef uint64_t expiry = c.RL_SAME_NUMBER if keeps_expiry else c.RL_NO_NUMBER
+        _size(key)
+        _done(c.rl_keyspace_put(&self._space, _key(key), _data(value), size, expiry))
+
+    def set_all(self, list pairs not None):
+        """Set [key, string, ...], without expiries."""
+        cdef Py_ssize_t at
+        cdef rl_key key
+        _check(pairs, 2)
+        for at in range(0, len(pairs), 2):
+            key = _key_in(self._space.table.by_hash, pairs, at, 2)
+            value = pairs[at + 1]
+            _done(c.rl_keyspace_put(&self._space, key, _data(value), _size(value), c.RL_NO_NUMBER))
+
+    def remove_all(self, list keys not None, due_ms=None):
+        """Remove these keys, or those of them that expire by `due_ms`.  Returns the removed."""
+        cdef list removed = []
+        cdef rl_key key
+        _check(keys, 1)
+        for at in range(len(keys)):
+            key = _key_in(self._space.table.by_hash, keys, at, 1)
+            if due_ms is None or not _shows(c.rl_table_find(&self._space.table, key), due_ms):
+                if _done(c.rl_keyspace_remove(&self._space, key)):
+                    removed.append(keys[at])
+        return removed
+
+    cdef int _new_hash(self, rl_key key) except -1:
+        return _done(
+            c.rl_keyspace_put(&self._space, key, &_NO_FIELDS, c.RL_KEYSPACE_HASH, c.RL_NO_NUMBER)
+        )
+
+    cdef Py_ssize_t _change_fields(self, key, list texts, Py_ssize_t step) except -1:
+        cdef rl_entry *entry = self._find(key)
+        cdef rl_key name = _key(key), field
+        cdef const uint8_t *value = NULL
+        cdef Py_ssize_t i, size = 0, count = 0
+        _check(texts, step)
+        if entry == NULL:
+            self._new_hash(name)
+        elif not c.rl_entry_is_hash(entry):
+            raise TypeError(f"{key!r} holds a string")
+        try:
+            for i in range(len(texts) // step):
+                entry = c.rl_table_find(&self._space.table, name)
+                field = _key_in(c.rl_entry_fields(entry).by_hash, texts, i * step, step)
+                if step == 2:
+                    value, size = _data(texts[2 * i + 1]), _size(texts[2 * i + 1])
+                count += _done(c.rl_keyspace_field(&self._space, name, field, value, size))
+        finally:
+            if c.rl_entry_fields(c.rl_table_find(&self._space.table, name)).by_hash == NULL:
+                _done(c.rl_keyspace_remove(&self._space, name))
+        return count
+
+    def set_fields(self, key, list pairs not None):
+        """Set [field, value, ...] in a hash, which may be new.  Returns how many are new."""
+        return self._change_fields(key, pairs, 2)
+
+    def remove_fields(self, key, list fields not None):
+        """Remove fields, and the key with the last one.  Returns how many existed."""
+        return self._change_fields(key, fields, 1)
+
+    def expiry(self, key):
+        """When a key expires, or None."""
+        cdef rl_entry *entry = self._find(key)
+        if entry == NULL or entry.number == c.RL_NO_NUMBER:
+            return None
+        return entry.number
+
+    def expire(self, key, moment):
+        """Set a key's expiry, or remove it (None).  Returns whether the key exists."""
+        cdef uint64_t number = c.RL_NO_NUMBER
+        _size(key)
+        if moment is not None:
+            number = moment
+            if number > <uint64_t>INT64_MAX:
+                raise OverflowError(f"{moment} is no expiry")
+        return _done(c.rl_keyspace_expire(&self._space, _key(key), number)) == 1
+
+    def due_count(self, int64_t moment):
+        """The number of keys that expire by then."""
+        if moment < 0:
+            return 0
+        return c.rl_tree_below(self._space.table.by_number, <uint64_t>moment + 1)
 
     def set_batch(self, payload, uint32_t count_max, uint64_t number_max):
         """Apply a batch at once, if all its commands are `SET key value`.
@@ -207,155 +383,182 @@ cdef class Keyspace:
             number_max: the largest allowed `number`.
 
         Returns:
-            `number`, the count of commands, and the dicts that were replaced. Any other payload
-            changes nothing and returns None.
+            `number` and the count of commands. Any other payload changes nothing and returns None.
         """
         cdef Py_buffer buffer
         cdef rl_packed packed
         cdef uint64_t number = 0
-        cdef uint32_t count = 0, parts = 0, size = 0, key_bytes = 0, value_bytes = 0
-        cdef const uint8_t *key = NULL
-        cdef const uint8_t *value = NULL
-        cdef void *old
-        cdef uint32_t _
-        cdef list replaced = []
+        cdef uint32_t count = 0, left
         PyObject_GetBuffer(payload, &buffer, PyBUF_SIMPLE)
         try:
             packed.at = <const uint8_t *>buffer.buf
             packed.end = packed.at + buffer.len
-            if not rl_packed_sets(packed, &number, &count, &packed.at):
+            if not c.rl_packed_sets(packed, &number, &count, &packed.at):
                 return None
             if count > count_max or number > number_max:
                 return None
-            for _ in range(count):
-                rl_packed_array(&packed, &parts)
-                rl_packed_bytes(&packed, &key, &size)
-                rl_packed_bytes(&packed, &key, &key_bytes)
-                rl_packed_bytes(&packed, &value, &value_bytes)
-                if rl_keyspace_put(&self._space, key, key_bytes, value, value_bytes, NULL, &old):
-                    raise MemoryError
-                if old != NULL:
-                    replaced.append(<object>old)
-                    Py_DECREF(<object>old)
+            left = count
+            while left:
+                left -= self._set_group(&packed, min(left, <uint32_t>_GROUP))
         finally:
             PyBuffer_Release(&buffer)
-        return number, count, replaced
+        return number, count
 
-    def pack(self):
-        """Encode the keys and values as a MessagePack map. One pass measures, one copies."""
-        cdef uint8_t head[8]
-        cdef size_t total = rl_pack_map_head(head, <uint32_t>self._space.live)
-        cdef size_t number
-        cdef rl_entry *entry
-        cdef bytes packed
-        cdef uint8_t *out
-        for number in range(self._space.used):
-            entry = self._space.entries[number]
-            if entry == NULL:
-                continue
-            total += rl_pack_bytes_head(head, entry.key_bytes) + entry.key_bytes
-            if entry.value_bytes == RL_KEYSPACE_OBJECT:
-                total += _dict_size(<dict>rl_entry_object(entry))
-            else:
-                total += rl_pack_bytes_head(head, entry.value_bytes) + entry.value_bytes
-        packed = PyBytes_FromStringAndSize(NULL, <Py_ssize_t>total)
-        out = <uint8_t *>PyBytes_AS_STRING(packed)
-        out += rl_pack_map_head(out, <uint32_t>self._space.live)
-        for number in range(self._space.used):
-            entry = self._space.entries[number]
-            if entry == NULL:
-                continue
-            out = _put(out, entry.bytes, entry.key_bytes)
-            if entry.value_bytes == RL_KEYSPACE_OBJECT:
-                out = _put_dict(out, <dict>rl_entry_object(entry))
-            else:
-                out = _put(out, rl_entry_value(entry), entry.value_bytes)
-        return packed
+    cdef int _set_group(self, rl_packed *packed, int count) except -1:
+        cdef rl_key keys[_GROUP]
+        cdef uint64_t ranks[_GROUP]
+        cdef const uint8_t *values[_GROUP]
+        cdef uint32_t sizes[_GROUP]
+        cdef int i
+        for i in range(count):
+            c.rl_packed_array(packed, &sizes[i])
+            c.rl_packed_bytes(packed, &values[i], &sizes[i])
+            _take_key(packed, &keys[i])
+            c.rl_packed_bytes(packed, &values[i], &sizes[i])
+            ranks[i] = keys[i].hash
+        c.rl_tree_warm(self._space.table.by_hash, ranks, count)
+        for i in range(count):
+            _done(c.rl_keyspace_put(&self._space, keys[i], values[i], sizes[i], c.RL_NO_NUMBER))
+        return count
 
-    @staticmethod
-    def unpack(data):
-        """The inverse of `pack`.
+    def pieces(self, Py_ssize_t size):
+        """Two MessagePack maps, of values and of expiries, in pieces of `size` bytes.
 
-        Raises:
-            FormatError: `data` is not a map from bytes to bytes or to maps of bytes.
+        They show the state at the first `next`.  Packing releases the GIL.
         """
-        cdef Py_buffer buffer
-        cdef rl_packed packed
-        cdef Keyspace made = Keyspace()
-        PyObject_GetBuffer(data, &buffer, PyBUF_SIMPLE)
-        try:
-            packed.at = <const uint8_t *>buffer.buf
-            packed.end = packed.at + buffer.len
-            made._unpack(&packed)
-        finally:
-            PyBuffer_Release(&buffer)
-        return made
+        cdef Keyspace frozen = self.copy()
+        cdef c.rl_cut cut
+        cdef uint8_t *out
+        cdef Py_ssize_t used = size
+        if size < 1:
+            raise ValueError("a piece has at least one byte")
+        c.rl_cut_begin(&cut, frozen._space.table)
+        while used == size:
+            piece = PyBytes_FromStringAndSize(NULL, size)
+            out = <uint8_t *>_data(piece)
+            with nogil:
+                used = c.rl_cut_read(&cut, out, size)
+            if used:
+                yield piece[:used]
 
-    cdef int _unpack(self, rl_packed *packed) except -1:
-        cdef uint32_t count = 0, key_bytes = 0, value_bytes = 0, _
-        cdef const uint8_t *key = NULL
+    def load(self, data, size_t count):
+        """Set up to `count` pairs of the map of values.  Returns the bytes and pairs taken.
+
+        It may stop before any pair, and does so before one that is invalid or cut off.
+        """
+        cdef rl_packed packed = _packed(data), ahead
+        cdef rl_key key, field
         cdef const uint8_t *value = NULL
-        cdef void *old
-        if not rl_packed_map(packed, &count):
-            raise FormatError("not a map of keys")
-        for _ in range(count):
-            if not rl_packed_bytes(packed, &key, &key_bytes):
-                raise FormatError("a key is not bytes")
-            _check_size(key_bytes)
-            if rl_packed_bytes(packed, &value, &value_bytes):
-                _check_size(value_bytes)
-                if rl_keyspace_put(&self._space, key, key_bytes, value, value_bytes, NULL, &old):
-                    raise MemoryError
-                if old != NULL:
-                    Py_DECREF(<object>old)
+        cdef uint32_t size = 0, fields = 0, _
+        cdef size_t used = 0, done = 0
+        while done < count and _take_key(&packed, &key):
+            if c.rl_packed_bytes(&packed, &value, &size):
+                _done(c.rl_keyspace_put(&self._space, key, value, size, c.RL_NO_NUMBER))
+            elif c.rl_packed_map(&packed, &fields) and fields:
+                ahead = packed
+                for _ in range(fields):
+                    if not (_take_key(&ahead, &field) and c.rl_packed_bytes(&ahead, &value, &size)):
+                        return used, done
+                self._new_hash(key)
+                self._load_fields(key, &packed, fields)
             else:
-                self[_bytes(key, key_bytes)] = _take_dict(packed)
-        if packed.at != packed.end:
-            raise FormatError("extra bytes follow the map of keys")
-        return 0
+                break
+            used, done = packed.at - _data(data), done + 1
+        return used, done
+
+    cdef Py_ssize_t _load_fields(self, rl_key key, rl_packed *packed, size_t count) except -1:
+        cdef rl_packed ahead = packed[0]
+        cdef rl_key field
+        cdef const uint8_t *value = NULL
+        cdef uint32_t size = 0
+        cdef size_t done = 0
+        while done < count and _take_key(&ahead, &field):
+            if not c.rl_packed_bytes(&ahead, &value, &size):
+                break
+            _done(c.rl_keyspace_field(&self._space, key, field, value, size))
+            packed[0] = ahead
+            done += 1
+        return done
+
+    def load_fields(self, key, data, size_t count):
+        """Like `load`, for more fields of a hash that exists."""
+        cdef rl_packed packed = _packed(data)
+        done = self._load_fields(_key(key), &packed, count) if self.is_hash(key) else 0
+        return packed.at - _data(data), done
+
+    def load_expiries(self, data, size_t count):
+        """Like `load`, for the map of expiries."""
+        cdef rl_packed packed = _packed(data)
+        cdef rl_key key
+        cdef uint64_t moment = 0
+        cdef size_t used = 0, done = 0
+        while done < count and _take_key(&packed, &key) and c.rl_packed_number(&packed, &moment):
+            if moment >> 63 or not _done(c.rl_keyspace_expire(&self._space, key, moment)):
+                break
+            used, done = packed.at - _data(data), done + 1
+        return used, done
 
 
-cdef dict _take_dict(rl_packed *packed):
-    cdef uint32_t count = 0, size = 0, _
+cdef rl_packed _packed(data) except *:
+    cdef Py_ssize_t size = _size(data)
+    return rl_packed(_data(data), _data(data) + size)
+
+
+cdef bint _take_key(rl_packed *packed, rl_key *key) noexcept:
     cdef const uint8_t *data = NULL
-    cdef dict fields = {}
-    if not rl_packed_map(packed, &count):
-        raise FormatError("a value is neither bytes nor a map")
-    for _ in range(count):
-        if not rl_packed_bytes(packed, &data, &size):
-            raise FormatError("a field is not bytes")
-        field = _bytes(data, size)
-        if not rl_packed_bytes(packed, &data, &size):
-            raise FormatError("a field's value is not bytes")
-        fields[field] = _bytes(data, size)
-    return fields
+    cdef uint32_t size = 0
+    if not c.rl_packed_bytes(packed, &data, &size):
+        return False
+    key[0] = c.rl_key_of(data, size)
+    return True
 
 
-cdef size_t _dict_size(dict fields) except 0:
-    cdef uint8_t head[8]
-    cdef size_t total = rl_pack_map_head(head, <uint32_t>len(fields))
-    cdef bytes field, value
-    for field, value in fields.items():
-        _check_size(len(field))
-        _check_size(len(value))
-        total += rl_pack_bytes_head(head, <uint32_t>len(field)) + <size_t>len(field)
-        total += rl_pack_bytes_head(head, <uint32_t>len(value)) + <size_t>len(value)
-    return total
+@cython.final
+cdef class Glob:
+    """Matches keys by Shift-And (Baeza-Yates and Gonnet, 1992), in O(key * length / 64).
+
+    Bit i of the state says that the first i characters of the pattern can have matched.
+
+    Args:
+        masks: for each byte, the states that it can lead to from the one before.
+        stars: the states that any byte keeps.
+        length: the final state.
+    """
+
+    cdef bytes _rows
+    cdef size_t _length
+
+    def __cinit__(self, list masks not None, stars, size_t length):
+        if len(masks) != 256 or length >= 64 * _GLOB_WORDS_MAX:
+            raise ValueError("not the masks of a pattern")
+        self._length = length
+        size = 8 * (length // 64 + 1)
+        self._rows = b"".join([row.to_bytes(size, "little") for row in [*masks, stars]])
+        if <size_t>len(self._rows) != 257 * size:
+            raise ValueError("not the masks of a pattern")
+
+    def matches(self, key, /):
+        cdef uint64_t state[_GLOB_WORDS_MAX]
+        cdef uint64_t carry, old, alive = 1
+        cdef size_t at, i, size = _size(key), words = self._length // 64 + 1
+        cdef const uint8_t *stars = _data(self._rows) + 256 * 8 * words
+        cdef const uint8_t *mask
+        if size == 0:  # as in Redis, stars do not match the empty key
+            return self._length == 0 and stars[0] == 0
+        memset(state, 0, 8 * words)
+        state[0] = 1
+        for at in range(size):
+            mask = _data(self._rows) + _data(key)[at] * 8 * words
+            carry = alive = 0
+            for i in range(words):
+                old = state[i]
+                state[i] = (old << 1 | carry) & c.rl_load64(mask + 8 * i)
+                state[i] |= old & c.rl_load64(stars + 8 * i)
+                carry = old >> 63
+                alive |= state[i]
+            if not alive:
+                return False
+        return state[words - 1] >> self._length % 64 & 1 == 1
 
 
-cdef inline uint8_t *_put(uint8_t *out, const uint8_t *data, uint32_t size) noexcept:
-    out += rl_pack_bytes_head(out, size)
-    memcpy(out, data, size)
-    return out + size
-
-
-cdef uint8_t *_put_dict(uint8_t *out, dict fields) except NULL:
-    cdef bytes field, value
-    out += rl_pack_map_head(out, <uint32_t>len(fields))
-    for field, value in fields.items():
-        out = _put(out, _data(field), <uint32_t>len(field))
-        out = _put(out, _data(value), <uint32_t>len(value))
-    return out
-
-
-MutableMapping.register(Keyspace)
+Mapping.register(Table)

@@ -361,7 +361,7 @@ WATCHED_KEYS_MAX: Final = 2**17
 WATCH_MS: Final = 60_000
 #: Latest time of a leader's clock, in milliseconds since 1970: the year 10889.
 CLOCK_MS_MAX: Final = 2**48 - 1
-#: Expired keys that one batch removes, in 10 to 20 ms.
+#: Expired keys that one batch removes. All replicas must agree on it.
 EXPIRED_KEYS_MAX: Final = 5000
 #: Cached spellings of command names.
 COMMAND_SPELLINGS_MAX: Final = 4096
@@ -369,7 +369,15 @@ COMMAND_SPELLINGS_MAX: Final = 4096
 PATTERN_BYTES_MAX: Final = 4096
 PATTERNS_KEPT_MAX: Final = 256
 #: Keys that one SCAN examines, even if COUNT is higher.
-SCAN_COUNT_MAX: Final = 2**20
+SCAN_COUNT_MAX: Final = 2**12
+#: One step of a long read, or of freeing memory.
+STORE_STEP_ITEMS: Final = 2**10
+STORE_STEP_BYTES: Final = 2**18
+#: A piece of a store's snapshot as it is written, and what one step restores.
+STORE_PIECE_BYTES: Final = 2**21
+STORE_RESTORE_BYTES: Final = 2**14
+#: Due keys that COUNTKEYSINSLOT examines. Further ones count until they are removed.
+SLOT_DUE_KEYS_MAX: Final = 2**15
 
 # --- a cluster's file and layout ---------------------------------------------------------------
 CLUSTER_NODES_MAX: Final = 127

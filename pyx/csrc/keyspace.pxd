@@ -1,46 +1,85 @@
 from libc.stdint cimport uint32_t, uint64_t, uint8_t
 
-cdef extern from "keyspace.h" nogil:
+cdef extern from "base.h":
+    uint64_t rl_load64(const void *at) noexcept
+
+cdef extern from "pool.h":
+    size_t rl_pool_bytes() noexcept
+
+cdef extern from "crc.h":
     enum:
-        RL_KEYSPACE_OBJECT
-        RL_KEYSPACE_BYTES_MAX
+        RL_REDIS_SLOTS
+    uint32_t rl_redis_slot(const void *data, size_t size) noexcept
+
+cdef extern from "tree.h":
+    enum:
+        RL_TREE_WARM_MAX
     ctypedef struct rl_entry:
+        uint64_t number
         uint32_t key_bytes
         uint32_t value_bytes
         const uint8_t *bytes
+    ctypedef struct rl_item:
+        uint64_t rank
+    ctypedef struct rl_node:
+        rl_item *items
+    ctypedef struct rl_path:
+        pass
+    rl_item *rl_path_item(const rl_path *path) noexcept
+    size_t rl_tree_count(const rl_node *root) noexcept
+    void rl_tree_warm(const rl_node *root, const uint64_t *ranks, size_t count) noexcept
+    size_t rl_tree_below(rl_node *root, uint64_t rank) noexcept
+    rl_entry *rl_tree_at(rl_node *root, size_t position, rl_path *path) noexcept
+    rl_entry *rl_tree_plain_at(const rl_node *root, size_t position) noexcept
+    rl_entry *rl_tree_next(rl_path *path) noexcept
+
+cdef extern from "keyspace.h":
+    const uint32_t RL_KEYSPACE_HASH, RL_KEYSPACE_BYTES_MAX
+    const uint64_t RL_NO_NUMBER, RL_SAME_NUMBER
+    ctypedef struct rl_table:
+        rl_node *by_hash
+        rl_node *by_number
+        uint64_t key_bytes
+        uint64_t value_bytes
     ctypedef struct rl_keyspace:
-        rl_entry **entries
-        size_t used
-        size_t live
-        uint64_t bytes
-        uint64_t shape
-        uint64_t secret[2]
-    void rl_keyspace_free(rl_keyspace *space) noexcept
-    rl_entry *rl_keyspace_find(
-        const rl_keyspace *space, const uint8_t *key, size_t key_bytes
-    ) noexcept
-    int rl_keyspace_put(
-        rl_keyspace *space,
-        const uint8_t *key,
-        size_t key_bytes,
-        const uint8_t *value,
-        size_t value_bytes,
-        void *object,
-        void **old,
-    ) noexcept
-    rl_entry *rl_keyspace_take(
-        rl_keyspace *space, const uint8_t *key, size_t key_bytes
-    ) noexcept
+        rl_table table
+        uint64_t hash_count
+        uint64_t field_count
+        uint32_t *slots
+    ctypedef struct rl_key:
+        uint64_t hash
+    rl_key rl_key_of(const uint8_t *data, size_t size) noexcept
     const uint8_t *rl_entry_value(const rl_entry *entry) noexcept
-    void *rl_entry_object(const rl_entry *entry) noexcept
+    bint rl_entry_is_hash(const rl_entry *entry) noexcept
+    rl_table rl_entry_fields(const rl_entry *entry) noexcept
+    rl_entry *rl_table_find(const rl_table *table, rl_key key) noexcept
+    rl_table rl_table_copy(rl_table table) noexcept
+    void rl_keyspace_clear(rl_keyspace *space) noexcept
+    bint rl_keyspace_sweep(size_t work) noexcept
+    int rl_keyspace_put(
+        rl_keyspace *space, rl_key key, const void *value, uint32_t size, uint64_t expiry
+    ) noexcept
+    int rl_keyspace_remove(rl_keyspace *space, rl_key key) noexcept
+    int rl_keyspace_expire(rl_keyspace *space, rl_key key, uint64_t expiry) noexcept
+    int rl_keyspace_field(
+        rl_keyspace *space, rl_key key, rl_key field, const void *value, uint32_t size
+    ) noexcept
+    size_t rl_count_in_slot(rl_node *root, size_t count, uint32_t slot) noexcept
+
+cdef extern from "cut.h" nogil:
+    ctypedef struct rl_cut:
+        pass
+    void rl_cut_begin(rl_cut *cut, rl_table table) noexcept
+    size_t rl_cut_read(rl_cut *cut, uint8_t *out, size_t room) noexcept
+
+cdef extern from "packed.h":
     ctypedef struct rl_packed:
         const uint8_t *at
         const uint8_t *end
     int rl_packed_array(rl_packed *packed, uint32_t *count) noexcept
     int rl_packed_map(rl_packed *packed, uint32_t *count) noexcept
+    int rl_packed_number(rl_packed *packed, uint64_t *number) noexcept
     int rl_packed_bytes(rl_packed *packed, const uint8_t **data, uint32_t *size) noexcept
-    size_t rl_pack_bytes_head(uint8_t *out, uint32_t size) noexcept
-    size_t rl_pack_map_head(uint8_t *out, uint32_t count) noexcept
     int rl_packed_sets(
         rl_packed packed, uint64_t *number, uint32_t *count, const uint8_t **commands
     ) noexcept

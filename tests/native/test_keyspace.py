@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import gc
 import random
-import sys
-from collections.abc import Iterator, MutableMapping
+from concurrent.futures import ThreadPoolExecutor
 from types import ModuleType
 from typing import Any
 
@@ -13,18 +12,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ringleader import hashing
 from ringleader._native import keyspace as native
-from ringleader.errors import FormatError
 
 msgspec = pytest.importorskip("msgspec")
 from ringleader._reference import keyspace as reference  # noqa: E402
 
 KERNELS = (native, reference)
 LONG = 2**60
-keys = st.one_of(st.binary(max_size=3), st.sampled_from([b"", b"k" * 300, b"k" * 70_000]))
-texts = st.one_of(st.binary(max_size=4), st.sampled_from([bytes(256), bytes(65_536)]))
-values = st.one_of(texts, st.dictionaries(st.binary(max_size=3), texts, max_size=20))
-pairs = st.lists(st.tuples(keys, values), max_size=30)
 encode = msgspec.msgpack.Encoder().encode
 
 
@@ -34,89 +29,133 @@ def kernel(request: pytest.FixtureRequest) -> ModuleType:
     return module
 
 
-def byte_count(model: dict[bytes, Any]) -> int:
-    return sum(len(key) + len(value) * (type(value) is bytes) for key, value in model.items())
+@pytest.fixture(autouse=True)
+def fast_hashes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(reference, "xxh3_64", hashing.xxh3_64)
+    monkeypatch.setattr(reference, "redis_slot", hashing.redis_slot)
 
 
-def assert_same(space: Any, model: dict[bytes, Any]) -> None:
-    assert list(space) == list(model)
-    assert len(space) == len(model)
-    assert space == model
-    assert model == space
-    assert list(space.items()) == list(model.items())
-    assert list(space.values()) == list(model.values())
-    assert space.dicts() == [value for value in model.values() if type(value) is dict]
-    assert space.byte_count == byte_count(model)
+def swept() -> int:
+    gc.collect()
+    assert not native.sweep(LONG)
+    return native.held_bytes()
 
 
-changes = st.lists(
-    st.one_of(
-        st.tuples(st.just("set"), keys, values),
-        st.tuples(st.just("pop"), keys, st.none()),
-        st.tuples(st.just("delete"), keys, st.none()),
-        st.tuples(st.just("batch"), st.lists(st.tuples(keys, texts), max_size=9), st.none()),
-    ),
-    max_size=40,
-)
+def colliding(number: int) -> bytes:
+    """The first word cancels that of XXH3's secret, so all of these have one hash."""
+    return bytes.fromhex("b8fe6c3923a44bbe") + b"%08d" % number + bytes(16)
 
 
-@pytest.mark.parametrize("kernel", KERNELS, ids=["native", "reference"])
-@given(changes)
-def test_as_a_dict(kernel: ModuleType, changes: list[tuple[str, Any, Any]]) -> None:
-    space: Any = kernel.Keyspace()
-    model: dict[bytes, Any] = {}
-    for kind, key, value in changes:
-        if kind == "set":
-            space[key] = model[key] = value
-        elif kind == "pop":
-            assert space.pop(key, None) == model.pop(key, None)
-            assert key not in space
-        elif kind == "delete":
-            if key in model:
-                del space[key], model[key]
-            else:
-                with pytest.raises(KeyError):
-                    del space[key]
+def pairs_of(keys: Any, value: bytes = b"v") -> list[bytes]:
+    return [part for key in keys for part in (key, value)]
+
+
+def numbered(count: int) -> list[bytes]:
+    return [b"%d" % number for number in range(count)]
+
+
+def seen(space: Any) -> Any:
+    """All that a keyspace tells."""
+    lasting = len(space) - space.expiry_count
+    slots = [hashing.redis_slot(key) for key in (b"h0", b"7", b"tag")]
+    some = [*numbered(99), b"h0"]
+    return (
+        b"".join(space.pieces(997)), list(space), space.key_bytes, space.value_bytes,
+        space.hash_count, space.field_count, space.next_due, space.strings(some, 2),
+        space.count_of(some, 2), [space.expiry(key) for key in some],
+        [space.due_count(moment) for moment in range(-1, 6)],
+        [space.lasting_key(at) for at in range(0, lasting, lasting // 9 + 1)],
+        [space.count_in_slot(slot, 30) for slot in slots], space.walk(3, 500, 2000, 1, slots[2]),
+        [space.position_of(space.cursor_at(at) + at % 2) for at in range(0, len(space), 37)],
+        space.listed(5, 200, 700), space.is_hash(b"h0") and space[b"h0"].listed(1, 99, 99, 1, 1),
+    )  # fmt: skip
+
+
+def churn(seed: int, key_count: int) -> None:
+    rng = random.Random(seed)
+    names = [b"", b"k" * 70_000, *numbered(key_count), *map(colliding, range(key_count // 2))]
+    names += [b"{tag}%d" % number for number in range(key_count // 9)]
+    spaces: list[Any] = [native.Keyspace(), reference.Keyspace()]
+    copies = []
+
+    def both(name: str, *args: Any) -> None:
+        assert getattr(spaces[0], name)(*args) == getattr(spaces[1], name)(*args)
+
+    for step in range(240):
+        keys = rng.choices(names, k=rng.randrange(1, len(names) // 5))
+        value, hash_key = rng.randbytes(rng.randrange(3)), b"h%d" % rng.randrange(2)
+        if rng.random() < (0.9, 0.02, 0.5)[step // 80]:
+            both("set_fields", hash_key, pairs_of(keys[::2], value))
+            both("set_all", pairs_of(keys[::2], value))
+            both("set_batch", encode((1, [(b"SET", key, value) for key in keys[:40]])), 99, 1)
+            for key in [hash_key, *keys[::4]]:
+                both("expire", key, rng.choice([None, 0, 1, 2, 3, 2 ** rng.randrange(63)]))
+            both("put", keys[0], bytes(rng.choice([300, 2000, 7970, 70_000])), step % 2 == 0)
         else:
-            payload = encode((7, [(b"SET", *pair) for pair in key]))
-            replaced = []
-            for name, text in key:
-                if type(model.get(name)) is dict:
-                    replaced.append(model[name])
-                model[name] = text
-            assert space.set_batch(payload, 100, LONG) == (7, len(key), replaced)
-    assert_same(space, model)
-    assert space.get(b"none", 1) == model.get(b"none", 1)
-    copied = space.copy()
-    copied[b"more"] = b""
-    assert b"more" not in model
-    assert_same(space, model)
-    packed = space.pack()
-    assert packed == encode(model)
-    assert_same(kernel.Keyspace.unpack(packed), model)
+            both("remove_fields", hash_key, keys)
+            both("remove_all", keys + [hash_key] * (step % 31 == 0), rng.choice([None, None, 2]))
+        if step % 20 == 0:
+            wanted = seen(spaces[1])
+            assert seen(spaces[0]) == wanted
+            copies.append(([space.copy() for space in spaces], wanted))
+        if len(copies) > 2:
+            copied, wanted = copies.pop(rng.randrange(3))
+            assert seen(copied[0]) == seen(copied[1]) == wanted
+    assert spaces[0] == spaces[1]
+    both("remove_all", list(spaces[0]))
+    assert seen(spaces[0]) == seen(reference.Keyspace())
 
 
-def test_many_keys(kernel: ModuleType) -> None:
-    rng = random.Random(1)
-    space, model = kernel.Keyspace(), dict[bytes, bytes]()
-    for round_ in range(4):
-        for _ in range(4_000):
-            key = b"%d" % rng.randrange(3_000)
-            if rng.random() < (0.9, 0.1, 0.5, 0.0)[round_]:
-                space[key] = model[key] = rng.randbytes(rng.randrange(20))
-            else:
-                assert space.pop(key, b"") == model.pop(key, b"")
-        assert_same(space, model)
-    for key in list(model):
-        del space[key]
-    assert_same(space, {})
+@pytest.mark.parametrize(("seed", "key_count"), [(1, 9), (2, 80), (3, 500), (4, 5000)])
+def test_twins_agree_and_copies_stay_and_nothing_leaks(seed: int, key_count: int) -> None:
+    before = swept()
+    churn(seed, key_count)
+    assert swept() == before
 
 
-@given(pairs)
-def test_made_of_pairs(items: list[tuple[bytes, Any]]) -> None:
-    for kernel in KERNELS:
-        assert_same(kernel.Keyspace(items), dict(items))
-        assert_same(kernel.Keyspace(dict(items)), dict(items))
+def test_a_thread_packs_while_keys_change() -> None:
+    keys, space = numbered(50_000), native.Keyspace()
+    space.set_all(pairs_of(keys))
+    space.set_fields(b"h", pairs_of(keys))
+    wanted, frozen = b"".join(space.pieces(2**16)), space.copy()
+    with ThreadPoolExecutor(1) as pool:
+        packed = pool.submit(lambda: {b"".join(frozen.pieces(2**18)) for _ in range(5)})
+        for at in range(100):
+            space.set_all(pairs_of(keys[at::100], b"w"))
+            space.remove_fields(b"h", keys[at::100])
+            space.remove_all(keys[at::200])
+        assert packed.result() == {wanted}
+
+
+def test_no_change_takes_or_frees_much_memory() -> None:
+    """A table that is built anew, or a hash that is copied or freed at once, would."""
+    keys, space = numbered(40_000), native.Keyspace()
+    held = [swept()]
+    for key in keys:
+        space.put(key, b"v", False)
+        space.expire(key, 5)
+        space.set_fields(b"h", [key, b"v"])
+        held.append(native.held_bytes())
+    frozen = space.copy()
+    space.set_fields(b"h", [b"new", b"v"])
+    held.append(native.held_bytes())
+    del frozen
+    for key in [b"h", *keys]:
+        space.remove_all([key])
+        held.append(native.held_bytes())
+    while native.sweep(100):
+        held.append(native.held_bytes())
+    assert max(abs(held[at] - held[at - 1]) for at in range(1, len(held))) < 2**16
+    assert native.held_bytes() == held[0]
+
+
+def test_writes_free_garbage_as_fast_as_they_make_it() -> None:
+    space, pairs, before = native.Keyspace(), pairs_of(numbered(1000)), swept()
+    for _ in range(50):
+        space.set_fields(b"h", pairs)
+        space.put(b"large", bytes(50_000), False)
+        space.remove_all([b"h", b"large"])
+    assert native.held_bytes() - before < 300_000
 
 
 SETS = encode((5, [(b"SET", b"k", b"v"), (b"set", b"l", bytes(300))]))
@@ -143,17 +182,18 @@ OTHERS: list[Any] = [
 
 @pytest.mark.parametrize("other", OTHERS, ids=repr)
 def test_other_batches_change_nothing(kernel: ModuleType, other: Any) -> None:
-    space = kernel.Keyspace({b"k": b"old"})
+    space = kernel.Keyspace()
+    space.set_all([b"k", b"old"])
     assert space.set_batch(encode(other), 3, 10) is None
-    assert_same(space, {b"k": b"old"})
-    assert space.set_batch(encode((0, [])), 3, 10) == (0, 0, [])
+    assert space == ({b"k": b"old"})
+    assert space.set_batch(encode((0, [])), 3, 10) == (0, 0)
 
 
 @pytest.mark.parametrize("number", [0, 127, 128, 2**8, 2**16, 2**32, LONG])
 def test_numbers(kernel: ModuleType, number: int) -> None:
     space = kernel.Keyspace()
     payload = encode((number, [(b"SET", b"k", b"v")]))
-    assert space.set_batch(memoryview(payload), 1, number) == (number, 1, [])
+    assert space.set_batch(memoryview(payload), 1, number) == (number, 1)
     assert number == 0 or space.set_batch(payload, 1, number - 1) is None
 
 
@@ -163,8 +203,8 @@ def test_cut_off_batches_change_nothing(kernel: ModuleType) -> None:
         assert space.set_batch(SETS[:size], 3, 10) is None
     assert space.set_batch(SETS + b"\0", 3, 10) is None
     assert len(space) == 0
-    assert space.set_batch(SETS, 3, 10) == (5, 2, [])
-    assert_same(space, {b"k": b"v", b"l": bytes(300)})
+    assert space.set_batch(SETS, 3, 10) == (5, 2)
+    assert space == ({b"k": b"v", b"l": bytes(300)})
 
 
 @given(st.data())
@@ -185,13 +225,13 @@ def test_damaged_bytes(data: st.DataObject) -> None:
     if done is not None:
         assert done == two.set_batch(raw, 10, LONG)
         assert one == two
-    try:
-        made = native.Keyspace.unpack(raw)
-    except FormatError:
-        with pytest.raises(FormatError):
-            reference.Keyspace.unpack(raw)
-    else:
-        assert made == reference.Keyspace.unpack(raw)
+    one.set_fields(b"h", [b"f", b"v"])
+    for size in range(len(raw) + 1):
+        one.load_expiries(raw[1:size], 9)
+        one.load_fields(b"h", raw[1:size], 9)
+        made = native.Keyspace()
+        used, count = made.load(raw[1:size], 9)
+        assert made == msgspec.msgpack.decode(bytes([0x80 + count]) + raw[1 : 1 + used])
 
 
 @given(st.binary(max_size=60))
@@ -199,111 +239,50 @@ def test_any_bytes(raw: bytes) -> None:
     assert (native.Keyspace().set_batch(raw, 10, LONG) is None) or reference.Keyspace().set_batch(
         raw, 10, LONG
     )
-    refused = 0
-    for kernel in KERNELS:
-        try:
-            kernel.Keyspace.unpack(raw)
-        except FormatError:
-            refused += 1
-    assert refused in (0, 2)
 
 
 @pytest.mark.parametrize(
     "head", [b"\xdf\xff\xff\xff\xff", b"\x81\xc6\xff\xff\xff\xff", b"\x81\xc4"]
 )
 def test_counts_of_what_is_not_there(kernel: ModuleType, head: bytes) -> None:
-    with pytest.raises(FormatError):
-        kernel.Keyspace.unpack(head)
+    assert kernel.Keyspace().load(b"\xc4\0" + head, 9) == (0, 0)
     assert kernel.Keyspace().set_batch(b"\x92\x05" + head, 10, LONG) is None
     assert kernel.Keyspace().set_batch(b"\x92\x05\xdd\xff\xff\xff\xff", 2**32 - 1, LONG) is None
 
 
-def test_keys_and_values_of_other_types(kernel: ModuleType) -> None:
-    space: Any = kernel.Keyspace()
-    wrong: Any
+def test_refusals_change_nothing(kernel: ModuleType) -> None:
+    space = kernel.Keyspace()
+    space.set_all([b"k", b"v"])
     for wrong in ("k", None, 1, bytearray(b"k"), memoryview(b"k")):
-        for call in (space.__contains__, space.get, space.pop, space.__getitem__):
-            with pytest.raises((TypeError, KeyError)):
+        for call in (space.__contains__, space.get, space.expiry, space.is_hash):
+            with pytest.raises(TypeError):
                 call(wrong)
+        for call in (space.set_all, space.remove_all, space.strings, space.count_of):
+            with pytest.raises(TypeError):
+                call([b"k", b"w", b"l", wrong])
         with pytest.raises(TypeError):
-            space[wrong] = b"v"
-        with pytest.raises(TypeError):
-            space[b"k"] = wrong
-    with pytest.raises(KeyError):
-        space[b"k"]
-    with pytest.raises(KeyError):
-        space.pop(b"k")
-    with pytest.raises(TypeError):
-        hash(space)
-    assert len(space) == 0
+            space.set_fields(b"h", [b"f", b"v", b"g", wrong])
+    with pytest.raises(TypeError, match="holds a string"):
+        space.set_fields(b"k", [b"f", b"v"])
+    with pytest.raises(ValueError, match="no value"):
+        space.set_all([b"k"])
+    for moment in (-1, 2**63):
+        with pytest.raises(OverflowError):
+            space.expire(b"k", moment)
+    for call in (space.cursor_at, space.lasting_key):
+        with pytest.raises(IndexError):
+            call(1)
     assert space != 5
     assert space != {b"k": b""}
-    assert kernel.Keyspace({b"k": b""}) != {b"l": b""}
-    assert isinstance(space, MutableMapping)
-    assert repr(kernel.Keyspace({b"k": b"v"})) == "Keyspace({b'k': b'v'})"
+    assert repr(space) == "Keyspace({b'k': b'v'})"
+    space.clear()
+    assert space == {}
 
 
-@pytest.mark.parametrize("change", ["add", "remove", "both"])
-def test_changes_during_iteration(kernel: ModuleType, change: str) -> None:
-    space = kernel.Keyspace({b"%d" % number: b"" for number in range(10)})
-
-    def walk() -> Iterator[bytes]:
-        for key in space:
-            space[key] = b"a value may change"
-            yield key
-
-    assert len(list(walk())) == 10
-    steps = walk()
-    next(steps)
-    if change != "remove":
-        space[b"new"] = b""
-    if change != "add":
-        del space[b"5"]
-    if change == "both" and kernel is reference:
-        return  # a dict only counts
-    with pytest.raises(RuntimeError):
-        next(steps)
-
-
-def test_dicts_are_held_and_let_go(kernel: ModuleType) -> None:
-    class Freed(dict[bytes, bytes]):
-        pass
-
-    fields = {b"f": b"v"}
-    space = kernel.Keyspace({b"h": fields})
-    space[b"h"][b"g"] = b"w"
-    assert fields == {b"f": b"v", b"g": b"w"}
-    assert space[b"h"] is fields
-    with pytest.raises(TypeError):
-        space[b"h"] = Freed()
-    referents = [len(gc.get_referrers(fields))]
-    space[b"h"] = b"text"
-    space[b"h"] = fields
-    assert space.pop(b"h") is fields
-    space[b"h"] = fields
-    assert space.set_batch(encode((1, [(b"SET", b"h", b"")])), 1, 1) == (1, 1, [fields])
-    space[b"h"] = fields
-    del space
-    gc.collect()
-    assert len(gc.get_referrers(fields)) <= referents[0]
-    assert fields == {b"f": b"v", b"g": b"w"}
-
-
-def test_references_are_counted() -> None:
-    fields = {b"f": b"v"}
-    before = sys.getrefcount(fields)
-    space = native.Keyspace({b"h": fields, b"i": fields})
-    assert sys.getrefcount(fields) == before + 2
-    space[b"h"] = fields
-    assert sys.getrefcount(fields) == before + 2
-    space[b"h"] = b""
-    space.pop(b"i")
-    assert sys.getrefcount(fields) == before
-    space[b"h"] = fields
-    assert space.set_batch(encode((1, [(b"SET", b"h", b"")])), 1, 1)
-    assert sys.getrefcount(fields) == before
-    space[b"h"] = fields
-    del space[b"h"]
-    space[b"h"] = fields
-    del space
-    assert sys.getrefcount(fields) == before
+@pytest.mark.parametrize("length", [0, 1, 63, 64, 65, 4096])
+def test_a_glob_across_words(kernel: ModuleType, length: int) -> None:
+    masks = [(2 << length) - 2] + [0] * 255
+    matches = kernel.Glob(masks, 1 << length, length).matches  # so many zeros, then a star
+    assert matches(bytes(length) + b"x")
+    assert not matches(bytes(length)[1:])
+    assert not kernel.Glob(masks, 0, length).matches(bytes(length + 1))

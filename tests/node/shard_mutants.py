@@ -479,9 +479,10 @@ MUTANTS = (
         "a batch of SETs forgets that its keys no longer expire",
         (
             STORE,
-            "            for key in expires.keys() & {args[1] for args in commands}:\n"
-            "                del expires[key]\n",
-            "",
+            "        done = self.data.set_batch(payload, BATCH_COMMANDS_MAX, latest)\n",
+            "        old = dict(self.expires)\n"
+            "        done = self.data.set_batch(payload, BATCH_COMMANDS_MAX, latest)\n"
+            "        list(map(self.data.expire, old, old.values()))\n",
         ),
     ),
     _mutant(
@@ -491,8 +492,9 @@ MUTANTS = (
         "after a snapshot was installed nothing that it holds expires there",
         (
             STORE,
-            "        self._heap = [(moment, key) for key, moment in state.expires.items()]\n",
-            "        self._heap = []\n",
+            "        self.data = state.data\n",
+            "        self.data = state.data\n"
+            "        [self.data.expire(key, None) for key in self.data]\n",
         ),
         setting=Setting(seconds=5.0),
     ),
@@ -522,8 +524,8 @@ MUTANTS = (
         "a transaction takes effect though a watched key has expired",
         (
             STORE,
-            "                room -= 1\n                self.remove(key)",
-            "                room -= 1\n                del self.data[key], expires[key]",
+            "self.remove_all(expired)",
+            "self.data.remove_all(expired)",
         ),
     ),
     _mutant(

@@ -415,7 +415,7 @@ class Node:
     def _begin(self, spec: ShardLayout, members: Sequence[str]) -> Shard:
         """Start a replica.  `members` is its group until the log says otherwise."""
         number, is_cell = spec.number, spec.number == CELL_GROUP
-        machine = CellMachine() if is_cell else Store()
+        machine = CellMachine() if is_cell else Store(lambda: self.level.in_force)
         transport = self.locks if is_cell else ShardTransport(self.peers, number)
         storage = self.wal.group(number)
         driver = driver_of(

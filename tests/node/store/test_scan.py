@@ -15,7 +15,6 @@ from ringleader import hashing
 from ringleader.consensus.ready import BytesSource
 from ringleader.limits import PATTERN_BYTES_MAX
 from ringleader.node.replies import ReplyError
-from ringleader.node.store import scan
 from ringleader.node.store.globs import matcher
 
 names = st.integers(0, 25).map(lambda number: b"k%d" % number)
@@ -24,16 +23,10 @@ names = st.integers(0, 25).map(lambda number: b"k%d" % number)
 class Scanning(RuleBasedStateMachine):
     """Several scans at a time, while keys come and go, on stores that change places."""
 
-    @initialize(added=st.sampled_from([3, 1024]))
-    def begin(self, added: int) -> None:
-        self.limit = scan._ADDED_MAX
-        scan._ADDED_MAX = added  # type: ignore[misc]
+    @initialize()
+    def begin(self) -> None:
         self.shard = Shard()
         self.scans: list[tuple[bytes, set[bytes], set[bytes]]] = []
-
-    def teardown(self) -> None:
-        if hasattr(self, "limit"):
-            scan._ADDED_MAX = self.limit  # type: ignore[misc]
 
     @rule(some=st.lists(names, min_size=1, max_size=20))
     def set(self, some: list[bytes]) -> None:
@@ -82,7 +75,7 @@ class Scanning(RuleBasedStateMachine):
             del self.scans[which]
         else:
             assert int(following) > int(cursor)
-            assert int(following) < scan.HASH_END
+            assert int(following) < 2**48
             self.scans[which] = (following, stayed, found)
 
 
@@ -99,32 +92,15 @@ def scanned(shard: Shard, count: int) -> list[list[bytes]]:
     return [some for some in calls if some]
 
 
-def test_keys_of_one_hash_come_together(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(scan, "_SHIFT", 62)  # four hashes in all
+def test_keys_of_one_hash_come_together() -> None:
+    # The first word cancels that of XXH3's secret, so the second is multiplied by 0.
+    same = [bytes.fromhex("b8fe6c3923a44bbe") + b"%08d" % n + bytes(16) for n in range(300)]
+    assert len({hashing.xxh3_64(key) for key in same}) == 1
     shard = Shard()
-    shard.batch([("SET", f"k{n}", "v") for n in range(64)])
-    for later in range(3):
-        calls = scanned(shard, 1)
-        assert len(calls) == 4
-        found = [key for some in calls for key in some]
-        assert sorted(found) == sorted(shard.store.data)
-        for some in calls:
-            assert len({hashing.xxh3_64(key) >> 62 for key in some}) == 1
-        shard.batch([("SET", f"later{later}:{n}", "v") for n in range(30)])
-
-
-def test_keys_that_came_later_keep_their_own_hashes_apart(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(scan, "_SHIFT", 62)
-    shard = Shard()
-    shard("SCAN", 0)
-    shard.batch([("SET", f"later{n}", "v") for n in range(50)])
-    calls = scanned(shard, 3)
-    assert len(calls) == 4
-    assert shard.store._index is not None
-    assert len(shard.store._index._later) == 50
-    assert sorted(key for some in calls for key in some) == sorted(shard.store.data)
+    shard.batch([("SET", key, "v") for key in [*same, *(b"%d" % n for n in range(64))]])
+    calls = scanned(shard, 1)
+    assert len(calls) == 65
+    assert same in calls
 
 
 def test_a_scan_takes_about_as_many_as_asked_for() -> None:
@@ -156,23 +132,6 @@ def test_a_key_that_went_and_came_back_comes_once() -> None:
     shard("DEL", "k3")
     shard("HSET", "k3", "f", "v")
     assert sorted(shard("SCAN", 0, "COUNT", 100)[1]) == sorted(shard.store.data)
-
-
-def test_the_index_is_dropped_when_nobody_scans() -> None:
-    shard = Shard()
-    shard.batch([("SET", f"k{n}", "v") for n in range(10)])
-    shard("SCAN", 0)
-    assert shard.store._index is not None
-    shard.now += 60_001
-    shard.batch([])
-    assert shard.store._index is None
-    shard("SCAN", 0)
-    shard.batch([("SET", f"new{n}", "v") for n in range(2000)])
-    assert shard.store._index is None
-    shard("SCAN", 0)
-    shard("DEL", *(f"new{n}" for n in range(2000)))
-    assert shard.store._index is None
-    assert len(shard("SCAN", 0, "COUNT", 5000)[1]) == 10
 
 
 def test_the_order_is_that_of_the_hash() -> None:

@@ -239,7 +239,7 @@ def test_a_reader_ahead_of_the_store_sees_no_key_that_is_due(shard: Shard) -> No
     assert {read("RANDOMKEY") for _ in range(99)} == {b"later", b"stays"}
     assert read("GET h") is None
     assert read("HGET stays f") == WRONG_TYPE
-    assert shard.store.hide_ms is None
+    assert shard.store.hide_ms < 0
     assert shard.store.read([b"GET", b"k"]) == b"v"
     assert shard.store.read([b"DBSIZE"]) == 4
     assert shard.store.snapshot() == before
@@ -255,19 +255,19 @@ def test_reading_runs_no_command_that_writes(shard: Shard) -> None:
     assert list(shard.store.data) == [b"due"]
 
 
-def test_the_heap_of_expiries_stays_bounded(shard: Shard) -> None:
+def test_old_expiries_leave_nothing_behind(shard: Shard) -> None:
     for at in range(200):
         shard.batch([("EXPIRE" if at else "SET", f"k{n}", 1000 + at) for n in range(100)])
         if not at:
             shard.batch([("EXPIRE", f"k{n}", 1000) for n in range(100)])
-        assert len(shard.store._heap) <= 2 * 100 + 1024
+        assert len(shard.store.expires) == 100
     shard.batch([("SET", f"n{n}", "v", "EX", 9) for n in range(5000)])
     shard.batch([("DEL", f"n{n}") for n in range(5000)])
-    assert len(shard.store._heap) <= 2 * 100 + 1024
+    assert len(shard.store.expires) == 100
     shard.now += 10**7
     shard.batch([])
     assert not shard.store.data
-    assert not shard.store._heap
+    assert not shard.store.expires
     assert shard.store.size == 0
 
 
@@ -527,15 +527,6 @@ def test_a_read_that_fails_as_none_should_is_answered(
         reply = shard.store.read([b"STRLEN", b"k"], hide_due_ms=moment)
         assert reply == ReplyError("ERR internal error: TypeError")
     assert shard.store.faults == 2
-
-
-def test_the_order_of_a_scan_is_dropped_though_nobody_writes(shard: Shard) -> None:
-    shard.line("SET k v")
-    shard.store.read([b"SCAN", b"0"], hide_due_ms=shard.now)
-    shard.store.drop_idle(shard.now + 60_000)
-    assert shard.store._index is not None
-    shard.store.drop_idle(shard.now + 60_001)
-    assert shard.store._index is None
 
 
 def test_nobody_waits_for_the_answers_of_a_follower(

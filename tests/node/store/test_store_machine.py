@@ -74,7 +74,7 @@ def state(store: Store) -> Any:
 
 def check_invariants(store: Store) -> None:
     assert store.expires.keys() <= store.data.keys()
-    assert store.hide_ms is None
+    assert store.hide_ms < 0
     overdue = sum(moment <= store.now for moment in store.expires.values())
     assert not overdue or store_module.EXPIRED_KEYS_MAX < 5
     assert {} not in store.data.values()
@@ -82,7 +82,6 @@ def check_invariants(store: Store) -> None:
     assert list(store.armed_until.values()) == sorted(store.armed_until.values())
     assert all(mark <= store.mark for mark in store.armed.values())
     assert all(store.now < moment <= store.now + WATCH_MS for moment in store.armed_until.values())
-    assert {(moment, key) for key, moment in store.expires.items()} <= set(store._heap)
     assert store.next_due_ms == min(store.expires.values(), default=None)
     assert store.faults == 0
 
@@ -388,8 +387,10 @@ def filled() -> Store:
     return shard.store
 
 
-def test_every_damaged_byte_of_a_snapshot_is_seen() -> None:
+@pytest.mark.parametrize("level", [1, 3])
+def test_every_damaged_byte_of_a_snapshot_is_seen(level: int) -> None:
     store = filled()
+    store.level = lambda: level
     good = store.snapshot()
     before = state(store)
     rng = random.Random(1)
@@ -402,7 +403,7 @@ def test_every_damaged_byte_of_a_snapshot_is_seen() -> None:
     with pytest.raises(FormatError):
         store.restore(BytesSource(good + b"\0"))
     with pytest.raises(VersionError):
-        store.restore(BytesSource(SNAPSHOT_MAGIC + b"\x02" + good[8:]))
+        store.restore(BytesSource(SNAPSHOT_MAGIC + b"\x03" + good[8:]))
     with pytest.raises(FormatError, match="invalid snapshot version"):
         store.restore(BytesSource(SNAPSHOT_MAGIC + b"\x00" + good[8:]))
     assert state(store) == before
@@ -528,6 +529,13 @@ def test_the_format_of_a_snapshot() -> None:
     shard.line("SET s y")
     shard.line("WATCH s")
     shard.line("SET s x")
-    shard.store.expires[b"s"] = 1500
+    shard.store.data.expire(b"s", 1500)
     shard.store.applied = 5
+    shard.store.level = lambda: 2
     assert shard.store.snapshot() == snapshot
+    shard.store.level = lambda: 3
+    second = b"RLSTORE\x02" + body + hashing.crc32c(body).to_bytes(4, "little")
+    assert shard.store.snapshot() == second
+    store = Store()
+    store.restore(BytesSource(second))
+    assert store.snapshot() == snapshot

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import random
-from itertools import islice
+from itertools import chain
 from typing import Final
 
-from ringleader.limits import SCAN_COUNT_MAX
 from ringleader.node.replies import INT64_MAX, INT64_MIN, CommandError, Reply
 from ringleader.node.store.globs import matcher
 from ringleader.node.store.keys import Keys
+from ringleader.node.store.scan import step, steps
 from ringleader.node.store.strings import SYNTAX, integer
 
 #: Default of SCAN's COUNT.
@@ -17,21 +17,19 @@ SCAN_COUNT: Final = 10
 
 
 def delete(store: Keys, args: list[bytes]) -> Reply:
-    return sum(map(store.remove, args[1:]))
+    return store.remove_all(args[1:])
 
 
 def exists(store: Keys, args: list[bytes]) -> Reply:
-    return sum(map(store.data.__contains__, args[1:]))
+    return store.data.count_of(args[1:], store.hide_ms)
 
 
-def type_name(value: bytes | dict[bytes, bytes] | None) -> str:
-    if value is None:
-        return "none"
-    return "string" if value.__class__ is bytes else "hash"
+def _type_name(store: Keys, key: bytes) -> str:
+    return "hash" if store.data.is_hash(key) else "string"
 
 
 def type_(store: Keys, args: list[bytes]) -> Reply:
-    return type_name(store.data.get(args[1]))
+    return _type_name(store, args[1]) if args[1] in store.data else "none"
 
 
 # --- expiry ------------------------------------------------------------------------------------
@@ -59,7 +57,7 @@ def _expire(store: Keys, args: list[bytes], absolute: bool, unit_ms: int) -> Rep
     if key not in store.data:
         return 0
     if options:
-        old = store.expires.get(key)
+        old = store.data.expiry(key)
         if (
             (b"NX" in options and old is not None)
             or (b"XX" in options and old is None)
@@ -92,7 +90,7 @@ def persist(store: Keys, args: list[bytes]) -> Reply:
 
 
 def pexpiretime(store: Keys, args: list[bytes]) -> Reply:
-    moment = store.expires.get(args[1])
+    moment = store.data.expiry(args[1])
     if moment is not None:
         return moment
     return -1 if args[1] in store.data else -2
@@ -117,22 +115,25 @@ def ttl(store: Keys, args: list[bytes]) -> Reply:
 
 
 def dbsize(store: Keys, args: list[bytes]) -> Reply:
-    return len(store.data) - store.hidden_count()
+    return len(store.data) - store.data.due_count(store.hide_ms)
 
 
 def keys(store: Keys, args: list[bytes]) -> Reply:
-    pattern = args[1]
-    found = list(store.data) if pattern == b"*" else list(filter(matcher(pattern), store.data))
-    return found if store.hide_ms is None else [key for key in found if not store.is_hidden(key)]
+    matcher(args[1])  # an empty shard refuses a bad pattern too
+    return list(chain.from_iterable(steps(store.data, args[1], store.hide_ms, len(store.data))))
 
 
 def randomkey(store: Keys, args: list[bytes]) -> Reply:
-    """A random key.  Only one node answers a read, so replicas cannot diverge.  O(keys)."""
-    count = len(store.data) - store.hidden_count()
-    if not count:
+    """A random key.  Only one node answers a read, so replicas cannot diverge."""
+    data = store.data
+    due = data.due_count(store.hide_ms)
+    if due == len(data):
         return None
-    seen = (key for key in store.data if not store.is_hidden(key))
-    return next(islice(seen, random.randrange(count), None))
+    # Keys are counted by expiry, and those without one last.
+    at = random.randrange(due, len(data))
+    if at < data.expiry_count:
+        return data.listed(at, 1, 1)[1][0]
+    return data.lasting_key(at - data.expiry_count)
 
 
 def scan(store: Keys, args: list[bytes]) -> Reply:
@@ -142,7 +143,7 @@ def scan(store: Keys, args: list[bytes]) -> Reply:
     Every key that exists during the whole scan is returned.
     """
     cursor = _cursor(args[1])
-    pattern = kind = None
+    pattern, kind = b"*", None
     count = SCAN_COUNT
     for at in range(2, len(args), 2):
         option = args[at].upper()
@@ -159,13 +160,9 @@ def scan(store: Keys, args: list[bytes]) -> Reply:
             kind = value.lower()
         else:
             raise CommandError(SYNTAX)
-    following, found = store.scan_index().step(store.data, cursor, min(count, SCAN_COUNT_MAX))
-    if pattern is not None and pattern != b"*":
-        found = list(filter(matcher(pattern), found))
+    following, found = step(store.data, cursor, count, pattern, store.hide_ms)
     if kind is not None:
-        found = [key for key in found if type_name(store.data[key]).encode() == kind]
-    if store.hide_ms is not None:
-        found = [key for key in found if not store.is_hidden(key)]
+        found = [key for key in found if _type_name(store, key).encode() == kind]
     return [b"%d" % following, found]
 
 

@@ -1,4 +1,4 @@
-"""Commands on hashes, which are dicts of bytes.  An empty hash is deleted."""
+"""Commands on hashes.  An empty hash is deleted."""
 
 from __future__ import annotations
 
@@ -18,12 +18,17 @@ def _set_pairs(store: Keys, args: list[bytes]) -> int:
     """Set the fields of HSET and HMSET.  Returns the number of new ones."""
     if len(args) % 2:
         raise wrong_arity(args)
-    fields = store.hash_to_write(args[1])
-    before = len(fields)
-    for at in range(2, len(args), 2):
-        store.put_field(fields, args[at], args[at + 1])
-    store.touched(args[1])
-    return len(fields) - before
+    return store.put_fields(args[1], args[2:])
+
+
+def _field(store: Keys, args: list[bytes]) -> bytes | None:
+    fields = store.hash(args[1])
+    return None if fields is None else fields.get(args[2])
+
+
+def _listed(store: Keys, key: bytes, *, keys: bool, values: bool) -> list[bytes]:
+    fields = store.hash(key)
+    return [] if fields is None else fields.listed(0, len(fields), INT64_MAX, keys, values)[1]
 
 
 def hset(store: Keys, args: list[bytes]) -> Reply:
@@ -36,50 +41,38 @@ def hmset(store: Keys, args: list[bytes]) -> Reply:
 
 
 def hsetnx(store: Keys, args: list[bytes]) -> Reply:
-    fields = store.hash(args[1])
-    if fields is not None and args[2] in fields:
-        return 0
-    store.put_field(store.hash_to_write(args[1]), args[2], args[3])
-    store.touched(args[1])
-    return 1
+    return 0 if hexists(store, args) else store.put_fields(args[1], args[2:])
 
 
 def hget(store: Keys, args: list[bytes]) -> Reply:
-    fields = store.hash(args[1])
-    return None if fields is None else fields.get(args[2])
+    return _field(store, args)
 
 
 def hmget(store: Keys, args: list[bytes]) -> Reply:
-    fields = store.hash(args[1]) or {}
-    return [fields.get(field) for field in args[2:]]
+    fields = store.hash(args[1])
+    return [None] * (len(args) - 2) if fields is None else fields.strings(args[2:])
 
 
 def hdel(store: Keys, args: list[bytes]) -> Reply:
-    fields = store.hash(args[1])
-    if fields is None:
+    if store.hash(args[1]) is None:
         return 0
-    before = len(fields)
-    for field in args[2:]:
-        store.remove_field(fields, field)
-    removed = before - len(fields)
+    removed = store.data.remove_fields(args[1], args[2:])
     if removed:
-        if fields:
-            store.touched(args[1])
-        else:
-            store.remove(args[1])
+        store.touched(args[1])
     return removed
 
 
 def hgetall(store: Keys, args: list[bytes]) -> Reply:
-    return dict(store.hash(args[1]) or {})
+    parts = iter(_listed(store, args[1], keys=True, values=True))
+    return dict(zip(parts, parts, strict=True))
 
 
 def hkeys(store: Keys, args: list[bytes]) -> Reply:
-    return list(store.hash(args[1]) or ())
+    return _listed(store, args[1], keys=True, values=False)
 
 
 def hvals(store: Keys, args: list[bytes]) -> Reply:
-    return list((store.hash(args[1]) or {}).values())
+    return _listed(store, args[1], keys=False, values=True)
 
 
 def hlen(store: Keys, args: list[bytes]) -> Reply:
@@ -91,20 +84,19 @@ def hexists(store: Keys, args: list[bytes]) -> Reply:
 
 
 def hstrlen(store: Keys, args: list[bytes]) -> Reply:
-    return len((store.hash(args[1]) or {}).get(args[2], b""))
+    return len(_field(store, args) or b"")
 
 
 def hincrby(store: Keys, args: list[bytes]) -> Reply:
     amount = integer(args[3])
-    old = (store.hash(args[1]) or {}).get(args[2])
+    old = _field(store, args)
     start = parse_int(old) if old is not None else 0
     if start is None:
         raise CommandError(NOT_INTEGER)
     total = start + amount
     if not INT64_MIN <= total <= INT64_MAX:
         raise CommandError(OVERFLOW)
-    store.put_field(store.hash_to_write(args[1]), args[2], b"%d" % total)
-    store.touched(args[1])
+    store.put_fields(args[1], [args[2], b"%d" % total])
     return total
 
 
@@ -112,8 +104,7 @@ def hincrbyfloat(store: Keys, args: list[bytes]) -> Reply:
     amount = long_double(args[3], strings.NOT_FLOAT)
     if amount is None:
         raise CommandError("ERR value is NaN or Infinity")
-    old = (store.hash(args[1]) or {}).get(args[2])
+    old = _field(store, args)
     total = sum_of_floats(long_double(old, NOT_FLOAT) if old is not None else (0, 0), amount)
-    store.put_field(store.hash_to_write(args[1]), args[2], total)
-    store.touched(args[1])
+    store.put_fields(args[1], [args[2], total])
     return total

@@ -20,7 +20,7 @@ can keep others from watching.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from itertools import islice
+from itertools import chain
 from typing import Annotated, Final
 
 import msgspec
@@ -35,15 +35,15 @@ from ringleader.node.store.keys import (
     HASH_OVERHEAD_BYTES,
     KEY_OVERHEAD_BYTES,
     Keys,
+    count_in_slot,
 )
+from ringleader.node.store.scan import steps
 from ringleader.node.store.strings import integer
 
 _encode = msgspec.msgpack.Encoder().encode
 _Watches = Annotated[list[tuple[bytes, int]], msgspec.Meta(max_length=WATCHED_KEYS_MAX)]
 _decode_watches = msgspec.msgpack.Decoder(_Watches).decode
 _decode_commands = msgspec.msgpack.Decoder(Commands).decode
-#: MEMORY USAGE estimates a larger hash from so many fields.
-_SAMPLES: Final = 1000
 
 
 def exec_args(
@@ -76,10 +76,10 @@ def watch(store: Keys, args: list[bytes]) -> Reply:
     keys = set(args[1:])
     if len(keys) > WATCHED_KEYS_MAX:
         raise CommandError(f"ERR too many keys are watched, {WATCHED_KEYS_MAX} at most")
-    fresh = keys - armed.keys()
+    fresh = keys.difference(armed)
     while (excess := len(armed) + len(fresh) - WATCHED_KEYS_MAX) > 0:
         store.disarm(excess)
-        fresh = keys - armed.keys()
+        fresh = keys.difference(armed)
     if fresh:
         # Earlier changes of these keys were not tracked, so older versions must fail.
         store.mark += 1
@@ -144,31 +144,32 @@ def lock_reacquire(store: Keys, args: list[bytes]) -> Reply:
 
 
 def slot_count(store: Keys, args: list[bytes]) -> Reply:
-    return len(store.keys_in_slot(integer(args[1])))
+    return count_in_slot(store.data, integer(args[1]), store.hide_ms)
 
 
 def slot_keys(store: Keys, args: list[bytes]) -> Reply:
-    return store.keys_in_slot(integer(args[1]))[: max(integer(args[2]), 0)]
+    slot = integer(args[1])
+    count = min(integer(args[2]), count_in_slot(store.data, slot))
+    return list(chain.from_iterable(steps(store.data, b"*", store.hide_ms, count, slot)))
 
 
 RUN_ALL_ONLY: Final = frozenset((b"WATCH", b"EXEC"))
 
 
 def memory(store: Keys, args: list[bytes]) -> Reply:
-    """What a key adds to `Keys.size`.  O(samples)."""
+    """What a key adds to `Keys.size`.  It needs no samples."""
     has_samples = len(args) == 5 and args[3].upper() == b"SAMPLES"
-    samples = integer(args[4]) if has_samples else _SAMPLES
+    samples = integer(args[4]) if has_samples else 0
     if args[1].upper() != b"USAGE" or samples < 0 or not (has_samples or len(args) == 3):
         raise CommandError("ERR syntax error")
     value = store.data.get(args[2])
     if value is None:
         return None
     size = KEY_OVERHEAD_BYTES + len(args[2])
-    if not isinstance(value, dict):
+    if isinstance(value, bytes):
         return size + len(value)
-    count = min(samples, len(value)) or len(value)
-    seen = sum(map(len, islice(value, count))) + sum(map(len, islice(value.values(), count)))
-    return size + HASH_OVERHEAD_BYTES + (seen + FIELD_OVERHEAD_BYTES * count) * len(value) // count
+    size += value.key_bytes + value.value_bytes
+    return size + HASH_OVERHEAD_BYTES + FIELD_OVERHEAD_BYTES * len(value)
 
 
 def object_(store: Keys, args: list[bytes]) -> Reply:
@@ -180,4 +181,4 @@ def object_(store: Keys, args: list[bytes]) -> Reply:
         return None
     if asked == b"REFCOUNT":
         return 1
-    return b"hashtable" if isinstance(value, dict) else b"raw"
+    return b"raw" if isinstance(value, bytes) else b"hashtable"

@@ -16,57 +16,32 @@ Rules:
 
 from __future__ import annotations
 
-from heapq import heapify, heappop
-from typing import TYPE_CHECKING, Annotated, Final, TypeAlias, final
+from itertools import islice, takewhile
+from typing import TYPE_CHECKING, Final, final
 
-import msgspec
-
-from ringleader.errors import FormatError, VersionError
-from ringleader.kernels import hashing, keyspace
-from ringleader.limits import BATCH_COMMANDS_MAX, CLOCK_MS_MAX, EXPIRED_KEYS_MAX
+from ringleader.kernels import keyspace
+from ringleader.limits import BATCH_COMMANDS_MAX, CLOCK_MS_MAX, EXPIRED_KEYS_MAX, STORE_STEP_ITEMS
 from ringleader.node.replies import INT64_MAX, OK, CommandError, Reply, ReplyError
-from ringleader.node.store.batches import BAD_BATCH, Now, decode_batch, decoded, encode_batch
+from ringleader.node.store import long_reads
+from ringleader.node.store.batches import BAD_BATCH, decode_batch, decoded, encode_batch
 from ringleader.node.store.commands import KNOWN, Command, find, keys_of
 from ringleader.node.store.internal import RUN_ALL_ONLY
-from ringleader.node.store.keys import NEVER, WRONG_TYPE, Keys, hash_size
+from ringleader.node.store.keys import HIDE_NONE, WRONG_TYPE, Expiries, Keys, sweeping
+from ringleader.node.store.snapshots import SNAPSHOT_MAGIC, SNAPSHOT_VERSION, Cut, State, reading
 from ringleader.node.store.strings import wrong_arity
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable, Iterator
 
     from ringleader.consensus.ready import SnapshotSource
 
-__all__ = ["Store", "decode_batch", "encode_batch"]
+__all__ = ["SNAPSHOT_MAGIC", "SNAPSHOT_VERSION", "Store", "decode_batch", "encode_batch"]
 
 _WRONG_TYPE_REPLY: Final = ReplyError(WRONG_TYPE)
 _SET: Final = (b"SET", b"set")
 _known = KNOWN.get
 #: The errors that a bug in a command raises.
 _MISTAKES: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
-
-# --- snapshots ---------------------------------------------------------------------------------
-
-#: A snapshot starts with this, one byte of version, and the CRC32C of the rest.
-SNAPSHOT_MAGIC: Final = b"RLSTORE"
-SNAPSHOT_VERSION: Final = 1
-_HEAD_BYTES: Final = len(SNAPSHOT_MAGIC) + 1 + 4
-
-
-_Moment: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=INT64_MAX)]
-
-
-class _State(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
-    now: Now
-    applied: Annotated[int, msgspec.Meta(ge=0)]
-    mark: Annotated[int, msgspec.Meta(ge=0)]
-    data: msgspec.Raw
-    expires: dict[bytes, _Moment]
-    armed: dict[bytes, Annotated[int, msgspec.Meta(ge=0)]]
-    armed_until: dict[bytes, _Moment]
-
-
-_encode = msgspec.msgpack.Encoder().encode
-_decode_state = msgspec.msgpack.Decoder(_State).decode
 
 
 @final
@@ -76,12 +51,14 @@ class Store(Keys):
     applied     the index of the last entry applied.
     answering   whether `apply` returns replies.  If not, it skips reads.
     faults      number of invalid entries, and of commands that hit a bug.
+    level       returns the level in force, which decides the version of snapshots.
     """
 
-    __slots__ = ("answering", "applied", "faults")
+    __slots__ = ("answering", "applied", "faults", "level")
 
-    def __init__(self) -> None:
+    def __init__(self, level: Callable[[], int] = lambda: 1) -> None:
         super().__init__()
+        self.level = level
         self.applied = 0
         self.answering = True
         self.faults = 0
@@ -98,7 +75,7 @@ class Store(Keys):
 
     def _apply_entry(self, index: int, payload: bytes) -> list[Reply] | None:
         self.applied = index
-        if not self.armed and self._index is None:
+        if not self.armed:
             replies = self._set_batch(payload)
             if replies is not None:
                 return replies if self.answering else None
@@ -108,41 +85,30 @@ class Store(Keys):
             self.faults += 1
             return [ReplyError("ERR the log entry is not a batch of commands")]
         self._advance(now)
-        now = self.now
-        heap = self._heap
-        if heap and heap[0][0] <= now:
+        due = self.data.next_due
+        if due is not None and due <= self.now:
             self._expire()
-            if heap and heap[0][0] <= now:
-                self.hide_ms = now
         if self.armed_until:
             self._end_watches()
         replies = [
             self._set(args) if len(args) == 3 and args[0] in _SET else self._run(args)
             for args in commands
         ]
-        self.hide_ms = None
-        self._tidy()
+        self.hide_ms = HIDE_NONE
         return replies if self.answering else None
 
     def _set_batch(self, payload: bytes) -> list[Reply] | None:
         """Fast path for a batch of only `SET key value`, if no key is due.  Returns the replies, or
         None if nothing was done."""
-        heap, expires = self._heap, self.expires
-        latest = heap[0][0] - 1 if heap else CLOCK_MS_MAX
+        due = self.data.next_due
+        latest = CLOCK_MS_MAX if due is None else min(due - 1, CLOCK_MS_MAX)
         if latest < self.now:
             return None
         done = self.data.set_batch(payload, BATCH_COMMANDS_MAX, latest)
         if done is None:
             return None
-        now, count, replaced = done
+        now, count = done
         self._advance(now)
-        for fields in replaced:
-            self.hash_bytes -= hash_size(fields)
-        if expires:
-            _, commands = decoded(payload)
-            for key in expires.keys() & {args[1] for args in commands}:
-                del expires[key]
-            self._tidy()
         return [OK] * count
 
     def _advance(self, now: int) -> None:
@@ -155,14 +121,6 @@ class Store(Keys):
         self.set(args[1], args[2])
         return OK
 
-    def _tidy(self) -> None:
-        """Compact the heap and drop the SCAN index, if they waste memory."""
-        heap, expires = self._heap, self.expires
-        if len(heap) > 2 * len(expires) + 1024:
-            heap[:] = [(moment, key) for key, moment in expires.items()]
-            heapify(heap)
-        self.drop_idle(self.now)
-
     def _run(self, args: list[bytes]) -> Reply:
         command = _known(args[0]) or find(args[0])
         if command is None:
@@ -173,11 +131,10 @@ class Store(Keys):
         if not self.answering and not command.is_write:
             return None
         try:
-            if self.hide_ms is not None:
+            if self.hide_ms != HIDE_NONE:
                 if not command.is_write:
                     return self._read_hiding(args, self.hide_ms)
-                for key in keys_of(command, args):
-                    self.drop_due(key)
+                self.remove_all(keys_of(command, args), self.now)
             return command.run(self, args)
         except CommandError as error:
             return error.reply
@@ -203,17 +160,21 @@ class Store(Keys):
             hide_due_ms: the reader's clock: keys that expire then or before are hidden, and TTL
                 counts from then.  Without it the clock is `now`.
         """
-        heap = self._heap
-        if heap:
-            moment = heap[0][0]
-            if moment <= self.now or (hide_due_ms is not None and moment <= hide_due_ms):
-                return self._read_hiding(args, max(self.now, hide_due_ms or 0))
+        due = self.data.next_due
+        if due is not None and (due <= self.now or due <= (hide_due_ms or 0)):
+            return self._read_hiding(args, max(self.now, hide_due_ms or 0))
         name = args[0]
         if len(args) == 2 and (name == b"GET" or name == b"get"):
             value = self.data.get(args[1])
-            return value if value.__class__ is not dict else _WRONG_TYPE_REPLY
+            return value if value.__class__ is not keyspace.Fields else _WRONG_TYPE_REPLY
         self.clock = self.now if hide_due_ms is None else max(self.now, hide_due_ms)
         return self._read(args)
+
+    def long_read(
+        self, args: list[bytes], hide_due_ms: int | None = None
+    ) -> long_reads.LongRead | None:
+        """`read` in steps, of the state as it is now.  None if `read` will not take long."""
+        return long_reads.begin(self.data, args, max(self.now, hide_due_ms or 0))
 
     def _read(self, args: list[bytes]) -> Reply:
         command = _known(args[0]) or find(args[0])
@@ -240,83 +201,55 @@ class Store(Keys):
         command = find(args[0])
         if command is None or command.is_write:
             return self._read(args)
-        keys = keys_of(command, args)
-        if not keys:
-            before, self.hide_ms = self.hide_ms, clock
-            try:
-                return self._read(args)
-            finally:
-                self.hide_ms = before
-        hidden = {key for key in keys if self.expires.get(key, NEVER) <= clock}
-        if not hidden:
+        before = self.data, self.hide_ms
+        self.hide_ms = clock
+        # Commands on several keys, or on all, heed `hide_ms`.  Those on one key need not.
+        if 0 < command.first_key == command.last_key and self.is_due(command, args, clock):
+            self.data = keyspace.Keyspace()
+        try:
             return self._read(args)
-        view = Store()
-        # Copy the visible keys.  No command on several keys reads their expiries.
-        for key in keys:
-            if key in self.data and key not in hidden:
-                view.data[key] = self.data[key]
-        reply = view._read(args)
-        self.faults += view.faults
-        return reply
+        finally:
+            self.data, self.hide_ms = before
 
     def is_due(self, command: Command, args: list[bytes], wall_ms: int) -> bool:
         """Whether a key that the command reads has an expiry <= wall_ms.  The leader must then
         remove it through the log before it answers.  A command without keys reads all keys.
         """
-        heap = self._heap
-        if not heap or heap[0][0] > wall_ms:
+        due = self.data.next_due
+        if due is None or due > wall_ms:
             return False
-        expires = self.expires
-        first = command.first_key
-        if not first:
-            moment = self.next_due_ms
-            return moment is not None and moment <= wall_ms
-        if first == command.last_key:
-            return expires.get(args[first], NEVER) <= wall_ms
-        return any(expires.get(key, NEVER) <= wall_ms for key in keys_of(command, args))
+        if not command.first_key:
+            return True
+        keys = keys_of(command, args)
+        visible = self.data.count_of(keys, wall_ms)
+        return visible < len(keys) and visible < self.data.count_of(keys)
 
     encode = staticmethod(encode_batch)
 
     # --- time ----------------------------------------------------------------------------------
 
     def _expire(self) -> None:
-        """Remove up to `EXPIRED_KEYS_MAX` expired keys, earliest first."""
-        heap, expires, now = self._heap, self.expires, self.now
-        room = EXPIRED_KEYS_MAX
-        while heap and heap[0][0] <= now:
-            moment, key = heap[0]
-            if expires.get(key) == moment:
-                if not room:
-                    return
-                room -= 1
-                self.remove(key)
-            heappop(heap)
+        """Remove up to `EXPIRED_KEYS_MAX` expired keys, earliest first.  Hide the others."""
+        count = self.data.due_count(self.now)
+        _, expired = self.data.listed(0, min(count, EXPIRED_KEYS_MAX), INT64_MAX)
+        self.remove_all(expired)
+        if count > len(expired):
+            self.hide_ms = self.now
 
     def _end_watches(self) -> None:
         """Forget the keys whose watches have ended.  They are first in the dict."""
-        until = self.armed_until
-        while until:
-            key = next(iter(until))
-            if until[key] > self.now:
-                return
-            del until[key], self.armed[key]
+        self.disarm(len(list(takewhile(self.now.__ge__, self.armed_until.values()))))
 
     # --- snapshots -----------------------------------------------------------------------------
 
+    def cut(self) -> Cut:
+        """The state as it is now, for another thread to read while writes go on.  O(watched)."""
+        copies = self.data.copy(), self.armed.copy(), self.armed_until.copy()
+        return Cut(State(self.now, self.applied, self.mark, *copies), self.level())
+
     def snapshot(self) -> bytes:
-        """The whole state, for `restore`; about 0.15 us a key."""
-        state = _State(
-            self.now,
-            self.applied,
-            self.mark,
-            msgspec.Raw(self.data.pack()),
-            self.expires,
-            self.armed,
-            self.armed_until,
-        )
-        body = _encode(state)
-        checksum = hashing.crc32c(body).to_bytes(4, "little")
-        return b"".join((SNAPSHOT_MAGIC, bytes([SNAPSHOT_VERSION]), checksum, body))
+        """The whole state in one piece, for `restore`."""
+        return b"".join(iter(self.cut().read, b""))
 
     def restore(self, source: SnapshotSource) -> None:
         """Replace the state by that of a snapshot.
@@ -325,47 +258,26 @@ class Store(Keys):
             FormatError: the snapshot is invalid or damaged.  The state is unchanged.
             VersionError: a newer version of ringleader made it.
         """
-        data = source.read(0, source.total_bytes)
-        if len(data) < _HEAD_BYTES or not data.startswith(SNAPSHOT_MAGIC):
-            raise FormatError("not a snapshot of a store")
-        version = data[len(SNAPSHOT_MAGIC)]
-        if version > SNAPSHOT_VERSION:
-            raise VersionError(f"a snapshot of version {version}; this reads {SNAPSHOT_VERSION}")
-        if version != SNAPSHOT_VERSION:
-            raise FormatError(f"invalid snapshot version {version}")
-        body = memoryview(data)[_HEAD_BYTES:]
-        checksum = int.from_bytes(data[_HEAD_BYTES - 4 : _HEAD_BYTES], "little")
-        if hashing.crc32c(body) != checksum:
-            raise FormatError("a damaged snapshot: its checksum is wrong")
-        try:
-            state = _decode_state(body)
-            keys = keyspace.Keyspace.unpack(state.data)
-        except BAD_BATCH as error:
-            raise FormatError(f"not a snapshot of a store: {error}") from None
-        _check_state(state, keys)
+        state = State()
+        for _ in reading(source, state):
+            pass
+        self._become(state)
+
+    def restoring(self, source: SnapshotSource) -> Iterator[None]:
+        """`restore` in short steps.  The old state goes first, so that the new one can use its
+        memory.  The store is empty until the last step, and after an error."""
+        steps = self.size // (8 * STORE_STEP_ITEMS)  # so that others' garbage cannot hold it up
+        self._become(State())
+        yield from islice(sweeping(), steps)
+        state = State()
+        yield from reading(source, state)
+        self._become(state)
+
+    def _become(self, state: State) -> None:
         self.now = self.clock = state.now
         self.applied = state.applied
         self.mark = state.mark
-        self.data = keys
-        self.expires = state.expires
+        self.data = state.data
+        self.expires = Expiries(state.data)
         self.armed = state.armed
         self.armed_until = state.armed_until
-        self.hash_bytes = sum(map(hash_size, keys.dicts()))
-        self._heap = [(moment, key) for key, moment in state.expires.items()]
-        heapify(self._heap)
-        self._index = None
-
-
-def _check_state(state: _State, keys: keyspace.Keyspace) -> None:
-    """Check the invariants of `Store` before a snapshot replaces the state."""
-    if not all(key in keys for key in state.expires):
-        raise FormatError("a damaged snapshot: a missing key has an expiry")
-    if not all(keys.dicts()):
-        raise FormatError("a damaged snapshot: an empty hash")
-    if state.armed.keys() != state.armed_until.keys():
-        raise FormatError("a damaged snapshot: watched keys without a deadline")
-    if max(state.armed.values(), default=0) > state.mark:
-        raise FormatError("a damaged snapshot: a key's mark is above the store's")
-    moments = list(state.armed_until.values())
-    if moments != sorted(moments):
-        raise FormatError("a damaged snapshot: watched keys out of order")

@@ -171,23 +171,20 @@ def getex(store: Keys, args: list[bytes]) -> Reply:
 
 
 def mget(store: Keys, args: list[bytes]) -> Reply:
-    read = store.data.get
-    values = [read(key) for key in args[1:]]
-    return [value if value.__class__ is bytes else None for value in values]
+    return store.data.strings(args[1:], store.hide_ms)
 
 
 def mset(store: Keys, args: list[bytes]) -> Reply:
     if len(args) % 2 == 0:
         raise wrong_arity(args)
-    for at in range(1, len(args), 2):
-        store.set(args[at], args[at + 1])
+    store.set_all(args[1:])
     return OK
 
 
 def msetnx(store: Keys, args: list[bytes]) -> Reply:
     if len(args) % 2 == 0:
         raise wrong_arity(args)
-    if any(key in store.data for key in args[1::2]):
+    if store.data.count_of(args[1::2]):
         return 0
     mset(store, args)
     return 1
