@@ -82,6 +82,7 @@ NODE_MAY_IMPORT: dict[str, set[str]] = {
     "start": {"cluster", "monitor"},
     "store": {"replies"},
     "locks": {"cluster", "shards", "peers", "monitor", "accept"},
+    "backup": {"cluster", "shards", "store", "locks", "replies"},
     "redis": {"cluster", "shards", "store", "accept", "replies"},
 }
 NODE_ASSEMBLY = {
@@ -102,6 +103,7 @@ OUTSIDE: dict[str, set[str]] = {
     "kernels": set(),
     "locks": set(),
     "cell": {"msgspec"},
+    "node.backup": {"msgspec"},
     "node.cluster": {"msgspec"},
     "node.monitor": {"msgspec", "prometheus_client", "structlog"},
     "node.peers": {"msgspec", "structlog"},

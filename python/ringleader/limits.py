@@ -220,6 +220,14 @@ SHARD_QUEUE_COMMANDS_MAX: Final = 2**17
 #: store's bytes. So snapshots write about DIVISOR times the bytes of the log.
 SHARD_SNAPSHOT_BYTES_MIN: Final = 2**22
 SHARD_SNAPSHOT_DIVISOR: Final = 4
+#: Backups that a node serves at a time, and how long it keeps one that is not read.
+BACKUPS_MAX: Final = 4
+BACKUP_IDLE_S: Final = 60.0
+BACKUP_PIECE_BYTES: Final = 2**20
+BACKUP_MANIFEST_BYTES_MAX: Final = 2**24
+#: How far the token of a restore may be behind the clock, and ahead of it.
+RESTORE_AGE_S_MAX: Final = 86_400
+RESTORE_SKEW_S_MAX: Final = 60
 #: Entries (batches) that stay in the log after a snapshot, so that replicas that lag by less need
 #: no snapshot. Fewer if they exceed SHARD_KEEP_BYTES.
 SHARD_KEEP_ENTRIES: Final = 1024

@@ -28,6 +28,7 @@ class Refusal(click.ClickException):
 MODULES = {
     "assign": "rings.assign",
     "availability": "rings.availability",
+    "backup": "cluster.backup",
     "balance": "rings.look",
     "bench": "cluster.bench",
     "cell": "locks.cell",
@@ -37,6 +38,7 @@ MODULES = {
     "lock": "locks.lock",
     "plan": "rings.plan",
     "plot": "rings.look",
+    "restore": "cluster.backup",
     "ring": "rings.ring",
     "serve": "cluster.serve",
     "simulate": "simulate",

@@ -39,6 +39,7 @@ from ringleader.limits import (
     SHARD_GATHER_S,
 )
 from ringleader.node import tls, views
+from ringleader.node.backup.source import Source
 from ringleader.node.clock import NodeClock
 from ringleader.node.cluster import disks, identity, level
 from ringleader.node.cluster.charter import Charter
@@ -69,7 +70,6 @@ from ringleader.node.store import commands
 from ringleader.node.store.store import Store
 from ringleader.storage import durable
 from ringleader.storage.directory import Directory
-from ringleader.storage.record import LogIdentity
 from ringleader.storage.wal import Wal
 
 #: A new node logs that it waits for its peers only after this time.
@@ -203,14 +203,7 @@ class Node:
         try:
             self.wal = Wal(
                 self.disk,
-                LogIdentity(
-                    config.name,
-                    name,
-                    incarnation=self.refetch.incarnation,
-                    layout=(
-                        f"{config.consensus}, {config.shards} shards, {config.identity().digest}"
-                    ),
-                ),
+                config.identity().of_log(name, self.refetch.incarnation),
                 manual=True,
                 on_failure=self._on_storage_failure,
                 on_pressure=self._on_pressure,
@@ -233,7 +226,7 @@ class Node:
             #: The shards and the cell, by number, as far as they have begun.
             self.groups: dict[int, Shard] = {}
             self._rejoining: list[Returning] = []
-            if self.wal.groups and self.disks.part == disks.NEW:
+            if self.wal.groups and self.disks.part == disks.NEW and not self.disks.restored:
                 self.disks.join()  # meanwhile, a release without disk ids has used this directory
             on_step("loading the data into memory")
             self._take_part(self.specs.values())
@@ -241,6 +234,7 @@ class Node:
         except BaseException:
             self.disk.close()
             raise
+        self.backups = Source(self.groups, self.locks, self.disks.restored)
         self.server = Server(
             ClientSettings(
                 host=self.own.listen,
@@ -280,7 +274,7 @@ class Node:
         if (lonely := self._lonely()) is not None:
             raise SettingError(
                 f"{self.name} cannot fetch {lonely}: it has no other replicas; restore the "
-                "directory from a backup"
+                "cluster from a backup"
             )
         self.refetch.begin(number for number in self.specs if has_cell or number != CELL_GROUP)
         self.logger.warning("fetching all shards from the other replicas")
@@ -295,7 +289,7 @@ class Node:
     def _cure(self) -> str:
         """What to do when the log is damaged."""
         if self._lonely() is not None:
-            return "Restore this node's directory from a backup: no other node has its data"
+            return "Restore the cluster from a backup: no other node has this node's data"
         return "Start this node with --refetch: it fetches all data from the other replicas"
 
     def _on_word(self) -> None:
@@ -603,6 +597,7 @@ class Node:
         if jumped_ms:
             self.logger.warning("the system's clock has jumped", ms=round(jumped_ms))
         self._watch_disk()
+        self.backups.attend()
         used_bytes = 0
         for shard in self.shards:
             shard.attend()

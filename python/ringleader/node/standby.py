@@ -76,6 +76,7 @@ class Standby:
             verify_names=config.tls.peers,
         )
         self.peers.charter = self.charter
+        self.peers.restored = identity.restored(directory)
 
     def _on_requests(self, peer: str, requests: Sequence[Request], respond: Responder) -> None:
         for request in requests:
@@ -172,4 +173,6 @@ async def wait(
                 logger.warning("this node takes part in no shard", who=name, why=why)
                 said = why
             await asyncio.sleep(rejoin.PERIOD_S)
+    if not stop.is_set() and (mark := standby.peers.restored):
+        identity.note(directory, {identity.RESTORED: mark.hex()})
     return not stop.is_set()

@@ -34,6 +34,8 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
         has_cell: whether it has recorded these nodes.
         ahead_ms: how far its system's clock is ahead of the cluster's time, if it knows that
             (`node.clock`).
+        restored: marks the restore that its cluster began with, or b"" (`node.backup.restore`).
+            None: it waits to refetch, and takes the mark of the first peer that it meets.
     """
 
     level: _Level = 1
@@ -50,6 +52,7 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
     has_cell: bool = False
     no_room: bool = False
     ahead_ms: int | None = None
+    restored: Annotated[bytes, Meta(max_length=16)] | None = b""
 
     def __post_init__(self) -> None:
         if self.level > self.knows:

@@ -20,7 +20,6 @@ from ringleader.node.cluster import identity, level
 from ringleader.node.cluster.about import About
 from ringleader.node.cluster.tables import listed
 
-_FIELD = "cell"
 #: The incarnation (`Refetch`) before which this node certainly never voted in a cell; -1: none.
 _FRESH = "cell_fresh"
 
@@ -43,7 +42,7 @@ class Charter:
         digest = hashlib.sha256(" ".join(self.replicas).encode()).digest()
         self.id = digest[:16] if self.replicas else b""
         fields = identity.read(directory)
-        recorded = fields.get(_FIELD)
+        recorded = fields.get(identity.CELL)
         self._fresh: int = fields.get(_FRESH, 0)
         self._seen_without: set[str] = set()
         self.is_founded = recorded is not None
@@ -82,7 +81,7 @@ class Charter:
             # The cell may be brand new.  If a majority chose to fetch it, nobody could serve them.
             founders -= self._seen_without
             if founders and len(self.replicas) == 1 and self.replicas[0] not in peers:
-                return ["its only replica lost its data: restore the directory from a backup"]
+                return ["its only replica lost its data: restore the cluster from a backup"]
         if founders:
             return []
         found = []
@@ -103,5 +102,5 @@ class Charter:
         Raises:
             IdentityError, OSError: that failed; nothing has changed.
         """
-        identity.note(self.directory, {_FIELD: self.replicas, _FRESH: None})
+        identity.note(self.directory, {identity.CELL: self.replicas, _FRESH: None})
         self.is_founded = True

@@ -112,6 +112,8 @@ class Disks:
         if identity.DISK not in fields:
             fields = identity.note(directory, {identity.DISK: os.urandom(DISK_ID_BYTES).hex()})
         self.id = bytes.fromhex(fields[identity.DISK])
+        #: See `About.restored`.
+        self.restored = bytes.fromhex(fields.get(identity.RESTORED, ""))
         self._part: str = fields.get(identity.PART, MEMBER)
         #: The disk recorded for each peer's name.
         self.seen = {peer: bytes.fromhex(id) for peer, id in fields.get(identity.PEERS, {}).items()}

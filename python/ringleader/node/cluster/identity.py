@@ -26,6 +26,7 @@ from ringleader.limits import DISK_ID_BYTES
 from ringleader.node.cluster import checked, layout
 from ringleader.node.cluster.level import FIRST, NEWEST, Level
 from ringleader.storage import durable
+from ringleader.storage.record import LogIdentity
 
 FILE_NAME = "identity.json"
 FORMAT = 1
@@ -42,6 +43,10 @@ PART = "part"
 PEERS = "peers"
 TOGETHER = "together"
 FOUNDERS = "founders"
+#: The nodes of the lock service (`node.cluster.charter`).
+CELL = "cell"
+#: Identifies the restore that the cluster began with (`node.backup.restore`).
+RESTORED = "restored"
 #: The part of a node whose directory was empty at its first start.
 NEW = "new"
 #: The incarnation of the newest log; missing until the first log has begun.
@@ -102,20 +107,48 @@ class Identity:
         try:
             there = read(folder)
         except FileNotFoundError:
-            strangers = sorted(each.name for each in folder.iterdir() if each.name not in _NOBODYS)
-            if strangers:
+            if strangers := contents(folder):
                 raise IdentityError(
                     f"{folder}: not a node's directory: it has no {FILE_NAME}, but contains "
                     f"{', '.join(strangers[:4])}; choose an empty directory"
                 ) from None
-            own = {_MADE_AT: NEWEST, DISK: os.urandom(DISK_ID_BYTES).hex(), PART: NEW}
-            checked.write(folder / FILE_NAME, {**mine, **own})
+            checked.write(folder / FILE_NAME, {**mine, **_new_disk()})
             return
         if changes := _changes(there, mine):
             raise IdentityError(
                 f"{folder}: the data does not match the cluster file: {'; '.join(changes)}.  "
                 "Restore the cluster file, or start this node on its own directory"
             )
+
+    def claim_restored(self, folder: Path, node: str, mark: bytes, cell: Sequence[str]) -> None:
+        """Give a directory whose log was made from a backup to the node, durably."""
+        fields = {**self._fields(), "node": node, **_new_disk(), RESTORED: mark.hex(), _LOG: 0}
+        # The level keeps out releases that would ignore the mark.
+        fields |= {"format": LEVEL_FORMAT, _LEVEL: NEWEST}
+        checked.write(folder / FILE_NAME, {**fields, CELL: sorted(cell)} if cell else fields)
+
+    def of_log(self, node: str, incarnation: int) -> LogIdentity:
+        """The owner that a node's log names."""
+        words = f"{self.consensus}, {self.shards} shards, {self.digest}"
+        return LogIdentity(self.cluster, node, incarnation=incarnation, layout=words)
+
+
+def _new_disk() -> dict[str, Any]:
+    return {_MADE_AT: NEWEST, DISK: os.urandom(DISK_ID_BYTES).hex(), PART: NEW}
+
+
+def contents(directory: Path) -> list[str]:
+    """The names that keep a directory from counting as empty."""
+    return sorted(each.name for each in directory.iterdir() if each.name not in _NOBODYS)
+
+
+def restored(directory: Path) -> bytes | None:
+    """The mark of the restore that the node's cluster began with; b"" if it began empty; None if
+    the directory belongs to no cluster yet.  Raises as `read`."""
+    fields = read(directory)
+    if PART in fields and not fields.get(_LOG) and RESTORED not in fields:
+        return None
+    return bytes.fromhex(fields.get(RESTORED, ""))
 
 
 def log_incarnation(directory: Path) -> int | None:
@@ -191,7 +224,7 @@ def read(directory: Path) -> dict[str, Any]:
     fields = checked.read(path)
     if fields is None:
         raise IdentityError(
-            f"{path}: damaged: the checksum is wrong; restore the file from a backup, or start "
+            f"{path}: damaged: the checksum is wrong; put a copy of the file back, or start "
             "this node with an empty directory and --refetch"
         )
     return fields

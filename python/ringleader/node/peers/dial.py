@@ -113,6 +113,8 @@ class Connections(ABC):
         self.loop = loop
         self.level = Level() if level is None else level
         self.disks = disks
+        #: See `About.restored`.
+        self.restored: bytes | None = disks.restored if disks is not None else b""
         #: The node sets them before `start`.
         self.charter: Charter | None = None
         self.clock: NodeClock | None = None
@@ -366,7 +368,9 @@ class Connections(ABC):
             more |= {"cell": self.charter.id, "has_cell": self.charter.is_founded}
         if self.clock is not None:
             more["ahead_ms"] = self.clock.tell()
-        return About(level.in_force, NEWEST, level.made_at, level.is_old, **more)
+        return About(
+            level.in_force, NEWEST, level.made_at, level.is_old, restored=self.restored, **more
+        )
 
     def _say_hello(self, peer: Peer, link: Link[Peer]) -> None:
         link.told = self._about(peer)
@@ -457,6 +461,13 @@ class Connections(ABC):
     def _heed(self, peer: Peer, about: About) -> tuple[str, str]:
         """Record a peer's `About` durably, before anything else is read from it.  Returns a reason
         for refusal, like `_problem`."""
+        if self.restored is None:
+            self.restored = about.restored
+        if about.restored not in (None, self.restored):
+            return "cluster", (
+                f"{peer.name!r} and {self.name!r} are not of the same restore: restore all nodes "
+                "from one backup with one token, or --refetch the odd one into an empty directory"
+            )
         peer.about = about
         try:
             self.raise_level(about.level)

@@ -247,9 +247,20 @@ def level(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     return OK
 
 
+def backup(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    """Begin a group's snapshot, or return its next piece.  `ringleader backup` uses this."""
+    if len(args) > 4:
+        raise wrong_arity(b"cluster|backup")
+    if args[2].upper() == b"NEXT":
+        return session.service.cluster.backups.next(session.origin, waiter)
+    group, password = integer(args[2]), b"".join(args[3:])
+    return session.service.cluster.backups.begin(session.origin, group, password, waiter)
+
+
 _CLUSTER: Final = Subcommands(
     "CLUSTER",
     {
+        "BACKUP": (-3, backup),
         "COUNTKEYSINSLOT": (3, countkeysinslot),
         "GETKEYSINSLOT": (4, getkeysinslot),
         "INFO": (2, info),
@@ -263,6 +274,8 @@ _CLUSTER: Final = Subcommands(
         "SLOTS": (2, slots),
     },
     (
+        "BACKUP (<shard> [<password>] | NEXT)",
+        "    Begin a snapshot for `ringleader backup`, or return its next piece.",
         "COUNTKEYSINSLOT <slot>",
         "    Return the number of keys in <slot>.",
         "GETKEYSINSLOT <slot> <count>",

@@ -122,12 +122,22 @@ class Router(Protocol):
         ...
 
 
+class Backups(Protocol):
+    """Serves CLUSTER BACKUP; see `node.backup.source`."""
+
+    def begin(self, origin: Origin, group: int, password: bytes, waiter: Waiting) -> Reply: ...
+    def next(self, origin: Origin, waiter: Waiting) -> Reply: ...
+
+
 class Cluster(Protocol):
     """The node and its cluster, for INFO and CLUSTER."""
 
     name: str
     dc: str
     level: Level
+
+    @property
+    def backups(self) -> Backups: ...
 
     def topology(self) -> Topology: ...
 

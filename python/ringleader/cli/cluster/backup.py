@@ -1,0 +1,251 @@
+"""`ringleader backup` and `ringleader restore`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import signal
+import time
+import tomllib
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from ringleader.cli.extras import needed
+from ringleader.errors import SettingError
+from ringleader.limits import CELL_GROUP
+
+if TYPE_CHECKING:
+    from ringleader.node.backup.file import Backup, Report
+    from ringleader.node.cluster.config import ClusterConfig
+
+PRICE = (
+    "Acknowledged writes that only the missing nodes held are lost for good, and writes that were "
+    "never acknowledged may take effect."
+)
+
+_PATH = click.Path(path_type=Path)
+_file = click.argument("path", metavar="FILE", type=click.Path(dir_okay=False, path_type=Path))
+_json = click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+_no_locks = click.option("--no-locks", is_flag=True, help="Leave out the lock service.")
+
+
+@click.command()
+@_file
+@click.option("--config", "file", metavar="FILE", help="Back up this running cluster.")
+@click.option("--verify", is_flag=True, help="Only check FILE, and describe it.")
+@click.option("--prefer", multiple=True, metavar="NODE", help="Read from this node if possible.")
+@click.option(
+    "--patience",
+    type=click.IntRange(0, 86_400),
+    default=30,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long to retry a shard.",
+)
+@_no_locks
+@click.option(
+    "--from-dir",
+    "directories",
+    multiple=True,
+    type=_PATH,
+    metavar="DIR",
+    help="Read a stopped node's directory, or a copy.  Repeat it for each survivor.",
+)
+@click.option("--accept-loss", is_flag=True, help="With --from-dir: go on without a majority.")
+@click.option(
+    "--fill-from", type=_PATH, metavar="FILE", help="Older backup, for shards that no DIR holds."
+)
+@click.option("--allow-empty", is_flag=True, help="Give up shards that no DIR holds.")
+@_json
+def backup(
+    path: Path,
+    file: str | None,
+    verify: bool,
+    prefer: tuple[str, ...],
+    patience: int,
+    no_locks: bool,
+    directories: tuple[Path, ...],
+    accept_loss: bool,
+    fill_from: Path | None,
+    allow_empty: bool,
+    as_json: bool,
+) -> None:
+    """Save a cluster's data to a file, or verify such a file.
+
+    Each shard is saved as of one moment, with every write that was acknowledged before the backup
+    began.  Different shards have different moments.  FILE appears only after it was read back,
+    which takes the memory of one shard.  Only its owner can read it; it is not encrypted.
+
+    The cluster file gives the addresses, the password and tls.ca.  The lock service needs the
+    password in locks.super_file, unless there is none and no znode has an ACL.
+
+    If a majority is lost for good, stop the surviving nodes, use --from-dir, and restore the
+    result.  Acknowledged writes that only the missing nodes held are then lost, and writes that
+    were never acknowledged may take effect.
+
+    Exit codes: 0 done; 1 a shard is unavailable; 2 refused, or FILE is damaged.
+    """
+    if (file is not None) + verify + bool(directories) != 1:
+        raise click.UsageError("Give one of --config, --verify and --from-dir.")
+    if (accept_loss or fill_from or allow_empty) and not directories:
+        raise click.UsageError("--accept-loss, --fill-from and --allow-empty need --from-dir.")
+    with needed("node", "ringleader backup"):
+        from ringleader.cli.cluster.download import Download, Unavailable
+        from ringleader.node.backup.file import Backup, writing
+        from ringleader.node.backup.salvage import salvage
+
+    with _working() as report:
+        if verify:
+            made = Backup(path)
+            made.verify(report)
+        elif file is not None:
+            config = _client_config(file)
+            with writing(path) as writer:
+                download = Download(
+                    config, writer, with_locks=not no_locks, prefer=prefer, patience_s=patience
+                )
+                try:
+                    asyncio.run(download.run(report))
+                except Unavailable as error:
+                    raise click.ClickException(str(error)) from error
+                made = writer.finish(config.name, report)
+        else:
+            with writing(path) as writer:
+                name = salvage(
+                    directories,
+                    writer,
+                    report,
+                    with_locks=not no_locks,
+                    older=Backup(fill_from) if fill_from else None,
+                    allow_empty=allow_empty,
+                )
+                if writer.doubtful and not accept_loss:
+                    advice = "Add the directories of more nodes, or give --accept-loss"
+                    raise SettingError(f"{_doubts(writer.doubtful)}  {advice}")
+                made = writer.finish(name, report)
+    click.echo(json.dumps(_facts(made)) if as_json else _in_words(made))
+
+
+@click.command()
+@_file
+@click.option("--config", "file", required=True, metavar="FILE", help="The new cluster's file.")
+@click.option("--node", "name", required=True, metavar="NAME", help="Name of this node.")
+@click.option("--dir", "directory", type=_PATH, metavar="DIR", help="Data directory, as for serve.")
+@click.option("--token", type=int, help="What the first node's restore printed.")
+@_no_locks
+@_json
+def restore(
+    path: Path,
+    file: str,
+    name: str,
+    directory: Path | None,
+    token: int | None,
+    no_locks: bool,
+    as_json: bool,
+) -> None:
+    """Make a node's data directory from a backup.
+
+    Stop the old cluster.  Run this for every node, as the node's user, with an empty directory.
+    Then start the nodes.  They form a new cluster at the newest level, which refuses old nodes and
+    those of other restores.  All settings but the number of shards may differ from the old ones.
+
+    All nodes need the same token: the time of the restore, as `date +%s` prints it.  The first
+    node can go without, and prints one.  Never use a token for a second restore.
+
+    Keys expire at their original times.  In the lock service, all sessions end, and generations
+    (zxids) go on above all earlier ones, if the clock is right.  Versions and sequence numbers of
+    znodes go back with the data.
+    """
+    with needed("node", "ringleader restore"):
+        from ringleader.node.backup import restore as restoring
+        from ringleader.node.backup.file import Backup
+        from ringleader.node.cluster.parse import load_config
+
+    config, saved = load_config(file, secrets=False), Backup(path)
+    config.node(name)
+    if no_locks and config.locks:
+        raise SettingError(f"{file}: has [locks]: remove that, or --no-locks")
+    if CELL_GROUP in saved.parts and not config.locks and not no_locks:
+        raise SettingError(f"{path}: holds a lock service: add [locks] to {file}, or --no-locks")
+    directory = directory or config.directory(name)
+    token = int(time.time()) if token is None else token
+    with _working() as report:
+        restoring.restore(saved, config, name, directory, token, report)
+    if as_json:
+        own = {"node": name, "directory": str(directory), "token": token}
+        click.echo(json.dumps(_facts(saved) | own))
+        return
+    click.echo(f"{_in_words(saved)}\nRestored {name} in {directory}.")
+    if len(config.nodes) > 1:
+        click.echo(f"Restore every other node with --token {token}, then start them all.")
+    if config.locks:
+        click.echo(
+            f"Clients may rely on their locks for {config.locks.timeout_ms_max / 1000:g} s after "
+            "the old cluster has stopped, plus any lock-delay.  Do not start before that."
+        )
+
+
+def _client_config(file: str) -> ClusterConfig:
+    """The cluster with its passwords.  A node's certificate and key need not be on this machine."""
+    from ringleader.node.cluster.parse import load_config, parse_config
+
+    public = load_config(file, secrets=False)
+    given = tomllib.loads(Path(file).read_text("utf-8-sig"))
+    return replace(parse_config(given | {"tls": {}}, path=public.path), tls=public.tls)
+
+
+@contextlib.contextmanager
+def _working() -> Iterator[Report]:
+    """Show progress on a terminal.  SIGTERM acts as Ctrl-C, so that partial files are removed."""
+    from rich.console import Console
+    from rich.progress import BarColumn, MofNCompleteColumn, Progress, TimeElapsedColumn
+
+    console = Console(stderr=True)
+    columns = ("{task.description}", BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
+    bar = Progress(*columns, console=console, transient=True)
+    task = bar.add_task("", total=None)
+    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        with bar if console.is_terminal else contextlib.nullcontext():
+            yield lambda step, done, of: bar.update(
+                task, description=step, completed=done, total=of
+            )
+    finally:
+        signal.signal(signal.SIGTERM, before)
+
+
+def _facts(saved: Backup) -> dict[str, Any]:
+    manifest, cell = saved.manifest, saved.parts.get(CELL_GROUP)
+    return {
+        "file": str(saved.path),
+        "id": saved.id.hex(),
+        "bytes": saved.total_bytes,
+        "cluster": manifest.cluster,
+        "began": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(manifest.began)),
+        "shards": manifest.shards,
+        "keys": sum(part.count for part in manifest.parts if part is not cell),
+        "znodes": cell.count if cell else None,
+        "doubtful": manifest.doubtful,
+        "parts": [{key: getattr(it, key) for key in it.__struct_fields__} for it in manifest.parts],
+    }
+
+
+def _in_words(saved: Backup) -> str:
+    facts = _facts(saved)
+    locks = "no lock service" if facts["znodes"] is None else f"{facts['znodes']:,} znodes"
+    words = (
+        f"{saved.path}: verified: {facts['cluster']} at {facts['began']}, {facts['keys']:,} keys "
+        f"in {facts['shards']} shards, {locks}, {facts['bytes']:,} bytes."
+    )
+    return f"{words}\nwarning: {_doubts(facts['doubtful'])}" if facts["doubtful"] else words
+
+
+def _doubts(groups: list[int]) -> str:
+    from ringleader.node.backup.file import name_of
+
+    return f"no majority was read of {', '.join(map(name_of, groups))}.  {PRICE}"

@@ -1,0 +1,208 @@
+"""The backup file: a snapshot of each group, then a manifest (docs/formats/log.md, "Backup")."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import struct
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO, Annotated, Final, TypeAlias
+
+import msgspec
+from msgspec import Meta
+
+from ringleader.consensus.ready import SnapshotSource
+from ringleader.errors import FormatError, OutputExists, VersionError
+from ringleader.limits import BACKUP_MANIFEST_BYTES_MAX, BACKUP_PIECE_BYTES, CELL_GROUP, SHARDS_MAX
+from ringleader.node.locks.group import CellMachine
+from ringleader.node.store.store import Store
+from ringleader.storage import durable
+from ringleader.storage.directory import FileReader, failure
+
+MAGIC: Final = b"RLBACKUP"
+VERSION: Final = 1
+_HEAD: Final = MAGIC + bytes([VERSION])
+#: The manifest's length and SHA-256.
+_TAIL: Final = struct.Struct("<I32s")
+
+_Natural: TypeAlias = Annotated[int, Meta(ge=0, lt=2**61)]
+#: Is told the current step, how many groups are done, and how many there are.
+Report: TypeAlias = Callable[[str, int, int], None]
+
+
+class Part(msgspec.Struct, frozen=True):
+    """The snapshot of a group, from `node`, after entry `index`, with `count` keys or znodes."""
+
+    group: _Natural
+    node: str
+    index: _Natural
+    count: _Natural
+    bytes: _Natural
+    sha256: str
+
+
+class Manifest(msgspec.Struct, frozen=True):
+    """`began` is in seconds since 1970.  `doubtful` groups may lack acknowledged writes."""
+
+    cluster: str
+    shards: Annotated[int, Meta(ge=1, le=SHARDS_MAX)]
+    began: Annotated[int, Meta(ge=0, lt=2**35)]
+    doubtful: list[int]
+    parts: list[Part]
+
+
+def name_of(group: int) -> str:
+    return "the lock service" if group == CELL_GROUP else f"shard {group}"
+
+
+def machine_of(group: int) -> Store | CellMachine:
+    return CellMachine() if group == CELL_GROUP else Store()
+
+
+def pieces(source: SnapshotSource) -> Iterator[bytes]:
+    for offset in range(0, source.total_bytes, BACKUP_PIECE_BYTES):
+        yield source.read(offset, BACKUP_PIECE_BYTES)
+
+
+@dataclass(frozen=True)
+class _Range:
+    """A part's bytes as a `SnapshotSource`."""
+
+    reader: FileReader
+    start: int
+    total_bytes: int
+
+    def read(self, offset: int, count: int) -> bytes:
+        return self.reader.read(self.start + offset, min(count, self.total_bytes - offset))
+
+
+class Backup:
+    """An open file.  `id` is the hash of its manifest; `parts` and `sources` go by group.
+
+    Raises:
+        FormatError: it is no backup, or its manifest is damaged.
+        StorageError: it cannot be read.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        reader = FileReader(path)
+        self.total_bytes = reader.total_bytes
+        head, end = reader.read(0, len(_HEAD)), reader.total_bytes - _TAIL.size
+        if not head.startswith(MAGIC) or end < len(_HEAD):
+            raise FormatError(f"{path}: not a backup of ringleader")
+        if head != _HEAD:
+            raise VersionError(f"{path}: has version {head[-1]}, and this release reads {VERSION}")
+        size, digest = _TAIL.unpack(reader.read(end, _TAIL.size))
+        text = reader.read(end - size, size) if size <= min(end, BACKUP_MANIFEST_BYTES_MAX) else b""
+        self.id = hashlib.sha256(text).digest()
+        if self.id != digest:
+            raise FormatError(f"{path}: cut short or damaged: its manifest is not intact")
+        try:
+            self.manifest = manifest = msgspec.json.decode(text, type=Manifest)
+        except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+            raise FormatError(f"{path}: invalid manifest: {error}") from None
+        self.parts = {part.group: part for part in manifest.parts}
+        self.sources: dict[int, SnapshotSource] = {}
+        start = len(_HEAD)
+        for part in manifest.parts:
+            self.sources[part.group] = _Range(reader, start, part.bytes)
+            start += part.bytes
+        groups, shards = [part.group for part in manifest.parts], [*range(manifest.shards)]
+        if start != end - size or groups not in (shards, [*shards, CELL_GROUP]):
+            raise FormatError(f"{path}: damaged: its manifest does not match its content")
+
+    def verify(self, report: Report) -> None:
+        """Check every byte, and load one group after the other as a node would.
+
+        Raises:
+            FormatError: the message names the group.
+        """
+        for done, (group, part) in enumerate(self.parts.items()):
+            report("verifying", done, len(self.parts))
+            digest, machine = hashlib.sha256(), machine_of(group)
+            for piece in pieces(self.sources[group]):
+                digest.update(piece)
+            try:
+                if digest.hexdigest() != part.sha256:
+                    raise FormatError("damaged: its checksum is wrong")
+                machine.restore(self.sources[group])
+                if machine.count != part.count:
+                    raise FormatError(f"has {machine.count} items instead of {part.count}")
+            except FormatError as error:
+                raise FormatError(f"{self.path}: {name_of(group)}: {error}") from error
+
+
+class Writer:
+    """Writes a backup; see `writing`.  For each group in order: `begin`, `add`, `end`."""
+
+    def __init__(self, path: Path, draft: Path, file: IO[bytes]) -> None:
+        self.doubtful: list[int] = []
+        self._path, self._draft, self._file = path, draft, file
+        self._began = int(time.time())
+        self._parts: list[Part] = []
+        self._start = file.write(_HEAD)
+        self._digest = hashlib.sha256()
+
+    def begin(self) -> None:
+        """Begin a part, and drop one that was not ended."""
+        self._file.truncate(self._file.seek(self._start))
+        self._digest = hashlib.sha256()
+
+    def add(self, piece: bytes) -> None:
+        """Append to the part.  A `StorageError` tells a full disk from a failed network."""
+        self._digest.update(piece)
+        try:
+            self._file.write(piece)
+            self._file.flush()
+        except OSError as error:
+            raise failure(self._path, "it cannot be written", error) from error
+
+    def end(self, group: int, node: str, index: int, count: int) -> None:
+        size = self._file.tell() - self._start
+        self._parts.append(Part(group, node, index, count, size, self._digest.hexdigest()))
+        self._start += size
+
+    def finish(self, cluster: str, report: Report) -> Backup:
+        """Make the file durable, read it back, and only then give it its name."""
+        shards = sum(part.group != CELL_GROUP for part in self._parts)
+        manifest = Manifest(cluster, shards, self._began, self.doubtful, self._parts)
+        text = msgspec.json.encode(manifest)
+        self.add(text + _TAIL.pack(len(text), hashlib.sha256(text).digest()))
+        os.fsync(self._file.fileno())
+        if hasattr(os, "posix_fadvise"):  # so that the disk is read, not its cache
+            os.posix_fadvise(self._file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        Backup(self._draft).verify(report)
+        _check_free(self._path)
+        self._draft.rename(self._path)
+        durable.sync_names(self._path.parent)
+        return Backup(self._path)
+
+
+def _check_free(path: Path) -> None:
+    if os.path.lexists(path):
+        raise OutputExists(f"{path}: exists, and a backup replaces nothing: choose another name")
+
+
+@contextlib.contextmanager
+def writing(path: Path) -> Iterator[Writer]:
+    """A writer of a file that only its owner can read.  Without `finish`, nothing stays.
+
+    Raises:
+        OSError: the file exists, or cannot be written.
+    """
+    _check_free(path)
+    try:
+        fd, draft = tempfile.mkstemp(".part", f".{path.name}.", path.parent)
+    except OSError as error:
+        raise failure(path, "it cannot be created", error) from error
+    try:
+        with open(fd, "wb") as file:
+            yield Writer(path, Path(draft), file)
+    finally:
+        Path(draft).unlink(missing_ok=True)

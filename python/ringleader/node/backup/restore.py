@@ -1,0 +1,148 @@
+"""Makes a node's directory from a backup.
+
+Restored nodes found a new cluster, whose logs begin with the backup's snapshots.  Each node does
+this alone, so the result depends only on the backup, the cluster file, and the *token*: the time of
+the restore.  Nodes compare a hash of backup and token before they believe anything of each other.
+
+A restored directory has a new disk (`cluster.disks`).  So a node that is restored a second time,
+and has thus forgotten its votes, is known as one that lost its disk.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import shutil
+import time
+from itertools import count
+from pathlib import Path
+from typing import Final
+
+from ringleader.cell import commands
+from ringleader.cell.machine import Machine
+from ringleader.consensus.membership import Membership
+from ringleader.consensus.paxos.ballot import next_ballot
+from ringleader.consensus.ready import (
+    BytesSource,
+    HardState,
+    Ready,
+    Snapshot,
+    SnapshotChunk,
+    SnapshotSource,
+)
+from ringleader.errors import OutputExists, SettingError
+from ringleader.limits import BACKUP_PIECE_BYTES, CELL_GROUP, RESTORE_AGE_S_MAX, RESTORE_SKEW_S_MAX
+from ringleader.node.backup.file import Backup, Report, pieces
+from ringleader.node.cluster import identity
+from ringleader.node.cluster.config import ClusterConfig
+from ringleader.storage import durable, examine
+from ringleader.storage.directory import Directory
+from ringleader.storage.snapshot import Received
+from ringleader.storage.wal import Wal
+
+#: More than a cell can write in a second.  So the token times this is above every zxid that any
+#: cell has used until then, even one that was restored from the same backup before.
+ZXIDS_PER_SECOND: Final = 2**20
+
+
+def restore(
+    backup: Backup, config: ClusterConfig, name: str, directory: Path, token: int, report: Report
+) -> None:
+    """Verify the backup, and write the directory of node `name`.  A failure leaves it empty.
+
+    Raises:
+        SettingError: the cluster file or the token does not fit the backup.
+        FormatError: the backup is damaged.
+        OSError: the directory is not empty, or cannot be written.
+    """
+    _check(backup, config, directory, token)
+    backup.verify(report)
+    sources = dict(backup.sources)
+    cell = config.cell.replicas if config.cell else ()
+    if cell:
+        sources[CELL_GROUP] = BytesSource(renewed_cell(sources.get(CELL_GROUP), token))
+    term = 1 if config.consensus == "raft" else next_ballot(0, 0)
+    specs, log = config.groups_of(name), directory / "log"
+    durable.make_directory(directory)
+    log.mkdir(durable.DIRECTORY_MODE)  # of two restores at once, one fails here
+    try:
+        with Directory(log) as disk:
+            wal = Wal(disk, config.identity().of_log(name, 0))
+            wal.load()
+            for done, spec in enumerate(specs):
+                report("restoring", done, len(specs))
+                part, source = backup.parts.get(spec.number), sources[spec.number]
+                index, members = max(1, part.index if part else 0), Membership(spec.replicas)
+                snapshot = Snapshot(index, term, members, source, _checksum(source))
+                _install(wal, disk, spec.number, snapshot)
+            wal.mark()
+            _settle(wal, disk)
+        examine.verify(log)
+        # Last, because no node starts on a log without an identity.
+        mark = hashlib.sha256(backup.id + " ".join([str(token), *sorted(cell)]).encode()).digest()
+        config.identity().claim_restored(directory, name, mark[:16], cell)
+    except BaseException:
+        (directory / identity.FILE_NAME).unlink(missing_ok=True)
+        shutil.rmtree(log, ignore_errors=True)
+        raise
+
+
+def _check(backup: Backup, config: ClusterConfig, directory: Path, token: int) -> None:
+    if config.shards != backup.manifest.shards:
+        raise SettingError(
+            f"{backup.path}: has {backup.manifest.shards} shards, but {config.path} has "
+            f"{config.shards}: a restore cannot change their number"
+        )
+    if not -RESTORE_SKEW_S_MAX <= int(time.time()) - token <= RESTORE_AGE_S_MAX:
+        raise SettingError(
+            f"--token {token}: not a time within the last day.  Begin a new restore without "
+            "--token.  To add a node to a restored cluster that runs, use `serve --refetch`"
+        )
+    if token < backup.manifest.began - RESTORE_SKEW_S_MAX:
+        raise SettingError(f"the token {token} is older than the backup: check it, and the clock")
+    if directory.exists() and identity.contents(directory):
+        raise OutputExists(
+            f"{directory}: is not empty, and a restore replaces nothing: stop the node, and move "
+            "the directory away"
+        )
+
+
+def renewed_cell(source: SnapshotSource | None, token: int) -> bytes:
+    """A cell's snapshot without sessions, and with a zxid above all earlier fencing tokens.
+
+    A session that stayed could hold a lock that it has given up since the backup.
+    """
+    machine = Machine()
+    if source is not None:
+        machine.restore(source)
+    if machine.tree.zxid >= token * ZXIDS_PER_SECOND:
+        raise SettingError(f"the token {token} is not newer than that of the last restore")
+    machine.tree.zxid, machine.term = token * ZXIDS_PER_SECOND, 0  # terms begin anew
+    for attachment in sorted(machine.attached):
+        machine.run(commands.Expire(attachment, machine.term))
+    return machine.snapshot()
+
+
+def _checksum(source: SnapshotSource) -> int:
+    received = Received()
+    for piece in pieces(source):
+        received.add(piece)
+    return received.checksum
+
+
+def _install(wal: Wal, disk: Directory, group: int, snapshot: Snapshot) -> None:
+    """Write a snapshot as if a leader had sent it."""
+    index, term, size = snapshot.index, snapshot.term, snapshot.source.total_bytes
+    for offset, piece in zip(count(0, BACKUP_PIECE_BYTES), pieces(snapshot.source)):
+        ready = Ready(1)
+        ready.chunks = [SnapshotChunk(index, term, size, snapshot.checksum, offset, piece)]
+        if offset + len(piece) == size:
+            ready.hard_state, ready.snapshot = HardState(term, None, index), snapshot
+        wal.group(group).write(ready, lambda ready: None)
+        _settle(wal, disk)
+
+
+def _settle(wal: Wal, disk: Directory) -> None:
+    while not wal.idle and wal.failed is None:
+        disk.wait()
+    if wal.failed is not None:
+        raise wal.failed

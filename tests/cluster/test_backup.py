@@ -1,0 +1,178 @@
+"""Backups of real clusters, and the clusters that are restored from them."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+from certificates import Authority
+from click.testing import CliRunner
+from cluster.cells import CellCluster
+from cluster.processes import Cluster, wait_until
+from kazoo.exceptions import NoAuthError
+from kazoo.security import make_digest_acl
+
+from ringleader.cli.app import app
+from ringleader.limits import BACKUPS_MAX
+from ringleader.node.backup.file import Writer
+
+SETTINGS = {"shards": 2, "locks": {}}
+DATA = {f"k{number}": b"%d" % number * 10_000 for number in range(150)}
+
+
+def run(*command: object, code: int = 0) -> Any:
+    done = CliRunner().invoke(app, [*map(str, command), "--json"], catch_exceptions=False)
+    assert done.exit_code == code, done.output
+    return done.output if code else json.loads(done.output)
+
+
+def restore(file: Path, cluster: Cluster, token: int, *names: str) -> None:
+    for name in names or cluster.nodes:
+        shutil.rmtree(cluster.nodes[name].directory, ignore_errors=True)
+        run("restore", file, "--config", cluster.config, "--node", name, "--token", token)
+
+
+def call(cluster: Cluster, name: str, *command: object) -> Any:
+    return wait_until(lambda: cluster.call(name, *command), f"{command[0]} is answered")
+
+
+def logs(cluster: Cluster, name: str, words: str) -> None:
+    log = cluster.nodes[name].log
+    wait_until(lambda: words in log.read_text().rpartition("--- life")[2], f"{name}: {words}")
+
+
+def generation(sequencer: str) -> int:
+    return int(sequencer[2:].partition("/")[0])
+
+
+def test_a_backup_survives_a_leader_and_opens_elsewhere(
+    tmp_path: Path, consensus: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file, last = tmp_path / "backup", tmp_path / "last"
+    with CellCluster(tmp_path / "old", settings={**SETTINGS, "consensus": consensus}) as old:
+        old.start()
+        call(old, "eu-1", "MSET", *(each for pair in DATA.items() for each in pair))
+        call(old, "eu-1", "SET", "brief", "v", "EX", 1000)
+        leader = min(old.leaders().items())[1]
+        others = [name for name in old.whole() if name != leader]
+        client = old.client(*others)
+        client.create("/kept", b"data")
+        held = client.take("/lock")
+        with monkeypatch.context() as patch:
+            add = Writer.add
+            patch.setattr(Writer, "add", lambda *args: (add(*args), old.kill(leader)))
+            made = run("backup", file, "--config", old.config, "--prefer", leader)
+        assert made["keys"] == len(DATA) + 1
+        assert {part["node"] for part in made["parts"]} <= set(others)
+        assert run("backup", file, "--verify") == made
+        later = old.client(*others).take("/later")
+        call(old, others[0], "SET", "after", "v")
+        old.end_clients()
+        dirs = [f"--from-dir={old.nodes[name].directory}" for name in others]
+        assert "stop it first" in run("backup", last, *dirs, code=2)
+        old.kill()
+        assert "lost for good" in run("backup", last, dirs[0], code=2)
+        assert "not two nodes" in run("backup", last, dirs[0], dirs[0], code=2)
+        assert run("backup", tmp_path / "both", *dirs)["doubtful"] == []
+        assert run("backup", last, dirs[0], "--accept-loss")["keys"] == len(DATA) + 2
+
+    settings = {**SETTINGS, "consensus": "paxos" if consensus == "raft" else "raft"}
+    with CellCluster(tmp_path / "new", dcs={"us": 3}, settings=settings) as new:
+        restore(file, new, int(time.time()))
+        new.start("us-1", "us-2")
+        assert call(new, "us-1", "MGET", *DATA, "after") == [*DATA.values(), None]
+        assert 0 < call(new, "us-1", "TTL", "brief") <= 1000
+        client = new.client("us-1", "us-2")
+        assert client.get("/kept")[0] == b"data"
+        assert not client.holds(held)
+        assert generation(client.take("/lock")) > generation(later)
+        call(new, "us-1", "SET", "new", "v")
+        new.end_clients()
+        new.start("us-3")
+        new.kill("us-1", "us-2")
+        new.start("us-2")
+        assert call(new, "us-3", "MGET", "new", "k1") == [b"v", DATA["k1"]]
+
+
+def test_restored_nodes_mix_with_no_others(tmp_path: Path) -> None:
+    file = tmp_path / "backup"
+    with CellCluster(tmp_path / "c", settings={"limits": {"patience_ms": 1000}}) as cluster:
+        cluster.start()
+        call(cluster, "eu-1", "SET", "k", "saved")
+        run("backup", file, "--config", cluster.config)
+        call(cluster, "eu-1", "SET", "k", "later")
+        cluster.kill("eu-1", "eu-2")
+        token = int(time.time())
+        restore(file, cluster, token, "eu-1", "eu-2")
+        wait_until(lambda: not cluster.status("eu-3")["shards"][0]["has_lease"], "no lease")
+        stale = run("backup", tmp_path / "no", "--config", cluster.config, "--patience=0", code=1)
+        assert "eu-3: no leader confirms" in stale
+        assert sorted(each.name for each in tmp_path.iterdir()) == ["backup", "c"]
+        cluster.start("eu-1", "eu-2")
+        logs(cluster, "eu-3", "not of the same restore")
+
+        cluster.kill("eu-3")
+        restore(file, cluster, token + 1, "eu-3")
+        cluster.launch("eu-3")
+        logs(cluster, "eu-3", "not of the same restore")
+
+        cluster.kill("eu-3")
+        shutil.rmtree(cluster.nodes["eu-3"].directory)
+        cluster.launch("eu-3", options=["--refetch"])
+        logs(cluster, "eu-3", "rebuilt shard")
+
+        cluster.kill("eu-1")
+        restore(file, cluster, token, "eu-1")  # it has forgotten its votes
+        cluster.launch("eu-1")
+        logs(cluster, "eu-1", "it lost its data")
+        assert call(cluster, "eu-3", "GET", "k") == b"saved"
+
+
+def test_tls_and_passwords(tmp_path: Path) -> None:
+    Authority(tmp_path).issue("node", "subjectAltName=DNS:eu-1,IP:127.0.0.1")
+    for name in ("password", "super", "wrong"):
+        (tmp_path / name).write_text(name)
+    tls = {"cert": "node.pem", "key": "node.key", "ca": "ca.pem", "clients": True}
+    settings = {"password_file": "password", "locks": {"super_file": "super"}, "tls": tls}
+    with CellCluster(tmp_path, dcs={"eu": 1}, settings=settings) as cluster:
+        cluster.whole()
+        (tmp_path / "node.key").unlink()
+        command = ("backup", tmp_path / "backup", "--config", cluster.config, "--patience=0")
+        cluster.write_config(password_file="wrong")
+        assert "eu-1 refuses" in run(*command, code=2)
+        for locks in ({}, {"super_file": "wrong"}):
+            cluster.write_config(locks=locks)
+            assert "locks.super_file" in run(*command, code=2)
+        cluster.write_config(tls={**tls, "ca": str(Authority(tmp_path, "other").pem)})
+        assert "not trusted" in run(*command, code=1)
+        cluster.write_config(name="other")
+        assert "another cluster" in run(*command, code=2)
+        cluster.write_config()
+        assert run(*command)["znodes"]
+
+
+def test_acls_hold_and_transfers_are_bounded(tmp_path: Path) -> None:
+    with CellCluster(tmp_path / "c", dcs={"eu": 1}, settings=SETTINGS) as cluster:
+        cluster.start()
+        cluster.client("eu-1").create("/secret", acl=[make_digest_acl("ann", "x", all=True)])
+        cluster.end_clients()
+        command = ("backup", tmp_path / "backup", "--config", cluster.config)
+        assert "--no-locks" in run(*command, code=2)
+        connections = [cluster.connect("eu-1") for _ in range(BACKUPS_MAX + 1)]
+        *begun, refused = (each.call("CLUSTER", "BACKUP", 0) for each in connections)
+        assert all(isinstance(reply, list) for reply in begun)
+        assert "backups already" in str(refused)
+        for each in connections:
+            each.close()
+        assert run(*command, "--no-locks")["znodes"] is None
+        cluster.kill()
+        run("backup", tmp_path / "all", "--from-dir", cluster.nodes["eu-1"].directory)
+        restore(tmp_path / "all", cluster, int(time.time()))
+        cluster.start()
+        with pytest.raises(NoAuthError):
+            cluster.client("eu-1").get("/secret")
+        cluster.end_clients()
