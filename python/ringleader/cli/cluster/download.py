@@ -58,10 +58,10 @@ class Download:
 
     async def _from_any(self, spec: ShardLayout) -> None:
         troubles: dict[str, str] = {}
+        names = spec.replicas[::-1]  # the likely leader comes last: it has the most to do
         until_s = None
         while until_s is None or time.monotonic() < until_s:
-            # The likely leader comes last: it has the most to do.
-            for name in sorted(spec.replicas[::-1], key=lambda it: self._ranks.get(it, 0)):
+            for name in sorted(names, key=lambda it: self._ranks.get(it, 0)):
                 try:
                     return await self._from(name, spec.number)
                 except StorageError:
