@@ -30,6 +30,17 @@ TABLE_STYLE: dict[str, Any] = {
 
 
 class _Console(Console):
+    def print(self, *objects: Any, **options: Any) -> None:
+        """A table that is too wide gets narrower gaps, then more lines.  No digit is cut off."""
+        unlimited = self.options.update_width(10_000)
+        for table in (each for each in objects if isinstance(each, Table)):
+            if self.measure(table, options=unlimited).maximum > self.width:
+                table.padding = (0, 0) if table.box else table.padding
+                for column in table.columns:
+                    if not column.no_wrap:
+                        column.overflow = "fold"
+        super().print(*objects, **options)
+
     def on_broken_pipe(self) -> None:
         raise BrokenPipeError  # handled by the command group
 
