@@ -250,6 +250,32 @@ DRAIN_SECONDS_MAX: Final = 3.0
 SHARD_PROBE_S: Final = 0.25
 #: Commands of a node's clients that wait for a leader. Further commands are refused.
 ERRANDS_MAX: Final = 2**17
+#: Time for all of a node's long jobs in one turn, and the keys or values in one of their steps.
+WORK_TURN_SECONDS: Final = 0.004
+WORK_STEP_ITEMS: Final = 2**11
+#: Frames of requests, or of responses, that wait for their turn.
+WORK_LANE_JOBS_MAX: Final = 2**8
+#: Arguments of one long command that are sent to shards before it waits for their replies.
+WORK_WAVE_ARGS: Final = 2**13
+#: A long reply travels in pieces of about this size.
+STREAM_PIECE_BYTES: Final = 2**17
+#: Pieces that a node asks of one peer in advance, and the steps after which it gets an answer.
+STREAM_PULLS_AHEAD: Final = 16
+STREAM_PULL_STEPS: Final = 2**7
+#: Long replies that a node keeps for others, and for how long if nobody asks.
+STREAMS_LENT_MAX: Final = 2**14
+STREAM_IDLE_SECONDS: Final = 10
+#: A longer value goes to another node in pieces, while those kept for that are below their limit.
+STREAM_VALUE_BYTES: Final = 2**20
+STREAM_VALUES_BYTES_MAX: Final = 2**26
+#: A batch that may remove so many due keys runs alone; a shard gets so many before the next shard.
+EXPIRY_KEYS_MANY: Final = 2**7
+EXPIRY_BATCHES_IN_A_ROW: Final = 2**6
+#: SLOWLOG has the defaults of Redis.
+SLOWLOG_SECONDS: Final = 0.01
+SLOWLOG_ENTRIES: Final = 128
+SLOWLOG_ARGUMENTS: Final = 32
+SLOWLOG_ARGUMENT_BYTES: Final = 128
 #: Period in which WAITs are checked even if no replica has advanced: their client may have gone.
 WAITS_PERIOD_S: Final = 1.0
 

@@ -11,6 +11,7 @@ from ringleader.node.replies import Reply, ReplyError
 from ringleader.node.shards.routing import PENDING, NodeView, Origin, ShardView, Topology, Waiting
 from ringleader.node.store.commands import Command, find
 from ringleader.node.store.store import Store, encode_batch
+from ringleader.node.work import Work
 
 NOW_MS = 1_700_000_000_000
 
@@ -41,6 +42,7 @@ class FakeRouter:
         self.level = Level(NEWEST)
         self.host = host
         self.port = 0
+        self.work = Work()
         self.shard_count = shard_count
         self.shard_of_slot = tuple(shard_table(shard_count))
         self.deferred = deferred

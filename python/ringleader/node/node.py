@@ -68,6 +68,7 @@ from ringleader.node.shards.shard import Shard
 from ringleader.node.start import listen
 from ringleader.node.store import commands
 from ringleader.node.store.store import Store
+from ringleader.node.work import Work
 from ringleader.storage import durable
 from ringleader.storage.directory import Directory
 from ringleader.storage.wal import Wal
@@ -168,6 +169,7 @@ class Node:
             on_data=self._on_data,
             on_peer=self._on_peer,
             on_call=self._schedule_turn,
+            work=Work(self.loop.call_soon, self._schedule_turn),
             level=self.level,
             disks=self.disks,
             queue_bytes_max=config.limits.peer_queue_bytes_max,
@@ -186,6 +188,8 @@ class Node:
             self.peers,
             self.clock,
             config.limits.patience_ms / 1000,
+            self.peers.work,
+            self.level,
         )
         self.observer = Observer(config, logger, self.router, self.peers)
         self._dirty: list[Shard] = []
@@ -409,7 +413,7 @@ class Node:
     def _begin(self, spec: ShardLayout, members: Sequence[str]) -> Shard:
         """Start a replica.  `members` is its group until the log says otherwise."""
         number, is_cell = spec.number, spec.number == CELL_GROUP
-        machine = CellMachine() if is_cell else Store(lambda: self.level.in_force)
+        machine = CellMachine() if is_cell else Store(lambda: self.level.in_force, True)
         transport = self.locks if is_cell else ShardTransport(self.peers, number)
         storage = self.wal.group(number)
         driver = driver_of(
@@ -599,8 +603,9 @@ class Node:
         self._watch_disk()
         self.backups.attend()
         used_bytes = 0
+        self.router.expiry.attend(self.shards)
         for shard in self.shards:
-            shard.attend()
+            shard.attend(expires=False)
             shard.end_waits(self.router.patience_s)
             shard.count_reads()
             used_bytes += shard.machine.size

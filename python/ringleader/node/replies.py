@@ -13,12 +13,15 @@ The two protocols: https://redis.io/docs/latest/develop/reference/protocol-spec.
 from __future__ import annotations
 
 import math
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Final, TypeAlias, final
 
 import msgspec
 
 from ringleader.errors import FormatError, RingleaderError
 from ringleader.limits import REPLY_DEPTH_MAX
+from ringleader.node.work import Later, Steps
 
 #: One of the values above.
 Reply: TypeAlias = Any
@@ -81,6 +84,40 @@ NULL_ARRAY: Final = _NullArray()
 @final
 class Push(list[Any]):
     """An unsolicited message.  Its first element names its kind."""
+
+    __slots__ = ()
+
+
+class Stream:
+    """A long string, or array or map of strings, read once; `streams.py` encodes it.
+
+    Attributes:
+        kind: b"$", b"*" or b"%", as in RESP3.
+        count: its bytes or items, two for each pair of a map; None: not known yet.
+        args: its command, for SLOWLOG.
+    """
+
+    def __init__(self, count: int | None, kind: bytes) -> None:
+        self.count = count
+        self.kind = kind
+        self.args: list[bytes] = []
+
+    def counted(self) -> Steps[int]:
+        """Find `count`.  Like `pieces`, it raises `CommandError` if the source is lost."""
+        raise NotImplementedError
+
+    def pieces(self) -> Iterator[bytes | Later | None]:
+        """The encoded items, between the steps of a job."""
+        raise NotImplementedError
+
+    def whole(self) -> Reply:
+        """All items at once, if they are on this node."""
+        raise NotImplementedError
+
+
+@final
+class Handle(bytes):
+    """Stands for a stream in a packed reply."""
 
     __slots__ = ()
 
@@ -183,29 +220,33 @@ def format_double(value: float) -> bytes:
 _EXT_ERROR: Final = 1
 _EXT_NULL_ARRAY: Final = 2
 _EXT_SET: Final = 3
+_EXT_STREAM: Final = 4
+_BULKS: Final = frozenset((bytes, type(None)))
 _PLAIN: Final = frozenset((bytes, int, str, type(None), bool, float))
 
 _encode = msgspec.msgpack.Encoder().encode
 _Ext = msgspec.msgpack.Ext
 
 
-def pack(value: Reply) -> bytes:
-    """A reply in msgpack, for another node.
+def pack(value: Reply, lend: Callable[[Stream], Reply] | None = None) -> bytes:
+    """A reply in msgpack, for another node.  `lend` replaces each stream.
 
     Raises:
         TypeError: `value` is not a reply, or is a `Push`.
     """
     if value.__class__ not in _PLAIN:
-        value = _to_wire(value)
+        value = _to_wire(value, lend)
     return _encode(value)
 
 
-def _to_wire(value: Reply) -> Any:
+def _to_wire(value: Reply, lend: Callable[[Stream], Reply] | None = None) -> Any:
     kind = value.__class__
     if kind in _PLAIN:
         return value
     if kind is list or kind is tuple:
-        return [item if item.__class__ in _PLAIN else _to_wire(item) for item in value]
+        if _PLAIN.issuperset(map(type, value)):
+            return value
+        return [item if item.__class__ in _PLAIN else _to_wire(item, lend) for item in value]
     if kind is dict:
         return {
             key: item if item.__class__ in _PLAIN else _to_wire(item) for key, item in value.items()
@@ -216,10 +257,18 @@ def _to_wire(value: Reply) -> Any:
         return _Ext(_EXT_NULL_ARRAY, b"")
     if kind is set or kind is frozenset:
         return _Ext(_EXT_SET, _encode([_to_wire(item) for item in value]))
+    if kind is Handle:
+        return _Ext(_EXT_STREAM, bytes(value))
+    if lend is not None and isinstance(value, Stream):
+        return _to_wire(lend(value))
     raise TypeError(f"{kind.__name__} cannot be sent to another node")
 
 
-def _from_ext(code: int, data: memoryview) -> Reply:
+def _from_ext(
+    code: int, data: memoryview, borrow: Callable[[bytes], Stream] | None = None
+) -> Reply:
+    if code == _EXT_STREAM and borrow is not None:
+        return borrow(bytes(data))
     if code == _EXT_ERROR:
         text = bytes(data).decode(errors="surrogateescape")
         if _one_line(text) is not text:
@@ -242,14 +291,17 @@ def _from_ext(code: int, data: memoryview) -> Reply:
 _decode = msgspec.msgpack.Decoder(ext_hook=_from_ext).decode
 
 
-def unpack(data: bytes) -> Reply:
-    """The inverse of `pack`.  Tuples come back as lists.
+def unpack(data: bytes, borrow: Callable[[bytes], Stream] | None = None) -> Reply:
+    """The inverse of `pack`.  Tuples come back as lists.  `borrow` replaces each handle.
 
     Raises:
         FormatError: the bytes are not a packed reply.
     """
     try:
-        value = _decode(data)
+        if borrow is None:
+            value = _decode(data)
+        else:
+            value = msgspec.msgpack.decode(data, ext_hook=partial(_from_ext, borrow=borrow))
     except FormatError:
         raise
     except (msgspec.DecodeError, ValueError, TypeError, OverflowError, RecursionError) as error:
@@ -270,14 +322,18 @@ def _check(value: Any, depth: int) -> None:
     elif kind is str:
         if _one_line(value) is not value:
             raise FormatError("a simple string of several lines")
-    elif value is NULL_ARRAY:
+    elif value is NULL_ARRAY or isinstance(value, Stream):
         return
     elif depth == 0:
         raise FormatError(f"a reply nested deeper than {REPLY_DEPTH_MAX}")
     elif kind is list or kind is set:
+        if _BULKS.issuperset(map(type, value)):
+            return
         for item in value:
             _check(item, depth - 1)
     elif kind is dict:
+        if {*map(type, value), *map(type, value.values())} == {bytes}:
+            return
         for key, item in value.items():
             if key.__class__ not in (bytes, str, int):
                 raise FormatError(f"{key.__class__.__name__} as a key of a map")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import mmap
 import re
 import struct
 from pathlib import Path
@@ -249,7 +250,10 @@ def test_a_large_frame_grows_the_buffer_as_it_comes_and_gives_it_back() -> None:
         frames.wrote(count)
         at += count
         most = max(most, len(frames._buffer))
-        assert len(frames._buffer) <= max(PEER_READ_BYTES, 2 * at)
+        if at <= PEER_READ_BYTES:
+            assert len(frames._buffer) == PEER_READ_BYTES, "a head alone reserves nothing"
+        elif len(frames._buffer) > 2 * at:
+            assert isinstance(frames._buffer, mmap.mmap), "its pages come with the bytes"
         if at < len(stream):
             assert frames.next() is None
     assert most == len(stream)

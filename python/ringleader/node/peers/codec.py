@@ -24,6 +24,7 @@ the one in the control part for each other byte string.
 
 from __future__ import annotations
 
+import mmap
 import operator
 import struct
 from collections.abc import Callable, Sequence
@@ -596,7 +597,7 @@ class Frames:
         self._plans = _plans(codec)[1]
         self._names: tuple[NodeId, NodeId] | None = None
         self._bytes_max = PEER_HELLO_BYTES_MAX
-        self._buffer = bytearray(PEER_READ_BYTES)
+        self._buffer: bytearray | mmap.mmap = bytearray(PEER_READ_BYTES)
         self._view = memoryview(self._buffer)
         #: The unread bytes are buffer[start:end].
         self._start = 0
@@ -703,13 +704,15 @@ class Frames:
             self._view = memoryview(self._buffer)
 
     def _make_room(self) -> None:
-        """Moves the unread bytes to the front.  If the buffer is still full, doubles it."""
+        """Moves the unread bytes to the front.  If the buffer is still full, enlarges it."""
         used = self._end - self._start
         if self._start:
             self._view[:used] = self._view[self._start : self._end]
             self._start, self._end = 0, used
         if used == len(self._buffer):
-            larger = bytearray(min(self._wanted, 2 * used) if self._wanted > used else 2 * used)
+            # A mapping gets its pages as the bytes arrive, so a large frame is never moved.
+            size = self._wanted if self._wanted > used else 2 * used
+            larger = mmap.mmap(-1, size, access=mmap.ACCESS_COPY)
             larger[:used] = self._view[:used]
             self._buffer = larger
             self._view = memoryview(larger)

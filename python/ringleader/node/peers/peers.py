@@ -18,7 +18,7 @@ import asyncio
 import socket
 import ssl
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict
 from typing import Any
 
@@ -48,6 +48,7 @@ from ringleader.node.peers.codec import Request, Response
 from ringleader.node.peers.dial import Connections, PeerConfig
 from ringleader.node.peers.link import Link
 from ringleader.node.peers.peer import Counters, Done, Peer, Responder
+from ringleader.node.work import Lane, Work
 
 __all__ = ["Peers"]
 
@@ -83,6 +84,7 @@ class Peers(Connections):
         on_data: called with a peer's name and its node data.
         on_peer: called when a peer becomes reachable (True) or unreachable.
         on_call: called within `call`, when a request waits for `flush`.
+        work: takes bursts of requests and responses, so that heartbeats pass them.
         level: the cluster's level.  It rises when a peer reports a higher one.
         disks: the disk ids of all nodes; None: they are not checked.
         incarnation: grows with each start of this node; the default is the time in ms.
@@ -110,6 +112,7 @@ class Peers(Connections):
         on_data: Callable[[str, bytes], None] = lambda name, data: None,
         on_peer: Callable[[str, bool], None] = lambda name, connected: None,
         on_call: Callable[[], None] = lambda: None,
+        work: Work | None = None,
         level: Level | None = None,
         disks: Disks | None = None,
         incarnation: int | None = None,
@@ -139,6 +142,9 @@ class Peers(Connections):
         self._on_data = on_data
         self._on_peer = on_peer
         self._on_call = on_call
+        self.work = work or Work()
+        self._requests = Lane(self.work)
+        self._outcomes = Lane(self.work)
         self._queue_bytes_max = queue_bytes_max
         self._quiet_ticks_max = max(2, round(silent_seconds / PEER_PING_SECONDS))
         self._dirty: list[Peer] = []
@@ -158,6 +164,7 @@ class Peers(Connections):
         """Sends the queues and a BYE, and closes everything.  Unanswered calls end as "lost"."""
         if self._is_stopping:
             return
+        self._requests.finish()
         self.flush()
         if self._ticking is not None:
             self._ticking.cancel()
@@ -165,6 +172,7 @@ class Peers(Connections):
         for peer in self._peers.values():
             self._lose_calls(peer)
         await asyncio.sleep(0)  # lets their callbacks run
+        self._outcomes.finish()
 
     def drain(self) -> None:
         """Tells the peers that this node is stopping, so that none hands leadership to it."""
@@ -328,19 +336,22 @@ class Peers(Connections):
         peer.response_bytes += len(response.reply) + _REQUEST_BYTES
         self._mark(peer)
 
-    def _serve(self, peer: Peer, requests: list[Request]) -> None:
+    def _serve(
+        self, peer: Peer, respond: Responder, requests: list[Request], came_s: float
+    ) -> Iterator[None]:
         """Passes requests to `on_requests`, as long as the peer reads the responses."""
-        assert peer.respond is not None
         for start in range(0, len(requests), PEER_REQUESTS_TOGETHER):
+            some = requests[start : start + PEER_REQUESTS_TOGETHER]
+            if (waited_s := self.loop.time() - came_s) > PEER_PING_SECONDS:
+                for request in some:
+                    request.budget_ms -= int(waited_s * 1000)
             if peer.answer_bytes() > PEER_ANSWER_BYTES_MAX:
-                rest = requests[start:]
-                peer.counters.requests_refused += len(rest)
-                for request in rest:
-                    peer.respond.refuse(request.id, request.shard, request.epoch)
-                return
-            self._on_requests(
-                peer.name, requests[start : start + PEER_REQUESTS_TOGETHER], peer.respond
-            )
+                peer.counters.requests_refused += len(some)
+                for request in some:
+                    respond.refuse(request.id, request.shard, request.epoch)
+            else:
+                self._on_requests(peer.name, some, respond)
+            yield None
 
     # --- status of peers ------------------------------------------------------------------------
 
@@ -448,15 +459,18 @@ class Peers(Connections):
                 self._on_data(peer.name, piece)
         elif kind == c.REQUESTS:
             counters.requests_in += len(value)
-            self._serve(peer, value)
+            assert peer.respond is not None
+            self._requests.add(self._serve(peer, peer.respond, value, self.loop.time()))
         elif kind == c.RESPONSES:
             counters.responses_in += len(value)
+            outcomes = []
             for response in value:
                 call = peer.calls.pop(response.id, None)
                 if call is None:
                     counters.responses_late += 1
                 else:
-                    self._tell(call[0], response)
+                    outcomes.append((call[0], response))
+            self._outcomes.add(self._tell(outcomes))
         elif kind == c.PING:
             peer.is_draining = value.draining
             if self.clock is not None and link.told and link.told.ahead_ms != self.clock.tell():
@@ -543,13 +557,16 @@ class Peers(Connections):
 
     # --- outcomes -------------------------------------------------------------------------------
 
-    def _tell(self, done: Done, response: Response) -> None:
-        try:
-            done(response)
-        except Exception as error:  # the other callbacks must still run
-            self.loop.call_exception_handler(
-                {"message": "a call's `done` raised", "exception": error}
-            )
+    def _tell(self, outcomes: list[tuple[Done, Response]]) -> Iterator[None]:
+        for start in range(0, len(outcomes), PEER_REQUESTS_TOGETHER):
+            for done, response in outcomes[start : start + PEER_REQUESTS_TOGETHER]:
+                try:
+                    done(response)
+                except Exception as error:  # the other callbacks must still run
+                    self.loop.call_exception_handler(
+                        {"message": "a call's `done` raised", "exception": error}
+                    )
+            yield None
 
     def _settle(self, peer: Peer, number: int, status: c.Status) -> None:
         call = peer.calls.pop(number, None)
@@ -559,7 +576,7 @@ class Peers(Connections):
             peer.counters.requests_unsent += 1
         else:
             peer.counters.requests_lost += 1
-        self._tell(call[0], Response(number, status))
+        self._outcomes.add(self._tell([(call[0], Response(number, status))]))
 
     def _settle_soon(self, peer: Peer, number: int, status: c.Status) -> None:
         self.loop.call_soon(self._settle, peer, number, status)

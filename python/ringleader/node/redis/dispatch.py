@@ -123,14 +123,6 @@ def unknown_command(args: list[bytes]) -> ReplyError:
     return ReplyError(f"ERR unknown command '{name}', with args beginning with: {shown}")
 
 
-def too_large(size: int, most: int) -> ReplyError:
-    """The error instead of a reply.  Any other code would promise that nothing was written."""
-    return ReplyError(
-        f"UNCERTAIN the command was executed, but its reply of {size} bytes is too large: "
-        f"limits.client_output_bytes_max is {most}"
-    )
-
-
 def unknown_subcommand(args: list[bytes]) -> CommandError:
     """The error for an unknown subcommand."""
     name = args[0].decode(errors="surrogateescape").upper()

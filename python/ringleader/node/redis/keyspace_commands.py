@@ -8,16 +8,20 @@ reply is `-UNCERTAIN`.  If certainly none has, it is the first error.
 from __future__ import annotations
 
 import random
+from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from ringleader.limits import WORK_STEP_ITEMS, WORK_WAVE_ARGS
 from ringleader.node.cluster.slots import slot_of
 from ringleader.node.redis.dispatch import Local, Run, wrong_arity
 from ringleader.node.replies import OK, CommandError, Reply, ReplyError
-from ringleader.node.shards.routing import Gather, Mapped, Waiting
+from ringleader.node.shards.routing import PENDING, Gather, Mapped, Waiting
 from ringleader.node.store.commands import COMMANDS as DATA
-from ringleader.node.store.commands import check_sizes
+from ringleader.node.store.commands import Command, check_sizes
+from ringleader.node.streams import Joined, room_after
+from ringleader.node.work import Job, Later, Steps
 
 if TYPE_CHECKING:
     from ringleader.node.redis.session import Session
@@ -61,9 +65,80 @@ def _merge_values(places: list[list[int]], count: int, replies: list[Reply]) -> 
     return values
 
 
-def _merge_lists(replies: list[Reply]) -> Reply:
-    error = _error_of(replies, False)
-    return error if error is not None else [item for part in replies for item in part]
+def _merge_keys(args: list[bytes], replies: list[Reply]) -> Reply:
+    if error := _error_of(replies, False):
+        return error
+    if room_after(replies) >= 0:
+        return [item for part in replies for item in part]
+    stream = Joined(replies)
+    stream.args = args
+    return stream
+
+
+def _long(session: Session, command: Command, args: list[bytes], waiter: Waiting) -> Job:
+    """A command with many keys, in steps.  It goes on if the client leaves."""
+    stats = session.service.stats
+    began_s = stats.clock_s()
+    reply: Reply = ReplyError("UNCERTAIN internal error")
+    try:
+        reply = yield from _long_reply(session, command, args)
+    except CommandError as error:
+        session.service.errors_count += 1
+        reply = error.reply
+    except Exception:
+        waiter.resolve(reply)
+        raise
+    stats.ended(session, args, stats.clock_s() - began_s)
+    waiter.resolve(reply)
+
+
+def _long_reply(session: Session, command: Command, args: list[bytes]) -> Steps[Reply]:
+    shards, step = session.service.router.shard_of_slot, command.step
+    parts: dict[int, list[bytes]] = defaultdict(lambda: args[:1])
+    order = []
+    for start in range(1, len(args), WORK_STEP_ITEMS):
+        some = args[start : start + WORK_STEP_ITEMS]
+        check_sizes(command, args[:1] + some)  # the parser has checked the total
+        numbers = [shards[slot_of(key)] for key in some[::step]]
+        for at, number in enumerate(numbers):
+            parts[number] += some[step * at : step * at + step]
+        order.append(numbers)
+        yield None
+    replies = yield from _in_waves(session, command, parts)
+    if error := _error_of(replies, command.is_write):
+        return error
+    if command.name != b"MGET":
+        return OK if command.name == b"MSET" else sum(replies)
+    rest = dict(zip(parts, map(iter, replies), strict=True))
+    values: list[Reply] = []
+    for numbers in order:
+        values += [next(rest[number]) for number in numbers]
+        yield None
+    return values
+
+
+def _in_waves(
+    session: Session, command: Command, parts: dict[int, list[bytes]]
+) -> Steps[list[Reply]]:
+    """The replies of the parts, up to the first wave with an error.  A part is atomic, so it is one
+    step.  Parts that are sent together would also be applied in one turn."""
+    replies: list[Reply] = []
+    wave: list[Later] = []
+    count = 0
+    for number, part in parts.items():
+        wave.append(later := Later())
+        reply = session.service.router.execute(session.origin, command, part, number, later)
+        if reply is not PENDING:
+            later.resolve(reply)
+        yield None
+        count += len(part)
+        if count >= WORK_WAVE_ARGS or len(replies) + len(wave) == len(parts):
+            yield from wave
+            replies += [each.reply for each in wave]
+            wave, count = [], 0
+            if _error_of(replies, False):
+                break
+    return replies
 
 
 def _splitter(name: bytes) -> Run:
@@ -75,6 +150,8 @@ def _splitter(name: bytes) -> Run:
     def run(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
         if step == 2 and len(args) % 2 == 0:
             raise wrong_arity(args[0])
+        if len(args) > 2 * WORK_STEP_ITEMS:
+            return session.run_alone(_long(session, command, args, waiter))
         shards = session.service.router.shard_of_slot
         keys = args[1::step]
         numbers = [shards[slot_of(key)] for key in keys]
@@ -119,6 +196,10 @@ def _everywhere(name: bytes, merge: Callable[[list[Reply]], Reply]) -> Run:
         return gather.answer()
 
     return run
+
+
+def all_keys(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    return _everywhere(b"KEYS", partial(_merge_keys, args))(session, args, waiter)
 
 
 def _merge_random(replies: list[Reply]) -> Reply:
@@ -168,7 +249,7 @@ COMMANDS: Final = (
     _split("EXISTS", "read fast"),
     _split("TOUCH", "read fast"),
     Local("SCAN", -2, scan, "read alone"),
-    Local("KEYS", 2, _everywhere(b"KEYS", _merge_lists), "read alone"),
+    Local("KEYS", 2, all_keys, "read alone"),
     Local(
         "DBSIZE", 1, _everywhere(b"DBSIZE", partial(_merge_sum, is_write=False)), "read fast alone"
     ),

@@ -233,6 +233,7 @@ class Connection(asyncio.Protocol):
             self.session.set_blocked_output(True)
 
     def resume_writing(self) -> None:
+        self._stalled_bytes = -1  # a long reply fills the buffer again at once
         if self.session is not None:
             self.session.set_blocked_output(False)
             self._resume()
@@ -275,8 +276,7 @@ class Connection(asyncio.Protocol):
         if transport is None:
             return
         if session.has_output:
-            data = session.take()
-            transport.write(data)
+            transport.write(data := session.take())
             self._server.service.bytes_out += len(data)
         if session.can_resume and not self._waits:
             self._waits = True

@@ -1,4 +1,4 @@
-"""Commands about the node: COMMAND, INFO, CONFIG, TIME, MEMORY, OBJECT.
+"""Commands about the node: COMMAND, INFO, CONFIG, SLOWLOG, TIME, MEMORY, OBJECT.
 
 INFO has the sections and fields that Redis clients use, and the node's own.  CONFIG GET has the
 settings that tools ask for at their start.  Settings can be changed only in the cluster file.
@@ -9,15 +9,18 @@ from __future__ import annotations
 import os
 import platform
 from collections.abc import Mapping
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
+from ringleader.limits import SLOWLOG_ENTRIES, SLOWLOG_SECONDS
 from ringleader.node.redis.connection_commands import text_of
-from ringleader.node.redis.dispatch import Local, Subcommands
+from ringleader.node.redis.dispatch import Local, Subcommands, wrong_arity
 from ringleader.node.redis.scripts import eval_keys
 from ringleader.node.replies import OK, CommandError, Reply
 from ringleader.node.shards.routing import Waiting
 from ringleader.node.store.commands import INTERNAL, check_level, has_arity, keys_of
 from ringleader.node.store.globs import matcher
+from ringleader.node.store.numbers import parse_int
 
 if TYPE_CHECKING:
     from ringleader.node.redis.service import Service
@@ -208,6 +211,8 @@ def _sections(service: Service) -> dict[str, dict[str, Any]]:
 def info(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     sections = _sections(session.service)
     wanted = {text_of(arg).lower() for arg in args[1:]}
+    if wanted & {"commandstats", "all", "everything"}:
+        sections["commandstats"] = session.service.stats.section()
     if wanted and not wanted & _EVERYTHING:
         sections = {name: fields for name, fields in sections.items() if name in wanted}
     text = "\r\n".join(
@@ -244,6 +249,8 @@ def _settings(service: Service) -> dict[bytes, bytes]:
         "port": service.port,
         "proto-max-bulk-len": service.limits.bulk_bytes_max,
         "save": "",
+        "slowlog-log-slower-than": round(SLOWLOG_SECONDS * 1e6),
+        "slowlog-max-len": SLOWLOG_ENTRIES,
         "timeout": service.idle_s_max,
     }
     return {key.encode(): str(value).encode() for key, value in settings.items()}
@@ -286,6 +293,41 @@ _CONFIG: Final = Subcommands(
     ),
 )
 
+# --- SLOWLOG -------------------------------------------------------------------------------------
+
+
+def slowlog_get(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    if len(args) > 3:
+        raise wrong_arity(b"slowlog|get")
+    count = parse_int(args[2]) if len(args) == 3 else 10
+    if count is None or count < -1:
+        raise CommandError("ERR count should be greater than or equal to -1")
+    return list(islice(session.service.stats.slow, None if count < 0 else count))
+
+
+def slowlog_len(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    return len(session.service.stats.slow)
+
+
+def slowlog_reset(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    session.service.stats.slow.clear()
+    return OK
+
+
+_SLOWLOG: Final = Subcommands(
+    "SLOWLOG",
+    {"GET": (-2, slowlog_get), "LEN": (2, slowlog_len), "RESET": (2, slowlog_reset)},
+    (
+        "GET [<count>]",
+        "    Return the latest slow commands of this node's clients: 10, or <count>; -1: all.",
+        "    Each has an id, its time, microseconds, arguments, the client's address and name.",
+        "LEN",
+        "    Return the number of entries.",
+        "RESET",
+        "    Remove all entries.",
+    ),
+)
+
 # --- TIME, MEMORY, OBJECT ----------------------------------------------------------------------
 
 
@@ -322,6 +364,7 @@ COMMANDS: Final = (
     Local("COMMAND", -1, command, ""),
     Local("INFO", -1, info, ""),
     Local("CONFIG", -2, _CONFIG.run, "admin"),
+    Local("SLOWLOG", -2, _SLOWLOG.run, "admin"),
     Local("TIME", 1, time, "fast"),
     Local("MEMORY", -2, _MEMORY.run, "read", INTERNAL[b"MEMORY"]),
     Local("OBJECT", -2, _OBJECT.run, "read", INTERNAL[b"OBJECT"]),

@@ -22,6 +22,7 @@ from ringleader.node.redis import (
     keyspace_commands,
     scripts,
     server_commands,
+    stats,
     transactions,
 )
 from ringleader.node.redis.dispatch import Entry, build_table
@@ -118,6 +119,7 @@ class Service:
         self.sessions: dict[int, Session] = {}
         self.strangers: dict[int, Session] = {}
         self.held_bytes = 0
+        self.stats = stats.Stats(TABLE, clock_s)
         self.reset_counts()
         self._last_id = 0
 
@@ -163,7 +165,8 @@ class Service:
 
     def reset_counts(self) -> None:
         """Reset the counters of INFO."""
-        self.gone_commands_count = 0
+        self.stats.reset()
+        self.gone_commands_count = -sum(each.taken_count for each in self.sessions.values())
         self.errors_count = 0
         self.connections_count = 0
         self.rejected_connections = 0

@@ -20,7 +20,7 @@ Rules:
    replies, here and on the nodes that answer.
 5. After `close()`, late replies are ignored.
 6. Commands begin in portions.  After a portion or a slow command, the session checks whether its
-   slice of the loop's turn is over (`turn.py`).
+   slice of the loop's turn is over (`turn.py`).  A long reply leaves in pieces (`Flow`).
 
 The loop of `_run` is the node's hottest Python code.  Its fast path takes commands with one key,
 the minimum number of arguments, and a name all in upper or lower case.  The connection must be
@@ -36,7 +36,6 @@ from typing import TYPE_CHECKING, Final, final
 
 from ringleader.errors import MisuseError
 from ringleader.limits import (
-    CLIENT_OUTPUT_PAUSE_BYTES,
     CLIENT_OUTPUT_TURN_BYTES,
     CLIENT_PORTION_COMMANDS,
     CLIENT_READS_BYTES_AIM,
@@ -44,75 +43,32 @@ from ringleader.limits import (
     CLIENT_READS_MAX,
     CLIENT_READS_MIN,
     CLIENT_UNANSWERED_BYTES_MAX,
+    SLOWLOG_SECONDS,
 )
 from ringleader.node.cluster.slots import slot_of
-from ringleader.node.redis.dispatch import Entry, Local, too_large, unknown_command, wrong_arity
+from ringleader.node.redis.dispatch import Entry, Local, unknown_command, wrong_arity
 from ringleader.node.redis.requests import RequestParser
+from ringleader.node.redis.waiters import BLOCKED, SILENCE, Flow, Muted, Waiter
 from ringleader.node.replies import OK, CommandError, Reply, ReplyError, encode
 from ringleader.node.shards.routing import PENDING, Origin, Waiting
 from ringleader.node.store.commands import Command, check_sizes, has_arity, keys_of
+from ringleader.node.streams import room_after
+from ringleader.node.work import Job
 
 if TYPE_CHECKING:
     from ringleader.node.redis.service import Service
     from ringleader.node.redis.transactions import Transaction
 
 
-@final
-class _Sign:
-    __slots__ = ("_name",)
-
-    def __init__(self, name: str) -> None:
-        self._name = name
-
-    def __repr__(self) -> str:
-        return self._name
-
-
-#: Instead of a reply: the command has not begun, and waits for earlier replies.
-BLOCKED: Final = _Sign("BLOCKED")
-#: Instead of a reply: the client has asked for none.
-SILENCE: Final = _Sign("SILENCE")
-
 _CRLF: Final = b"\r\n"
 _HEADS: Final = [b"$%d\r\n" % size for size in range(1025)]
 _SHORT: Final = len(_HEADS)
+_MANY: Final = frozenset((list, dict))
 #: The "commands" in a browser's HTTP request to this port, in upper case.
 _HTTP: Final = frozenset({b"POST", b"HOST:"})
 _NO_ENTRY: Final[Entry] = (None, -1, None)
 NOAUTH: Final = ReplyError("NOAUTH Authentication required.")
 CROSSSLOT: Final = "CROSSSLOT Keys in request don't hash to the same slot"
-
-
-@final
-class Waiter:
-    """A command's place in the order of its connection's replies; `reply` is PENDING at first."""
-
-    __slots__ = ("reply", "session")
-
-    def __init__(self, session: Session) -> None:
-        self.session = session
-        self.reply: Reply = PENDING
-
-    def resolve(self, reply: Reply) -> None:
-        """Store the reply, and wake the session.  O(1)."""
-        self.reply = reply
-        session = self.session
-        if not session.is_awake:
-            session.is_awake = True
-            session.wake(session)
-
-
-@final
-class _Muted:
-    """The waiter of a command whose reply the client does not want."""
-
-    __slots__ = ("_waiter",)
-
-    def __init__(self, waiter: Waiter) -> None:
-        self._waiter = waiter
-
-    def resolve(self, reply: Reply) -> None:
-        self._waiter.resolve(SILENCE)
 
 
 @final
@@ -133,6 +89,7 @@ class Session:
         watches_under_way: WATCHes that are not answered yet.
         taken_count: commands that have arrived.
         replying, skips_next: CLIENT REPLY ON; one reply will be left out.
+        flow_bytes: memory of the long reply that is partly sent.
         closing: nothing more is executed; the connection is to be closed when `is_finished`.
         is_awake: `wake` has been called, or need not be.
         is_full: no more should be read from the client.
@@ -165,6 +122,7 @@ class Session:
         "closing",
         "created_s",
         "evictable",
+        "flow_bytes",
         "id",
         "is_awake",
         "is_full",
@@ -210,7 +168,7 @@ class Session:
         self._pending: deque[Waiter] = deque()
         self._spare = Waiter(self)
         self._out: list[bytes] = []
-        self._out_bytes = 0
+        self._out_bytes = self.flow_bytes = 0
         self._backlog: deque[list[bytes]] = deque()
         #: Size of the chunks of input that the backlog came from.
         self._backlog_bytes = 0
@@ -426,7 +384,7 @@ class Session:
     @property
     def waiting_bytes(self) -> int:
         """Bytes held until the client reads, or completes a command or transaction."""
-        size = self._out_bytes
+        size = self._out_bytes + self.flow_bytes
         if not self._parser.more:
             size += self._parser.buffered_bytes
         if self.transaction is not None:
@@ -486,8 +444,12 @@ class Session:
 
         Returns the commands that could not begin.
         """
+        stats = self.service.stats
+        began_s = last_s = stats.clock_s()
         if len(commands) > 1 and self.is_plain and not self._large and self._begin_alike(commands):
+            stats.count_alike(commands[0][0], len(commands), stats.clock_s() - began_s)
             return []
+        left: list[list[bytes]] = []
         pending = self._pending
         out = self._out
         find = self._table.get
@@ -533,34 +495,37 @@ class Session:
                 pending.append(spare)
                 spare = Waiter(self)
                 self._reads_left -= 1
-                if self._reads_left <= 0:
-                    break
-            elif reply is SILENCE:
-                if self._reads_left <= 0:
-                    break
             elif reply is BLOCKED:
-                self._spare = spare
                 self._is_blocked = True
                 if not pending:  # nothing would ever end its wait
                     raise MisuseError(f"{args[0][:64]!r} waits for earlier commands, but has none")
-                return [args, *remaining]
+                left.append(args)
+                break
+            elif reply is SILENCE:
+                pass
             elif pending:
                 spare.reply = reply
                 pending.append(spare)
                 spare = Waiter(self)
+                if reply.__class__ is bytes and len(reply) < _SHORT and not is_slow:
+                    continue
+                self._reads_left -= 1  # it is held like the reply to a forwarded read
             else:
                 self._encode(reply, protocol)
-                if self._out_bytes > CLIENT_OUTPUT_TURN_BYTES:
-                    break
-            if self.closing:
-                self._spare = spare
-                return []
-            if is_slow:
+            now_s = stats.clock_s()
+            if now_s - last_s >= SLOWLOG_SECONDS:
+                stats.log(self, args, now_s - last_s)
+            last_s = now_s
+            if self.closing or self._reads_left <= 0 or self._out_bytes > CLIENT_OUTPUT_TURN_BYTES:
+                break
+            if is_slow or reply.__class__ in _MANY or len(args) > CLIENT_PORTION_COMMANDS:
                 is_slow = False
                 if self.service.turn.is_over():
                     break
         self._spare = spare
-        return list(remaining)
+        left += remaining
+        stats.count(commands[: -len(left)] if left else commands, stats.clock_s() - began_s)
+        return [] if self.closing else left
 
     def _answer(self) -> None:
         """Encode the ready replies at the front of the queue, up to the output limit."""
@@ -578,10 +543,8 @@ class Session:
             pending.popleft()
             if reply is OK:
                 out.append(b"+OK\r\n")
-            elif reply is not SILENCE:
-                self._encode(reply, protocol)
-                if self._out_bytes > CLIENT_OUTPUT_TURN_BYTES:
-                    break
+            elif reply is not SILENCE and not self._encode(reply, protocol):
+                break
         answered = count - len(pending)
         if answered:
             self._answered_count += answered
@@ -606,25 +569,32 @@ class Session:
         else:
             self._encode(reply, self.protocol)
 
-    def _encode(self, reply: Reply, protocol: int) -> None:
-        """Append a reply's bytes, counting those of long ones."""
+    def _encode(self, reply: Reply, protocol: int) -> bool:
+        """Append the next reply's bytes, counting long ones.  False: enough for this turn."""
         out = self._out
         kind = reply.__class__
         if reply is None or kind is str or kind is int:
             encode(reply, protocol, out)
-            return
+            return True
         start = len(out)
-        encode(reply, protocol, out)
-        if kind is bytes:
-            size = len(reply)
-        else:
-            size = sum(map(len, out[start:])) if len(out) - start > 1 else 0
-        # The slack lets values that add up to the limit pass with their framing.
-        if size > self.service.output_bytes_max + CLIENT_OUTPUT_PAUSE_BYTES:
+        if kind is bytes or (kind is not Flow and room_after(reply) >= 0):
+            encode(reply, protocol, out)
+            size = len(reply) if kind is bytes else sum(map(len, out[start:]))
+            if size <= CLIENT_OUTPUT_TURN_BYTES:
+                self._out_bytes += size
+                is_over = len(out) - start > _SHORT and self.service.turn.is_over()
+                return self._out_bytes <= CLIENT_OUTPUT_TURN_BYTES and not is_over
             del out[start:]
-            self.service.errors_count += 1
-            encode(too_large(size, self.service.output_bytes_max), protocol, out)
-        self._out_bytes += size  # also if it was dropped: it has used up this turn
+        try:
+            if rest := (reply if kind is Flow else Flow(self, reply, protocol)).pour(out):
+                self._pending.appendleft(rest)
+                self._reads_left = 0
+        except CommandError:  # RESP cannot take back half a reply
+            self.service.failed_connections += 1
+            self._pending.clear()
+            self.finish()
+        self._out_bytes += sum(map(len, out[start:]))
+        return False
 
     # --- all other commands ---------------------------------------------------------------------
 
@@ -653,7 +623,7 @@ class Session:
             return self._begin(command, local, args, waiter)
         skips_next, self.skips_next = self.skips_next, False
         muted = Waiter(self)
-        reply = self._begin(command, local, args, _Muted(muted))
+        reply = self._begin(command, local, args, Muted(muted))
         if reply is BLOCKED:
             self.skips_next = skips_next
             return BLOCKED
@@ -717,6 +687,15 @@ class Session:
         if self._large:
             check_sizes(command, args)
         return self._execute(self.origin, command, args, shard, waiter)
+
+    def run_alone(self, job: Job) -> Reply:
+        """Begin a job that resolves a command's waiter.  It keeps its place in the order: it begins
+        after all earlier replies, and only its own reply lets more commands begin."""
+        if self._pending:
+            return BLOCKED
+        self._reads_left = 0
+        self.service.router.work.add(job)
+        return PENDING
 
     # --- state ----------------------------------------------------------------------------------
 

@@ -18,7 +18,8 @@ from ringleader.limits import (
 )
 from ringleader.node.cluster.slots import slot_of
 from ringleader.node.redis.dispatch import Local, wrong_arity
-from ringleader.node.redis.session import BLOCKED, CROSSSLOT
+from ringleader.node.redis.session import CROSSSLOT
+from ringleader.node.redis.waiters import BLOCKED
 from ringleader.node.replies import OK, CommandError, Reply
 from ringleader.node.shards.routing import Mapped, Waiting
 from ringleader.node.store.commands import (

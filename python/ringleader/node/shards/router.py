@@ -25,14 +25,19 @@ from typing import Any, Literal, Protocol, TypeAlias
 
 from ringleader.consensus.constants import LEADER
 from ringleader.errors import FormatError
-from ringleader.limits import ERRANDS_MAX, PEER_LONG_REPLY_BYTES, WAITS_PERIOD_S
+from ringleader.limits import ERRANDS_MAX, PEER_LONG_REPLY_BYTES, STREAM_VALUE_BYTES, WAITS_PERIOD_S
 from ringleader.node import replies
+from ringleader.node.cluster.level import Level
 from ringleader.node.peers.codec import Request, Response
 from ringleader.node.peers.peer import Responder
 from ringleader.node.replies import ReplyError
+from ringleader.node.shards.expiry import Expiry
 from ringleader.node.shards.machine import Command, Commands
+from ringleader.node.shards.relay import NO_SHARD, Relay
 from ringleader.node.shards.routing import PENDING, Origin
 from ringleader.node.shards.shard import BUSY, Args, Clock, Shard, Waiter
+from ringleader.node.streams import Value
+from ringleader.node.work import Work
 
 Mode: TypeAlias = Literal["write", "read", "ordered"]
 
@@ -129,8 +134,7 @@ class _Errand:
             try:
                 reply = replies.unpack(response.reply)
             except FormatError:
-                router.uncertain += 1
-                reply = UNCERTAIN
+                reply = self._with_streams(peer, response.reply)
             self.waiter.resolve(reply)
         elif status in ("refused", "unsent"):
             router.learn_refusal(self.number, response.leader)
@@ -145,13 +149,22 @@ class _Errand:
         else:
             router.park(self)
 
+    def _with_streams(self, peer: str, packed: bytes) -> Any:
+        """The second attempt to unpack a reply: few have a stream, and allowing one is slower."""
+        try:
+            return replies.unpack(packed, partial(self.router.relay.borrow, peer, self.args))
+        except FormatError:
+            self.router.uncertain += 1
+            return UNCERTAIN
+
 
 class _Remote:
     """A waiter on another node."""
 
-    __slots__ = ("epoch", "id", "respond")
+    __slots__ = ("epoch", "id", "lend", "respond")
 
-    def __init__(self, id: int, epoch: int, respond: Responder) -> None:
+    def __init__(self, id: int, epoch: int, respond: Responder, lend: Callable[[Any], Any]) -> None:
+        self.lend = lend
         self.id = id
         self.epoch = epoch
         self.respond = respond
@@ -161,7 +174,9 @@ class _Remote:
         if is_long and self.respond.is_full:
             self.respond(Response(self.id, "unknown"))  # not packed: the reply would be dropped
         else:
-            self.respond(Response(self.id, "done", replies.pack(reply), ""))
+            if is_long and len(reply) > STREAM_VALUE_BYTES:
+                reply = Value(reply)
+            self.respond(Response(self.id, "done", replies.pack(reply, self.lend), ""))
 
 
 class _Wait:
@@ -195,6 +210,8 @@ class Router:
         peers: the connections to other nodes.
         clock: see `ringleader.node.shards.shard.Clock`.
         patience_s: how long a command waits for a leader before it is refused.
+        work: runs long jobs; by default at once.
+        level: decides whether other nodes get streams; by default not.
 
     `shards[number]` is this node's replica, or None; the node fills it in.
     """
@@ -208,6 +225,8 @@ class Router:
         peers: Calls,
         clock: Clock,
         patience_s: float,
+        work: Work | None = None,
+        level: Level | None = None,
     ) -> None:
         self.name = name
         self.replicas = [tuple(names) for names in replicas]
@@ -217,6 +236,9 @@ class Router:
         self.peers = peers
         self.clock = clock
         self.patience_s = patience_s
+        self.work = work or Work()
+        self.relay = Relay(peers.call, clock.now_s, self.work, level)
+        self.expiry = Expiry(self.work)
         self.shards: list[Shard | None] = [None] * self.shard_count
         #: Whether the local shards have reached the memory limit.
         self.is_full = False
@@ -387,6 +409,7 @@ class Router:
             self._retry()
         if self._waits:
             self._check_waits()
+        self.relay.tick(now_s)
 
     def _give_up(self, peer: str, errands: dict[int, _Errand]) -> None:
         """Give up requests to a silent node, if their shard has another leader by now."""
@@ -535,6 +558,7 @@ class Router:
         """Execute forwarded commands, if this node leads their shards."""
         # If this node was stalled, the sender may have given up these requests already.
         stood_ms = max(self._stood_s, self.clock.now_s() - self._ticked_s) * 1000
+        lend = self.relay.lend
         for request in requests:
             number, epoch = request.shard, request.epoch
             shard = self.shards[number] if 0 <= number < self.shard_count else None
@@ -547,10 +571,13 @@ class Router:
                 or stood_ms > request.budget_ms
                 or respond.refuses(number, epoch)
             ):
+                if number == NO_SHARD:
+                    self.relay.serve(request, respond)
+                    continue
                 leader = shard.leader if shard is not None else None
                 respond.refuse(request.id, number, epoch, "" if leader is None else str(leader))
                 continue
-            waiter = _Remote(request.id, epoch, respond)
+            waiter = _Remote(request.id, epoch, respond, lend)
             if request.mode == "read" and not command.is_write:
                 reply = shard.read(command, args, waiter)
                 if reply is not PENDING:

@@ -13,6 +13,7 @@ from typing import Any, Final, Protocol, final
 from ringleader.node.cluster.level import Level
 from ringleader.node.replies import Reply
 from ringleader.node.shards.machine import Command
+from ringleader.node.work import Work
 
 
 @final
@@ -101,6 +102,7 @@ class Router(Protocol):
 
     shard_count: int
     shard_of_slot: Sequence[int]
+    work: Work
 
     def execute(
         self, origin: Origin, command: Command, args: list[bytes], number: int, waiter: Waiting

@@ -728,13 +728,23 @@ class Shard:
         self._reached_ms, self._reached_s = now_ms, now_s
         return now_ms
 
-    def attend(self) -> None:
+    @property
+    def has_due(self) -> bool:
+        """Whether this replica leads, and has keys to remove."""
+        due_ms = self.machine.next_due_ms if self.leads and self.failed is None else None
+        return due_ms is not None and due_ms <= self.time_ms()
+
+    def pass_time(self, done: Callable[[Outcome], None]) -> None:
+        """Propose an empty batch, which removes some due keys."""
+        self.driver.propose((self.machine.encode(self.time_ms(), []),), done)
+
+    def attend(self, expires: bool = True) -> None:
         """Expire due keys, even without writes, and refuse stale reads that have waited too long.
-        Called several times a second."""
+        Called several times a second.  A node leaves the former to its `Expiry`."""
         if self.driver.restoring:
             self._refuse_stale(self.clock.now_s())
             return
-        due_ms = self.machine.next_due_ms
+        due_ms = self.machine.next_due_ms if expires else None
         wall_ms = self.time_ms()
         self.machine.drop_idle(wall_ms)
         # A group that has committed nothing has no index to read at (0 is a refusal).

@@ -29,6 +29,7 @@ from ringleader.node.store.internal import RUN_ALL_ONLY
 from ringleader.node.store.keys import HIDE_NONE, WRONG_TYPE, Expiries, Keys, sweeping
 from ringleader.node.store.snapshots import SNAPSHOT_MAGIC, SNAPSHOT_VERSION, Cut, State, reading
 from ringleader.node.store.strings import wrong_arity
+from ringleader.node.streams import Listing
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -39,6 +40,9 @@ __all__ = ["SNAPSHOT_MAGIC", "SNAPSHOT_VERSION", "Store", "decode_batch", "encod
 
 _WRONG_TYPE_REPLY: Final = ReplyError(WRONG_TYPE)
 _SET: Final = (b"SET", b"set")
+_MAY_BE_LONG: Final = {
+    KNOWN[name] for name in (b"HGETALL", b"HKEYS", b"HVALS", b"KEYS", b"SLOT.KEYS")
+}
 _known = KNOWN.get
 #: The errors that a bug in a command raises.
 _MISTAKES: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
@@ -52,13 +56,15 @@ class Store(Keys):
     answering   whether `apply` returns replies.  If not, it skips reads.
     faults      number of invalid entries, and of commands that hit a bug.
     level       returns the level in force, which decides the version of snapshots.
+    streams     whether a long read is answered with a `Stream`.
     """
 
-    __slots__ = ("answering", "applied", "faults", "level")
+    __slots__ = ("answering", "applied", "faults", "level", "streams")
 
-    def __init__(self, level: Callable[[], int] = lambda: 1) -> None:
+    def __init__(self, level: Callable[[], int] = lambda: 1, streams: bool = False) -> None:
         super().__init__()
         self.level = level
+        self.streams = streams
         self.applied = 0
         self.answering = True
         self.faults = 0
@@ -135,6 +141,8 @@ class Store(Keys):
                 if not command.is_write:
                     return self._read_hiding(args, self.hide_ms)
                 self.remove_all(keys_of(command, args), self.now)
+            if command in _MAY_BE_LONG and (stream := self._stream(args)):
+                return stream
             return command.run(self, args)
         except CommandError as error:
             return error.reply
@@ -184,11 +192,21 @@ class Store(Keys):
         if len(args) != arity and (arity > 0 or len(args) < -arity):
             return wrong_arity(args).reply
         try:
+            if command in _MAY_BE_LONG and (stream := self._stream(args)):
+                return stream
             return command.run(self, args)
         except CommandError as error:
             return error.reply
         except _MISTAKES as error:
             return self._mistake(error)
+
+    def _stream(self, args: list[bytes]) -> Listing | None:
+        source = self.long_read(args, self.hide_ms) if self.streams else None
+        if source is None:
+            return None
+        stream = Listing(source, lambda: self.long_read(args, self.hide_ms))
+        stream.args = args
+        return stream
 
     def _mistake(self, error: Exception) -> ReplyError:
         """Answer a command that hit a bug.  Raising would stop every replica at this entry."""

@@ -1,0 +1,231 @@
+"""Streams between nodes: the leader keeps a long reply, and the client's node pulls its pieces.
+
+The response to the command has only a handle.  It leaves at once, so responses stay in order.
+
+    STREAM.COUNT id         the number of items; None: still counting, ask again
+    STREAM.NEXT id          [offset, bytes, whether these are the last]
+    STREAM.KEEP id ...      these are still wanted; others end after `STREAM_IDLE_SECONDS`
+
+A node pulls only while its client reads, and only a few pieces ahead.  So heartbeats on the same
+connection wait for little.  A stream outlives a change of the leader, but not its node.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+from collections import Counter, deque
+from collections.abc import Callable, Iterator
+from typing import Final, final
+from weakref import WeakSet
+
+from ringleader.errors import FormatError
+from ringleader.limits import (
+    SHARDS_MAX,
+    STREAM_IDLE_SECONDS,
+    STREAM_PIECE_BYTES,
+    STREAM_PULL_STEPS,
+    STREAM_PULLS_AHEAD,
+    STREAM_VALUES_BYTES_MAX,
+    STREAMS_LENT_MAX,
+)
+from ringleader.node import replies
+from ringleader.node.cluster.level import FIRST, Level
+from ringleader.node.peers.codec import Request, Response
+from ringleader.node.peers.peer import Done, Responder
+from ringleader.node.replies import CommandError, Handle, Reply, ReplyError, Stream
+from ringleader.node.work import Job, Later, Steps, Work
+
+#: The shard number of these requests.  No shard has it, so a refusal ends no shard's epoch.
+NO_SHARD: Final = SHARDS_MAX
+_LEVEL: Final = 3
+_COUNT, _NEXT, _KEEP = b"STREAM.COUNT", b"STREAM.NEXT", b"STREAM.KEEP"
+#: The id, `Stream.count` or -1, and `Stream.kind`.
+_HANDLE: Final = struct.Struct("<16sqc")
+_LOST: Final = "TRYAGAIN the leader was lost before it answered this read"
+_TOO_MANY: Final = ReplyError(f"TRYAGAIN the leader has {STREAMS_LENT_MAX} long replies unread")
+
+
+@final
+class _Loan:
+    """A stream that another node reads."""
+
+    def __init__(self, stream: Stream, now_s: float) -> None:
+        self.wanted_s = now_s
+        self.is_done = False
+        self.held_bytes = (stream.count or 0) if stream.kind == b"$" else 0
+        self.pulls: deque[tuple[Request, Responder]] = deque()
+        self._stream = stream
+        self._counting = stream.counted()
+        self._pieces = stream.pieces()
+        self._offset = 0
+
+    def count(self) -> Steps[Reply]:
+        for _ in zip(range(STREAM_PULL_STEPS), self._counting, strict=False):
+            yield None
+        return self._stream.count
+
+    def piece(self) -> Steps[Reply]:
+        offset = self._offset
+        pieces = []
+        for step, piece in enumerate(self._pieces):
+            if isinstance(piece, bytes):
+                pieces.append(piece)
+                self._offset += len(piece)
+            yield None
+            if self._offset - offset >= STREAM_PIECE_BYTES or step >= STREAM_PULL_STEPS:
+                break
+        else:
+            self.is_done = True
+        return [offset, b"".join(pieces), self.is_done]
+
+
+@final
+class _Borrowed(Stream):
+    """A stream that another node holds."""
+
+    def __init__(self, relay: Relay, peer: str, handle: bytes) -> None:
+        if len(handle) != _HANDLE.size or handle[-1] not in b"*%$":
+            raise FormatError("not the handle of a stream")
+        self.id, count, kind = _HANDLE.unpack(handle)
+        super().__init__(count if count >= 0 else None, kind)
+        self.peer = peer
+        self._relay = relay
+
+    def counted(self) -> Steps[int]:
+        while self.count is None:
+            count = yield from _answer(self._relay.ask(self.peer, _COUNT, self.id))
+            if count is not None and (count.__class__ is not int or count < 0):
+                raise CommandError(_LOST)
+            self.count = count
+        return self.count
+
+    def pieces(self) -> Iterator[bytes | Later | None]:
+        relay, peer = self._relay, self.peer
+        pulls: deque[Later] = deque()
+        offset = 0
+        while True:
+            while not pulls or max(len(pulls), relay.asked[peer]) < STREAM_PULLS_AHEAD:
+                pulls.append(relay.ask(peer, _NEXT, self.id))
+            match (yield from _answer(pulls.popleft())):
+                case [int(at), bytes(piece), bool(is_last)] if at == offset:
+                    offset += len(piece)
+                    yield piece
+                    if is_last:
+                        return
+                case None:
+                    pass
+                case _:
+                    raise CommandError(_LOST)
+
+
+def _answer(later: Later) -> Steps[Reply]:
+    """The reply to a request; None if the peer was too busy for it."""
+    yield later
+    if later.reply.status == "refused":
+        return None
+    if later.reply.status != "done":
+        raise CommandError(_LOST)
+    try:
+        return replies.unpack(later.reply.reply)
+    except FormatError:
+        raise CommandError(_LOST) from None
+
+
+@final
+class Relay:
+    """Both ends of one node.  `asked` counts its unanswered requests, by peer."""
+
+    def __init__(
+        self,
+        call: Callable[[str, Request, Done], bool],
+        now_s: Callable[[], float],
+        work: Work,
+        level: Level | None,
+    ) -> None:
+        self._call = call
+        self._now_s = now_s
+        self._work = work
+        self.level = level or Level(FIRST)
+        self.loans: dict[bytes, _Loan] = {}
+        self.asked: Counter[str] = Counter()
+        self._borrowed: WeakSet[_Borrowed] = WeakSet()
+        self._due_s = 0.0
+
+    def lend(self, stream: Stream) -> Reply:
+        """What to send instead of a stream.  An older release needs all of it at once."""
+        if self.level.in_force < _LEVEL:
+            return stream.whole()
+        if stream.kind == b"$" and (
+            len(self.loans) >= STREAMS_LENT_MAX
+            or sum(loan.held_bytes for loan in self.loans.values()) >= STREAM_VALUES_BYTES_MAX
+        ):
+            return stream.whole()
+        if len(self.loans) >= STREAMS_LENT_MAX:
+            return _TOO_MANY
+        id = os.urandom(16)  # means nothing after a restart
+        self.loans[id] = _Loan(stream, self._now_s())
+        return Handle(_HANDLE.pack(id, -1 if stream.count is None else stream.count, stream.kind))
+
+    def borrow(self, peer: str, args: list[bytes], handle: bytes) -> Stream:
+        """The stream for a handle in the reply to `args`."""
+        stream = _Borrowed(self, peer, handle)
+        stream.args = args
+        self._borrowed.add(stream)
+        return stream
+
+    def ask(self, peer: str, *args: bytes) -> Later:
+        """Send a request.  The result is resolved with its `Response`."""
+        later = Later()
+
+        def done(response: Response) -> None:
+            self.asked[peer] -= 1
+            later.resolve(response)
+
+        self.asked[peer] += 1
+        self._call(peer, Request(0, NO_SHARD, "read", [*args], STREAM_IDLE_SECONDS * 1000), done)
+        return later
+
+    def serve(self, request: Request, respond: Responder) -> None:
+        """Answer a request for `NO_SHARD`."""
+        match request.args:
+            case [name, *ids] if name == _KEEP:
+                for id in self.loans.keys() & ids:
+                    self.loans[id].wanted_s = self._now_s()
+                respond(Response(request.id, "done", replies.pack(None)))
+            case [name, id] if name in (_COUNT, _NEXT) and id in self.loans:
+                loan = self.loans[id]
+                loan.wanted_s = self._now_s()
+                loan.pulls.append((request, respond))
+                if len(loan.pulls) == 1:
+                    self._work.add(self._send(id, loan))
+            case _:
+                respond(Response(request.id, "unknown"))
+
+    def _send(self, id: bytes, loan: _Loan) -> Job:
+        try:
+            while loan.pulls:
+                request, respond = loan.pulls[0]
+                reply = yield from (loan.count() if request.args[0] == _COUNT else loan.piece())
+                respond(Response(request.id, "done", replies.pack(reply)))
+                loan.pulls.popleft()
+        except CommandError:
+            loan.is_done = True
+            for request, respond in loan.pulls:
+                respond(Response(request.id, "unknown"))
+        if loan.is_done:
+            self.loans.pop(id, None)
+
+    def tick(self, now_s: float) -> None:
+        """Keep the streams of this node's clients alive, and end those that nobody wants."""
+        if now_s < self._due_s:
+            return
+        self._due_s = now_s + STREAM_IDLE_SECONDS / 10
+        for id, loan in list(self.loans.items()):
+            if now_s - loan.wanted_s > STREAM_IDLE_SECONDS:
+                del self.loans[id]
+        wanted: dict[str, list[bytes]] = {}
+        for stream in self._borrowed:
+            wanted.setdefault(stream.peer, []).append(stream.id)
+        for peer, ids in wanted.items():
+            self.ask(peer, _KEEP, *ids)

@@ -1,0 +1,194 @@
+"""Large requests and replies on three nodes in one process: whole, in order, and in pieces."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from node.conversation import Talk, encoded, replies_in
+from node.fake_router import FakeRouter
+from node_group import NAMES, NodeGroup
+
+from ringleader.errors import FormatError
+from ringleader.limits import STREAM_IDLE_SECONDS
+from ringleader.node import replies
+from ringleader.node.cluster.level import Level
+from ringleader.node.redis.service import Service
+from ringleader.node.redis.session import Session
+from ringleader.node.work import Work
+
+FIELDS = {b"%d" % at: b"%01000d" % at for at in range(6000)}
+PAIRS = [item for pair in FIELDS.items() for item in pair]
+
+
+def cluster(level: int = 3) -> NodeGroup:
+    group = NodeGroup(hosts=(NAMES, NAMES))
+    for node in group.nodes.values():
+        node.router.relay.level = Level(level)
+        for shard in node.shards:
+            shard.machine.streams = True
+    group.lead("a", 0)
+    group.lead("a", 1)
+    return group
+
+
+class Client:
+    def __init__(self, group: NodeGroup, name: str, **settings: Any) -> None:
+        self.group = group
+        service = Service(group[name].router, SimpleNamespace(level=Level(3)), **settings)
+        self.session = Session(service, lambda session: None)
+        self.writes: list[bytes] = []
+
+    def send(self, *commands: Any) -> None:
+        self.session.receive(b"".join(encoded(*command) for command in commands))
+        self.turn()
+
+    def turn(self) -> None:
+        self.writes.append(self.session.take())
+        self.group.tick()
+        self.session.drain()
+        self.writes.append(self.session.take())
+
+    def rest(self) -> bytes:
+        for _ in range(500):
+            if not self.session.unanswered_count:
+                writes, self.writes = self.writes, []
+                assert max(map(len, writes)) < 3 * 2**20
+                return b"".join(writes)
+            self.turn()
+        raise AssertionError("no end")
+
+    def ask(self, *commands: Any) -> list[Any]:
+        self.send(*commands)
+        return replies_in(self.rest())
+
+
+def as_map(reply: Any) -> Any:
+    return reply if isinstance(reply, dict) else dict(zip(reply[::2], reply[1::2], strict=True))
+
+
+@pytest.mark.parametrize(("name", "level", "protocol"), [("a", 3, 3), ("b", 3, 2), ("b", 2, 3)])
+def test_a_hash_is_read_at_its_place_in_a_pipeline(name: str, level: int, protocol: int) -> None:
+    group = cluster(level)
+    client = Client(group, name, output_bytes_max=2**20 if level == 3 else 2**26)
+    client.session.protocol = protocol
+    lines = ("HGETALL h", "MULTI", "HKEYS h", "DEL h", "EXEC", "HLEN h")
+    got = client.ask(["HSET", "h", *PAIRS], *map(str.split, lines))
+    assert isinstance(got[1], dict) == (protocol == 3)
+    assert as_map(got[1]) == FIELDS
+    assert (sorted(got[5][0]), got[5][1], got[6]) == (sorted(FIELDS), 1, 0)
+    assert not group["a"].router.relay.loans
+    assert bool(group[name].router.relay.asked) == (name == "b" and level == 3)
+
+
+@pytest.mark.parametrize("name", "ab")
+def test_many_keys(name: str) -> None:
+    client = Client(cluster(), name)
+    keys = list(FIELDS.values())
+    pairs = [item for key in keys for item in (key, key[-4:])]
+    got = client.ask(
+        ["SET", keys[0], "before"],
+        ["MSET", *pairs],
+        ["SET", keys[1], "after"],
+        ["MGET", "none", *keys],
+        *(["KEYS", pattern] for pattern in ("*", "0*", "*5999")),
+        ["EXISTS", keys[0], *keys],
+        ["DEL", *keys],
+        ["DBSIZE"],
+    )
+    assert got[3] == [None, b"0000", b"after", *pairs[5::2]]
+    assert sorted(got[4]) == sorted(got[5]) == keys
+    assert got[6:] == [keys[-1:], 6001, 6000, 0]
+
+
+@pytest.mark.parametrize("name", "ab")
+def test_a_large_value(name: str) -> None:
+    group, value = cluster(), Random(1).randbytes(5 * 2**20)
+    got = Client(group, name).ask(["SET", "k", value], ["GETDEL", "k"], ["GET", "k"])
+    assert got == [b"OK", value, None]
+    assert bool(group[name].router.relay.asked) == (name == "b")
+
+
+@pytest.fixture
+def paused() -> Client:
+    """A client of a follower that has stopped reading within a reply."""
+    client = Client(cluster(), "b")
+    client.ask(["HSET", "h", *PAIRS])
+    client.send(["HGETALL", "h"], ["PING"])
+    client.session.set_blocked_output(True)
+    return client
+
+
+def test_a_slow_client_gets_the_old_state_from_the_old_leader(paused: Client) -> None:
+    group = paused.group
+    assert Client(group, "c").ask(["HSET", "h", "5999", "new"], ["DEL", "h"]) == [0, 1]
+    group.lead("c", 0)
+    group.lead("c", 1)
+    group.tick(STREAM_IDLE_SECONDS * 120)
+    assert len(group["a"].router.relay.loans) == 1
+    paused.session.set_blocked_output(False)
+    fields, pong = replies_in(paused.rest())
+    assert (as_map(fields), pong) == (FIELDS, b"PONG")
+
+
+def test_the_stream_of_a_client_that_left_ends(paused: Client) -> None:
+    assert paused.group["a"].router.relay.loans
+    paused.session.close()
+    paused.group.tick(STREAM_IDLE_SECONDS * 120)
+    assert not paused.group["a"].router.relay.loans
+
+
+def test_nothing_follows_half_a_reply(paused: Client) -> None:
+    paused.group.cut("a")
+    paused.session.set_blocked_output(False)
+    assert b"PONG" not in paused.rest()
+    assert paused.session.is_finished
+
+
+def test_handles_keep_their_format_and_bad_ones_are_refused() -> None:
+    relay = NodeGroup()["a"].router.relay
+    packed = b"\xc7\x19\x040123456789abcdef\x06\0\0\0\0\0\0\0%"
+    stream = replies.unpack(packed, lambda handle: relay.borrow("b", [], handle))
+    assert (stream.id, stream.count, stream.kind) == (b"0123456789abcdef", 6, b"%")
+    for size in range(40):
+        with pytest.raises(FormatError):
+            relay.borrow("b", [], Random(size).randbytes(size) + b"+")
+
+
+def test_a_long_write_gives_a_shard_its_keys_at_once_and_outlives_its_client() -> None:
+    router = FakeRouter(deferred=True)
+    due: list[Callable[[], None]] = []
+    router.work = Work(due.append)
+    talk = Talk(router)
+    talk.send("MSET", *range(40_000))
+    talk.session.close()
+    while due:
+        due.pop()()
+        router.commit()
+    assert (router.begun_count, router.widest_count) == (4, 1)
+    assert sum(store.count for store in router.stores) == 20_000
+
+
+def test_a_long_write_says_whether_anything_happened() -> None:
+    talk = Talk()
+    assert talk.ask("MSET", *range(10_000), "k" * 2**17, 1).startswith("ERR key exceeds")
+    talk.router.refusing = dict.fromkeys(range(4), replies.ReplyError("OOM no"))
+    assert talk.ask("MSET", *range(10_000)) == "OOM no"
+    assert not any(store.count for store in talk.router.stores)
+    talk.router.refusing = {2: replies.ReplyError("OOM no")}
+    assert talk.ask("MSET", *range(10_000)).startswith("UNCERTAIN")
+
+
+def test_shards_expire_one_after_the_other() -> None:
+    group = cluster()
+    node = group["a"]
+    Client(group, "a").ask(*(["SET", at, "v", "EX", 100] for at in range(12_000)))
+    node.time.wall += 200_000
+    for _ in range(2):
+        node.router.expiry.attend(node.shards)
+    assert [shard.core.log.last - shard.core.commit for shard in node.shards] == [1, 0]
+    group.settle()
+    assert [shard.machine.count for name in NAMES for shard in group[name].shards] == [0] * 6
