@@ -109,7 +109,7 @@ def test_the_rules_hold_with_tiny_slices(seed: int, monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr("ringleader.cell.gate.CELL_FLIGHT_OPERATIONS", 3)
     for module in ("service", "pieces"):
         monkeypatch.setattr(f"ringleader.cell.{module}.CELL_PIECE_ITEMS", 1)
-    sound(settings(seed))
+    sound(settings(seed, faults="all,pieces"))
 
 
 @pytest.mark.parametrize("seed", [20, 116])

@@ -16,7 +16,7 @@ from cluster.cells import LONG_S, CellCluster, exchange, greet, rest, sized
 from cluster.processes import wait_until
 
 from ringleader.cli.app import app
-from ringleader.limits import CELL_GROUP
+from ringleader.limits import CELL_GROUP, CELL_MULTI_MAX
 
 if TYPE_CHECKING:
     from cluster.conftest import Asked
@@ -151,6 +151,19 @@ def wal(cell: CellCluster, name: str, *words: str) -> str:
 def logged(cell: CellCluster, name: str) -> Any:
     groups = json.loads(wal(cell, name, "verify", "--json"))["groups"]
     return next(each for each in groups if each["group"] == CELL_GROUP)
+
+
+@once
+def test_a_pipeline_of_the_largest_transactions(cell: CellCluster) -> None:
+    client, results = cell.client(cell.whole()[1]), []
+    client.create("/many")
+    for _ in range(8):
+        transaction = client.transaction()
+        for _ in range(CELL_MULTI_MAX):
+            transaction.set_data("/many", b"")
+        results.append(transaction.commit_async())
+    versions = [each.get(timeout=LONG_S)[0].version for each in results]
+    assert versions == list(range(1, 8 * CELL_MULTI_MAX, CELL_MULTI_MAX))
 
 
 @once

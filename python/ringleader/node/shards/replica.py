@@ -79,6 +79,5 @@ def driver_of(
         snapshot_bytes=SHARD_SNAPSHOT_BYTES_MIN,
         keep_entries=SHARD_KEEP_ENTRIES,
         patience_ticks=config.patience_ticks,
-        # The cell reads its machine without asking the driver.
-        pacer=None if spec.number == CELL_GROUP else pacer,
+        pacer=pacer,
     )
