@@ -83,7 +83,8 @@ static void seek_number(const rl_table *table, const rl_entry *entry, rl_path *p
 static void unlist(rl_table *table, const rl_entry *entry) {
     rl_path path;
     if (entry->number == RL_NO_NUMBER) return;
-    seek_number(table, entry, &path);
+    /* A key that expires is the first. */
+    if (rl_tree_at(table->by_number, 0, &path) != entry) seek_number(table, entry, &path);
     rl_tree_remove(&table->by_number, &path);
 }
 

@@ -29,6 +29,7 @@ typedef struct page {
 static page *with_room[8192 / 8 + 1];
 static page **spare; /* has room for all pages */
 static size_t spare_count, page_count, taken_bytes;
+static size_t trimmed; /* the first so many spare pages take no memory */
 
 /* Lets the system have its pages that lie wholly in this range. */
 static void discard(void *at, size_t size) {
@@ -71,7 +72,12 @@ int rl_pool_reserve(void) {
     spare = grown;
     uint8_t *region = malloc((size_t)(REGION_PAGES + 1) * PAGE_BYTES);
     if (region == NULL) return -1;
-    for (size_t i = REGION_PAGES; i > 0; i--) spare[spare_count++] = page_of(region + i * PAGE_BYTES);
+    memmove(spare + REGION_PAGES, spare, spare_count * sizeof *spare);
+    for (size_t i = 0; i < REGION_PAGES; i++) {
+        spare[i] = page_of(region + (REGION_PAGES - i) * PAGE_BYTES);
+    }
+    spare_count += REGION_PAGES;
+    trimmed += REGION_PAGES;
     page_count += REGION_PAGES;
     return 0;
 }
@@ -86,6 +92,7 @@ void *rl_pool_take(size_t size) {
     page *at = with_room[step / 8];
     if (at == NULL) {
         at = spare[--spare_count];
+        if (trimmed > spare_count) trimmed = spare_count;
         *at = (page){.fresh = sizeof *at};
         ASAN_POISON_MEMORY_REGION(at + 1, PAGE_BYTES - sizeof *at);
         enlist(at, step);
@@ -116,12 +123,15 @@ void rl_pool_give(void *block, size_t size) {
     memcpy(block, &at->freed, sizeof block);
     at->freed = block;
     ASAN_POISON_MEMORY_REGION(block, step);
-    /* The last page of a size stays, or one key that comes and goes would cost system calls. */
-    if (--at->taken == 0 && (at->next != NULL || at->previous != NULL)) {
+    if (--at->taken == 0) {
         delist(at, step);
-        discard(at, PAGE_BYTES);
         spare[spare_count++] = at;
     }
+}
+
+int rl_pool_trim(size_t count) {
+    for (; count > 0 && trimmed < spare_count; count--) discard(spare[trimmed++], PAGE_BYTES);
+    return trimmed < spare_count;
 }
 
 size_t rl_pool_bytes(void) { return taken_bytes; }

@@ -1,7 +1,7 @@
 /* Memory for keyspaces, which goes back to the system page by page.
  *
  * malloc keeps small freed blocks, and trimming it takes time in proportion to the heap.  Here a
- * page holds blocks of one size, and is given back with its last block.  Blocks never move.
+ * page holds blocks of one size, and can be given back once it is empty.  Blocks never move.
  * There is one pool in a process: callers take turns. */
 #ifndef RL_POOL_H
 #define RL_POOL_H
@@ -17,6 +17,9 @@ int rl_pool_reserve(void);
 /* A block of size > 0, aligned to 8 bytes.  A large one is NULL when there is no memory. */
 void *rl_pool_take(size_t size);
 void rl_pool_give(void *block, size_t size);
+
+/* Gives up to `count` empty pages back to the system.  Returns whether more are left. */
+int rl_pool_trim(size_t count);
 
 /* Bytes of all blocks that are taken. */
 size_t rl_pool_bytes(void);

@@ -15,8 +15,8 @@ typedef struct range {
 
 /* Where a rank lies in a range, 0 ... 1. */
 RL_INLINE float share_of(range in, uint64_t rank) {
-    if (rank <= in.low) return 0;
     if (rank >= in.high) return 1;
+    if (rank <= in.low) return 0;
     return (float)(int64_t)((rank - in.low) >> 1) / ((float)(int64_t)((in.high - in.low) >> 1) + 1);
 }
 
@@ -50,12 +50,16 @@ rl_entry *rl_tree_seek(rl_node *node, uint64_t rank, const uint8_t *key, size_t 
     path->depth = node == NULL ? 0 : node->height + 1;
     range in = {0, UINT64_MAX};
     for (int height = path->depth - 1; height >= 0; height--) {
+        /* Only hashes reach the end of the range. */
+        if (in.high == UINT64_MAX) in = (range){node->items[0].rank, node->items[node->count - 1].rank};
         float share = share_of(in, rank);
-        if (height == 0) fetch(node, share);
+        if (height + 2 < path->depth) fetch(node, share);
         int end = count_up_to(node, rank, share), low = end, found = 0;
+        if (end > 1 && node->items[end - 2].rank == rank && node->items[0].rank == rank) low = 0;
         while (low > 0 && node->items[low - 1].rank == rank) low--;
-        while (low < end && !found) {
-            int middle = (low + end) / 2, order = compare(node, middle, key, size);
+        /* The last one first: a snapshot lists equal ranks in ascending order. */
+        for (int middle = end - 1; low < end && !found; middle = (low + end) / 2) {
+            int order = compare(node, middle, key, size);
             found = order == 0;
             if (order <= 0) {
                 low = middle + 1;

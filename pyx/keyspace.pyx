@@ -89,6 +89,11 @@ def sweep(size_t work):
     return c.rl_keyspace_sweep(work)
 
 
+def trim(size_t count):
+    """Give up to `count` empty pages of 64 KiB to the system.  Returns whether more are left."""
+    return c.rl_pool_trim(count)
+
+
 def held_bytes():
     """The memory of all keyspaces, including what is not swept yet."""
     return c.rl_pool_bytes()

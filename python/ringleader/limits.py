@@ -407,6 +407,7 @@ SCAN_COUNT_MAX: Final = 2**12
 #: One step of a long read, or of freeing memory.
 STORE_STEP_ITEMS: Final = 2**10
 STORE_STEP_BYTES: Final = 2**18
+STORE_STEP_PAGES: Final = 16
 #: A piece of a store's snapshot as it is written, and what one step restores.
 STORE_PIECE_BYTES: Final = 2**21
 STORE_RESTORE_BYTES: Final = 2**14

@@ -4,6 +4,7 @@ cdef extern from "base.h":
     uint64_t rl_load64(const void *at) noexcept
 
 cdef extern from "pool.h":
+    bint rl_pool_trim(size_t count) noexcept
     size_t rl_pool_bytes() noexcept
 
 cdef extern from "crc.h":

@@ -19,6 +19,10 @@ def sweep(work: int) -> bool:
     return False
 
 
+def trim(count: int) -> bool:
+    return False
+
+
 def held_bytes() -> int:
     return 0
 

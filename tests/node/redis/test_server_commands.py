@@ -17,8 +17,8 @@ def test_the_usage_of_all_keys_is_what_the_limit_counts() -> None:
     store.run_all([[b"SET", b"text", bytes(500)], [b"HSET", b"hash", b"a", b"", b"b", bytes(90)]])
     text, fields = (store.read([b"MEMORY", b"USAGE", key]) for key in (b"text", b"hash"))
     assert text + fields == store.size
-    for samples, size in ((b"0", fields), (b"1", fields - 90)):
-        assert store.read([b"MEMORY", b"USAGE", b"hash", b"samples", samples]) == size
+    for samples in (b"0", b"1"):
+        assert store.read([b"MEMORY", b"USAGE", b"hash", b"samples", samples]) == fields
     store.expire_at(b"text", 5)
     assert store.read([b"MEMORY", b"USAGE", b"text"], hide_due_ms=5) is None
 

@@ -12,7 +12,7 @@ from itertools import islice
 from typing import Final
 
 from ringleader.kernels import keyspace
-from ringleader.limits import SLOT_DUE_KEYS_MAX, STORE_STEP_ITEMS
+from ringleader.limits import SLOT_DUE_KEYS_MAX, STORE_STEP_ITEMS, STORE_STEP_PAGES
 from ringleader.node.replies import INT64_MAX, CommandError, Reply
 
 WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
@@ -28,7 +28,7 @@ HASH_OVERHEAD_BYTES: Final = 100
 
 def sweeping() -> Iterator[None]:
     """Free, in short steps, what the stores of this process have let go.  Writes do some too."""
-    while keyspace.sweep(STORE_STEP_ITEMS):
+    while keyspace.sweep(STORE_STEP_ITEMS) or keyspace.trim(STORE_STEP_PAGES):
         yield
 
 
@@ -217,5 +217,8 @@ class Keys(ABC):
 
     def disarm(self, count: int) -> None:
         """Forget the `count` watched keys whose watches end first."""
+        if count >= len(self.armed):
+            self.armed.clear()
+            self.armed_until.clear()
         for key in list(islice(self.armed_until, count)):
             del self.armed_until[key], self.armed[key]

@@ -256,7 +256,9 @@ class Store(Keys):
 
     def _end_watches(self) -> None:
         """Forget the keys whose watches have ended.  They are first in the dict."""
-        self.disarm(len(list(takewhile(self.now.__ge__, self.armed_until.values()))))
+        moments = self.armed_until.values()
+        if next(iter(moments)) <= self.now:
+            self.disarm(len(list(takewhile(self.now.__ge__, moments))))
 
     # --- snapshots -----------------------------------------------------------------------------
 
