@@ -17,12 +17,14 @@ import msgspec
 from msgspec import Meta
 
 from ringleader.consensus.ready import SnapshotSource
-from ringleader.errors import FormatError, OutputExists, VersionError
+from ringleader.errors import FormatError, OutputExists, StorageError, VersionError
 from ringleader.limits import BACKUP_MANIFEST_BYTES_MAX, BACKUP_PIECE_BYTES, CELL_GROUP, SHARDS_MAX
+from ringleader.node.cluster.level import NEWEST
 from ringleader.node.locks.group import CellMachine
+from ringleader.node.store.keys import sweeping
 from ringleader.node.store.store import Store
 from ringleader.storage import durable
-from ringleader.storage.directory import FileReader, failure
+from ringleader.storage.directory import FileReader
 
 MAGIC: Final = b"RLBACKUP"
 VERSION: Final = 1
@@ -61,7 +63,10 @@ def name_of(group: int) -> str:
 
 
 def machine_of(group: int) -> Store | CellMachine:
-    return CellMachine() if group == CELL_GROUP else Store()
+    """An empty machine.  Earlier ones are freed first: outside a node, nothing else does that."""
+    for _ in sweeping():
+        pass
+    return CellMachine() if group == CELL_GROUP else Store(lambda: NEWEST)
 
 
 def pieces(source: SnapshotSource) -> Iterator[bytes]:
@@ -136,6 +141,7 @@ class Backup:
                     raise FormatError(f"has {machine.count} items instead of {part.count}")
             except FormatError as error:
                 raise FormatError(f"{self.path}: {name_of(group)}: {error}") from error
+            del machine
 
 
 class Writer:
@@ -161,7 +167,7 @@ class Writer:
             self._file.write(piece)
             self._file.flush()
         except OSError as error:
-            raise failure(self._path, "it cannot be written", error) from error
+            raise StorageError(f"{self._path}: cannot be written: {error.strerror}") from error
 
     def end(self, group: int, node: str, index: int, count: int) -> None:
         size = self._file.tell() - self._start
@@ -200,7 +206,7 @@ def writing(path: Path) -> Iterator[Writer]:
     try:
         fd, draft = tempfile.mkstemp(".part", f".{path.name}.", path.parent)
     except OSError as error:
-        raise failure(path, "it cannot be created", error) from error
+        raise StorageError(f"{path}: cannot be created: {error.strerror}") from error
     try:
         with open(fd, "wb") as file:
             yield Writer(path, Path(draft), file)

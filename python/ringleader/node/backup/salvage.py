@@ -110,8 +110,11 @@ def salvage(
             continue
         machine, replicas = machine_of(group), [each.groups[group] for each in holders]
         index = replay(machine, replicas, cluster.consensus) if replicas else 0
-        writer.add(machine.snapshot())
+        with contextlib.closing(machine.cut()) as cut:
+            for piece in iter(cut.read, b""):
+                writer.add(piece)
         writer.end(group, ",".join(each.name for each in holders) or "(lost)", index, machine.count)
+        del machine
     return cluster.cluster
 
 

@@ -50,7 +50,7 @@ class _Transfer:
     def pack(self, size: int) -> bytes:
         piece = bytearray()
         while room := size - len(piece):
-            if not self.rest and self.cut is not None:
+            if not self.rest:
                 self.rest = memoryview(self.cut.read())
             if not self.rest:
                 break
@@ -96,16 +96,14 @@ class Source:
     def _cut(self, origin: Origin, transfer: _Transfer, shard: Shard, password: bytes) -> None:
         if transfer.waiter is None or transfer.is_packing:
             return  # given up, or an earlier question was answered
-        machine, cell = shard.machine, self._locks.cell
+        machine: Any = shard.machine
+        cell = self._locks.cell
         if shard.number == CELL_GROUP and not (cell and _may_copy(cell, password)):
             why = "NOPERM a backup of the lock service needs the password in locks.super_file"
             self._end(origin, ReplyError(why))
             return
         try:
-            if hasattr(machine, "cut"):
-                transfer.cut = machine.cut()
-            else:
-                transfer.rest = memoryview(machine.snapshot())
+            transfer.cut = machine.cut()
         except Exception as error:  # the driver calls this, and would stop the replica
             self._end(origin, ReplyError(f"TRYAGAIN the snapshot failed: {error!r}"))
             return
