@@ -7,7 +7,7 @@ from pathlib import Path
 
 from cluster.processes import Cluster, wait_until
 
-COUNT = 200_000
+COUNT = 50_000
 
 
 def write_all(cluster: Cluster, name: str, value: bytes) -> None:
@@ -17,7 +17,7 @@ def write_all(cluster: Cluster, name: str, value: bytes) -> None:
 
 
 def test_a_copy_is_never_seen_in_part(tmp_path: Path, consensus: str) -> None:
-    old, new = b"old", b"new" * 40
+    old, new = b"old", b"new" * 70
     some = range(0, COUNT, 5000)
     with Cluster(tmp_path / "c", settings={"consensus": consensus, "shards": 1}) as cluster:
         cluster.start()
@@ -36,7 +36,7 @@ def test_a_copy_is_never_seen_in_part(tmp_path: Path, consensus: str) -> None:
         # Paused, it keeps its state and believes it fresh enough: only the restore hides it.
         watch_until(old)
         cluster.pause(away)
-        for value in (bytes(500), new):  # more than a leader sends without an answer
+        for value in (bytes(200), new):  # more than a leader sends without an answer
             write_all(cluster, leader, value)
         cluster.resume(away)
         watch_until(new)

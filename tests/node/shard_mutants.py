@@ -386,8 +386,8 @@ MUTANTS = (
         "a stale read is answered however old the state is",
         (
             SHARD,
-            "        if age_s <= lag_max_s and self.driver.failed is None:",
-            "        if self.driver.failed is None:",
+            "        if age_s <= lag_max_s and self.driver.failed is None",
+            "        if self.driver.failed is None",
         ),
         setting=_CUT_OFF,
     ),

@@ -21,7 +21,6 @@ machine can neither read nor lock its files.
 
 from __future__ import annotations
 
-import _thread
 import contextlib
 import errno
 import os
@@ -32,8 +31,8 @@ from types import TracebackType
 
 from ringleader.errors import MisuseError, StorageError
 from ringleader.kernels import writer
-from ringleader.limits import FILE_LARGE_BYTES, WAL_FILE_BYTES
-from ringleader.storage import durable, layout
+from ringleader.limits import WAL_FILE_BYTES
+from ringleader.storage import durable, freeing, layout
 from ringleader.storage.files import Bytes, Done
 from ringleader.storage.spares import MAKING_NAME, SPARE_NAME, SPARE_TOKEN, Spares, is_spare
 
@@ -111,7 +110,7 @@ class FileReader:
 
     def __del__(self) -> None:
         if self._fd >= 0:
-            _close(self._fd)
+            freeing.close(self._fd)
 
 
 class _File:
@@ -359,7 +358,7 @@ class Directory:
         self._forget(name)
         try:
             if not (name.endswith(".log") and self._spares.recycle(self.path / name)):
-                _unlink(self.path / name)
+                freeing.unlink(self.path / name)
         except FileNotFoundError:
             raise StorageError(f"{self.path / name}: there is no such file") from None
         except OSError as error:
@@ -433,7 +432,7 @@ class Directory:
         if file is not None:
             file.syncs -= 1
             if file.closes and not file.syncs:
-                _close(file.fd)
+                freeing.close(file.fd)
         error = self.failed
         if number and error is None:
             path = self.path if file is None else file.path
@@ -605,30 +604,6 @@ def _last(parts: list[Bytes], count: int) -> bytes:
     if len(parts[-1]) >= count:
         return bytes(memoryview(parts[-1])[-count:])
     return b"".join(part[-count:] for part in parts)[-count:]
-
-
-def _unlink(path: Path) -> None:
-    """Remove a file's name now, and leave the freeing of its blocks to `_close`."""
-    fd = -1
-    if os.name == "posix":  # elsewhere an open file cannot be deleted
-        with contextlib.suppress(OSError):
-            fd = os.open(path, os.O_RDONLY)
-    try:
-        os.unlink(path)
-    finally:
-        if fd >= 0:
-            _close(fd)
-
-
-def _close(fd: int) -> None:
-    """Close a file. For a large, deleted one that takes long, so another thread does it."""
-    with contextlib.suppress(OSError, RuntimeError):
-        found = os.fstat(fd)
-        if not found.st_nlink and found.st_size >= FILE_LARGE_BYTES:
-            # Not `threading`: it takes locks, and a finalizer may call this while they are held.
-            _thread.start_new_thread(os.close, (fd,))
-            return
-    os.close(fd)
 
 
 def _allocate(fd: int, count: int, path: Path) -> None:

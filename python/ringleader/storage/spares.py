@@ -17,7 +17,7 @@ from pathlib import Path
 
 from ringleader.kernels import writer
 from ringleader.limits import WAL_KEPT_MAX, WAL_KEPT_ROOM_SEGMENTS
-from ringleader.storage import durable
+from ringleader.storage import durable, freeing
 from ringleader.storage.files import Bytes
 
 SPARE_NAME = "spare"
@@ -108,7 +108,11 @@ class Spares:
             free = 0
         most = min(WAL_KEPT_MAX, len(self._kept) + free - WAL_KEPT_ROOM_SEGMENTS)
         while self._kept and len(self._kept) > most:
-            self._drop(self._kept.pop())
+            if free < WAL_KEPT_ROOM_SEGMENTS:
+                self._drop(self._kept.pop())  # the next write may need the space
+            else:
+                with contextlib.suppress(OSError):
+                    freeing.unlink(self._kept.pop())
 
     def _drop(self, path: Path) -> None:
         """Delete an obsolete file. If that fails, the next start deletes it."""

@@ -15,6 +15,7 @@ from ringleader.consensus.raft.core import Raft
 from ringleader.limits import (
     CELL_GROUP,
     PAXOS_WINDOW,
+    SHARD_INFLIGHT_BYTES_MAX,
     SHARD_KEEP_ENTRIES,
     SHARD_SNAPSHOT_BYTES_MIN,
 )
@@ -52,6 +53,7 @@ def driver_of(
         "lease": True,
         "priorities": spec.priorities,
         "priority_ticks": config.priority_ticks,
+        "max_inflight_bytes": SHARD_INFLIGHT_BYTES_MAX,
         "max_uncommitted_bytes": config.limits.uncommitted_bytes_max,
         # Followers of a shard learn of a commit from the next batch or heartbeat: this saves a
         # message.  Those of the cell have clients that wait for it.
