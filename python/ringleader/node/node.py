@@ -67,6 +67,7 @@ from ringleader.node.shards.routing import Topology
 from ringleader.node.shards.shard import Shard
 from ringleader.node.start import listen
 from ringleader.node.store import commands
+from ringleader.node.store.keys import sweeping
 from ringleader.node.store.store import Store
 from ringleader.node.work import Work
 from ringleader.storage import durable
@@ -602,6 +603,7 @@ class Node:
             self.logger.warning("the system's clock has jumped", ms=round(jumped_ms))
         self._watch_disk()
         self.backups.attend()
+        self.router.work.add(sweeping())
         used_bytes = 0
         self.router.expiry.attend(self.shards)
         for shard in self.shards:

@@ -41,9 +41,6 @@ class CellMachine(Machine):
     def is_due(self, command: Any, args: list[bytes], wall_ms: int) -> bool:
         return False
 
-    def drop_idle(self, clock_ms: int) -> None:
-        pass
-
 
 def ignore(*_: object) -> None:
     """For all outcomes of the shard.  Results come through the log; what is lost is sent again."""

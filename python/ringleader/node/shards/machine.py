@@ -74,7 +74,3 @@ class Machine(driver.StateMachine, Protocol):
     def is_due(self, command: Any, args: list[bytes], wall_ms: int) -> bool:
         """Whether the command reads an item that is due by `wall_ms`, but not yet removed."""
         ...
-
-    def drop_idle(self, clock_ms: int) -> None:
-        """Free unused caches.  Called several times a second."""
-        ...

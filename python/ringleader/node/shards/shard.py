@@ -746,7 +746,6 @@ class Shard:
             return
         due_ms = self.machine.next_due_ms if expires else None
         wall_ms = self.time_ms()
-        self.machine.drop_idle(wall_ms)
         # A group that has committed nothing has no index to read at (0 is a refusal).
         is_wanted = self.core.commit == 0 or (due_ms is not None and due_ms <= wall_ms)
         if is_wanted and self.leads and not self._expiring and not self._commands:

@@ -111,10 +111,6 @@ class Keys(ABC):
         """When the next key expires; None if no key has an expiry."""
         return self.data.next_due
 
-    def drop_idle(self, clock_ms: int) -> None:
-        """Free a little of what was let go."""
-        keyspace.sweep(STORE_STEP_ITEMS)
-
     # --- single keys -----------------------------------------------------------------------------
 
     def string(self, key: bytes) -> bytes | None:
