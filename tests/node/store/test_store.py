@@ -14,6 +14,7 @@ import pytest
 from store_parts import Shard
 
 from ringleader.consensus.ready import BytesSource
+from ringleader.kernels import PURE
 from ringleader.limits import (
     CLOCK_MS_MAX,
     COMMAND_BYTES_MAX,
@@ -590,6 +591,7 @@ def test_size_is_what_is_there(shard: Shard) -> None:
 
 
 @pytest.mark.skipif(not Path("/proc/self/statm").exists(), reason="needs /proc")
+@pytest.mark.skipif(PURE, reason="the overheads are those of the kernel")
 def test_overheads_are_near_the_truth() -> None:
     program = """
 import os, sys
