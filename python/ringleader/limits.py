@@ -121,6 +121,11 @@ TIMER_TICKS_MAX: Final = 2**15 - 1
 PEER_FRAME_BYTES_MAX: Final = PAYLOAD_BYTES_MAX + 2**24
 #: A frame of this size is closed. Later messages go into the next frame.
 PEER_FRAME_BYTES: Final = 2**22
+#: A larger frame has one large command, and heartbeats wait behind it.  For some seconds, elections
+#: wait for as long as it takes at this rate.
+PEER_BULK_BYTES: Final = PEER_FRAME_BYTES + 2**19
+PEER_BULK_BYTES_PER_MS: Final = 2**14
+PEER_BULK_SECONDS: Final = 2.0
 #: Bytes of a HELLO frame, and of any frame from a peer that has not sent its HELLO.
 PEER_HELLO_BYTES_MAX: Final = 4096
 #: Bytes of the control part of a frame of consensus messages. It is decoded integer by integer.

@@ -29,7 +29,7 @@ def cluster(level: int = 3) -> NodeGroup:
     for node in group.nodes.values():
         node.router.relay.level = Level(level)
         for shard in node.shards:
-            shard.machine.streams = True
+            shard.machine.reply_bytes_max = 2**20
     group.lead("a", 0)
     group.lead("a", 1)
     return group
@@ -110,6 +110,29 @@ def test_a_large_value(name: str) -> None:
     got = Client(group, name).ask(["SET", "k", value], ["GETDEL", "k"], ["GET", "k"])
     assert got == [b"OK", value, None]
     assert bool(group[name].router.relay.asked) == (name == "b")
+
+
+@pytest.mark.parametrize("name", "ab")
+def test_the_store_stops_copying_values_at_the_limit(name: str) -> None:
+    client, value = Client(cluster(), name), bytes(10**5)
+    client.ask(["SET", "k", value], ["HSET", "h", "k", value])
+    got = client.ask(["MGET", *"k" * 99], ["HMGET", "h", *"k" * 99], ["HMGET", "h", *"x" * 40, "k"])
+    error = "ERR the reply is too large: limits.client_output_bytes_max is 1048576"
+    assert got == [error, error, [None] * 40 + [value]]
+
+
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+def test_a_large_frame_delays_elections_but_extends_no_lease(consensus: str) -> None:
+    group = NodeGroup(consensus=consensus)
+    leader = group.lead("a")
+    for node in group.nodes.values():
+        node.shards[0].bear_bulk("a", 60)
+    group.cut("a")
+    group.tick(50)
+    assert [group[name].shards[0].leader for name in NAMES] == ["a"] * 3
+    assert not leader.driver.reads_now()
+    group.tick(100)
+    assert group.leader() in ("b", "c")
 
 
 @pytest.fixture

@@ -37,7 +37,7 @@ cdef class CoreBase:
     cdef readonly dict progress
     cdef list _peers
     cdef readonly int64_t now
-    cdef readonly int64_t deadline
+    cdef public int64_t deadline
     cdef readonly int64_t heard
     cdef readonly int64_t quorum_due
     cdef int64_t _excused

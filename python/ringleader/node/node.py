@@ -180,6 +180,7 @@ class Node:
         )
         self.peers.charter = charter
         self.peers.clock = self.clock
+        self.peers.on_slower = self._bear_bulk
         self.locks = host.Host(config, charter, self.peers, logger, self._schedule_turn)
         self.router = Router(
             name,
@@ -414,7 +415,8 @@ class Node:
     def _begin(self, spec: ShardLayout, members: Sequence[str]) -> Shard:
         """Start a replica.  `members` is its group until the log says otherwise."""
         number, is_cell = spec.number, spec.number == CELL_GROUP
-        machine = CellMachine() if is_cell else Store(lambda: self.level.in_force, True)
+        most = self.config.limits.client_output_bytes_max
+        machine = CellMachine() if is_cell else Store(lambda: self.level.in_force, most)
         transport = self.locks if is_cell else ShardTransport(self.peers, number)
         storage = self.wal.group(number)
         driver = driver_of(
@@ -708,12 +710,17 @@ class Node:
         slack_ticks = max(0, advisable_ms - config.election_ms) // config.tick_ms
         for shard in self.groups.values():
             shard.bear_delays(slack_ticks)
+        self._bear_bulk("")
         warning = config.timing_warning(self.name, measured)
         if warning is not None and self.timing_warning is None:
             self.logger.warning(warning)
         self.timing_warning = warning
         if self.wal.idle:
             self.wal.mark()
+
+    def _bear_bulk(self, sender: str) -> None:
+        for shard in self.groups.values():
+            shard.bear_bulk(sender, self.peers.bulk_ms // self.config.tick_ms)
 
     def _on_pressure(self, number: int) -> None:
         shard = self.groups.get(number)

@@ -442,10 +442,13 @@ def test_a_long_value(run: Callable[[Test], None]) -> None:
         async with cluster("+eu-1", "+us-1", answers=echo) as made:
             answers: list[c.Response] = []
             value = bytes(range(256)) * 100_000
+            senders: set[str] = set()
+            made.nodes["eu-1"].on_slower = senders.add
             made.nodes["eu-1"].call("us-1", request(value), answers.append)
             made.nodes["eu-1"].flush()
             await until(lambda: answers)
             assert answers[0].reply == value
+            assert senders == {"", "us-1"}
 
     run(test)
 

@@ -47,6 +47,7 @@ from ringleader.limits import (
     GROUP_ID_MAX,
     INCARNATION_MAX,
     NODE_ID_BYTES_MAX,
+    PEER_BULK_BYTES,
     PEER_CONTROL_BYTES_MAX,
     PEER_FRAME_BYTES,
     PEER_FRAME_BYTES_MAX,
@@ -277,6 +278,8 @@ def _put_frame(kind: int, values: Sequence[Any], made: list[bytes], too_large: l
     control = _encoder.encode(values)
     if HEAD_BYTES + len(control) > PEER_FRAME_BYTES_MAX:
         too_large += values
+    elif len(control) > PEER_BULK_BYTES:
+        made += (_head(kind, control, 0), control)  # saves a copy
     else:
         made.append(_head(kind, control, 0) + control)
 
@@ -609,6 +612,11 @@ class Frames:
         """Set the names of both ends.  From now on, all kinds and sizes of frames are allowed."""
         self._names = sender, to
         self._bytes_max = PEER_FRAME_BYTES_MAX
+
+    @property
+    def wanted_bytes(self) -> int:
+        """The size of the frame that is arriving, once its head is read."""
+        return self._wanted
 
     def room(self) -> memoryview:
         """The space for the next bytes; never empty."""

@@ -344,6 +344,10 @@ class Connections(ABC):
         elif link.dialled:
             self._trouble(peer, why)
 
+    def on_bulk(self, source: Link[Peer] | None, size: int) -> None:
+        """A very large frame is arriving on `source`; None: one is being sent."""
+        raise NotImplementedError
+
     def on_bytes(self, link: Link[Peer], count: int) -> None:
         """Counts received bytes."""
         if link.peer is not None:

@@ -15,6 +15,7 @@ from typing import Any, Generic, Protocol, TypeVar
 
 from ringleader.consensus.wire import Codec
 from ringleader.errors import FormatError
+from ringleader.limits import PEER_BULK_BYTES
 from ringleader.node.cluster.about import About
 from ringleader.node.peers.codec import Frames
 
@@ -43,6 +44,7 @@ class Owner(Protocol[P]):
     def on_link(self, link: Link[P]) -> None: ...
     def on_link_lost(self, link: Link[P], error: Exception | None) -> None: ...
     def on_bytes(self, link: Link[P], count: int) -> None: ...
+    def on_bulk(self, source: Link[P] | None, size: int) -> None: ...
     def on_bad_bytes(self, link: Link[P], error: FormatError) -> None: ...
     def on_frame(self, link: Link[P], kind: int, value: Any) -> None: ...
 
@@ -130,6 +132,8 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
                 self.owner.on_bad_bytes(self, error)
                 return
             if frame is None:
+                if frames.wanted_bytes > PEER_BULK_BYTES:
+                    self.owner.on_bulk(self, frames.wanted_bytes)
                 return
             self.owner.on_frame(self, *frame)
 
@@ -169,6 +173,8 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
             return
         size = sum(map(len, pieces))
         self.written_bytes += size
+        if size > PEER_BULK_BYTES and (largest := max(map(len, pieces))) > PEER_BULK_BYTES:
+            self.owner.on_bulk(None, largest)
         if delay_seconds > 0 or self._held:
             self._held.append((time.monotonic() + delay_seconds, pieces, size))
             self._held_bytes += size

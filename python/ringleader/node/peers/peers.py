@@ -30,6 +30,8 @@ from ringleader.errors import (
 from ringleader.limits import (
     CLOCK_SKEW_MS_MAX,
     PEER_ANSWER_BYTES_MAX,
+    PEER_BULK_BYTES_PER_MS,
+    PEER_BULK_SECONDS,
     PEER_CALLS_MAX,
     PEER_LONG_REPLY_BYTES,
     PEER_PING_SECONDS,
@@ -147,6 +149,10 @@ class Peers(Connections):
         self._outcomes = Lane(self.work)
         self._queue_bytes_max = queue_bytes_max
         self._quiet_ticks_max = max(2, round(silent_seconds / PEER_PING_SECONDS))
+        #: Called with the sender of a very large frame; within `flush` with "".
+        self.on_slower: Callable[[str], None] = lambda sender: None
+        self._bulk_ms = 0
+        self._bulk_until_s = 0.0
         self._dirty: list[Peer] = []
         self._next_request = 1
         self._next_ping = 1
@@ -482,6 +488,18 @@ class Peers(Connections):
             self._on_bye(link, value)
         else:
             self._on_news(link, peer, value)
+
+    @property
+    def bulk_ms(self) -> int:
+        """How late heartbeats may be now, because of a very large frame."""
+        return self._bulk_ms if self.loop.time() < self._bulk_until_s else 0
+
+    def on_bulk(self, source: Link[Peer] | None, size: int) -> None:
+        bulk_ms = size // PEER_BULK_BYTES_PER_MS
+        if bulk_ms >= self.bulk_ms:
+            self._bulk_ms = bulk_ms
+            self._bulk_until_s = self.loop.time() + PEER_BULK_SECONDS + bulk_ms / 1000
+        self.on_slower(source.peer.name if source and source.peer else "")
 
     def _on_incarnation(self, peer: Peer) -> None:
         peer.respond = Responder(self._respond, peer, peer.incarnation)

@@ -60,6 +60,7 @@ if TYPE_CHECKING:
     from ringleader.node.redis.transactions import Transaction
 
 
+_new = object.__new__
 _CRLF: Final = b"\r\n"
 _HEADS: Final = [b"$%d\r\n" % size for size in range(1025)]
 _SHORT: Final = len(_HEADS)
@@ -220,7 +221,8 @@ class Session:
             self._begin_all(parser.feed(data))
             if parser.error is not None or (parser.more and not self.service.turn.is_over()):
                 self._go_on()
-        self._count_taken(held + len(data) - parser.buffered_bytes)
+        if self._pending or self._backlog:
+            self._count_taken(held + len(data) - parser.buffered_bytes)
         self._settle()
 
     def hold(self, data: bytes) -> None:
@@ -246,7 +248,8 @@ class Session:
         """Begin a portion of commands.  Those that must wait go to the backlog."""
         self.taken_count += len(commands)
         self._large = self._parser.large
-        self._backlog.extend(self._run(commands))
+        if commands and (left := self._run(commands)):
+            self._backlog += left
 
     def _go_on(self) -> None:
         """Begin buffered commands while the turn has time.  A protocol error is answered after all
@@ -475,11 +478,15 @@ class Session:
                             continue
                     elif reply is PENDING:
                         pending.append(spare)
-                        spare = Waiter(self)
+                        spare = _new(Waiter)  # faster than a call of `__init__`
+                        spare.session, spare.reply = self, PENDING
                         if not command.is_write:
                             self._reads_left -= 1
                             if self._reads_left <= 0:
                                 break
+                        continue
+                    elif (reply is None or reply.__class__ is int) and not pending:
+                        encode(reply, protocol, out)
                         continue
                 else:
                     is_slow = local is not None and local.is_slow
@@ -523,6 +530,9 @@ class Session:
                 if self.service.turn.is_over():
                     break
         self._spare = spare
+        if len(commands) == 1 and not left:
+            stats.count_alike(args[0], 1, stats.clock_s() - began_s)
+            return left
         left += remaining
         stats.count(commands[: -len(left)] if left else commands, stats.clock_s() - began_s)
         return [] if self.closing else left

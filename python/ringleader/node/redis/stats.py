@@ -57,12 +57,10 @@ class Stats:
 
     def count(self, commands: list[list[bytes]], seconds: float) -> None:
         """Count commands that took this long together."""
-        totals = self._totals
-        seconds /= len(commands) or 1
-        for args in commands:
-            if total := totals.get(args[0]) or totals.get(args[0].upper()):
-                total.calls += 1
-                total.seconds += seconds
+        names = [args[0] for args in commands]
+        for name in set(names):
+            calls = names.count(name)
+            self.count_alike(name, calls, seconds * calls / len(names))
 
     def count_alike(self, name: bytes, calls: int, seconds: float) -> None:
         """`count` for commands of one name."""

@@ -386,6 +386,15 @@ class Shard:
         """Start elections this much later: messages take longer than configured."""
         self.core.slack_ticks = ticks
 
+    def bear_bulk(self, sender: str, ticks: int) -> None:
+        """Heartbeats and their answers wait behind a very large frame.  A leader allows for that
+        until `bear_delays`, a follower of `sender` until its next heartbeat.  No lease grows."""
+        core = self.core
+        if self.leads:
+            core.slack_ticks = max(core.slack_ticks, ticks)
+        elif self.leader == sender:
+            core.deadline = max(core.deadline, core.now + ticks)
+
     # --- its disk ------------------------------------------------------------------------------
 
     @property

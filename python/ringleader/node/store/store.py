@@ -20,7 +20,13 @@ from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Final, final
 
 from ringleader.kernels import keyspace
-from ringleader.limits import BATCH_COMMANDS_MAX, CLOCK_MS_MAX, EXPIRED_KEYS_MAX, STORE_STEP_ITEMS
+from ringleader.limits import (
+    BATCH_COMMANDS_MAX,
+    CLIENT_OUTPUT_PAUSE_BYTES,
+    CLOCK_MS_MAX,
+    EXPIRED_KEYS_MAX,
+    STORE_STEP_ITEMS,
+)
 from ringleader.node.replies import INT64_MAX, OK, CommandError, Reply, ReplyError
 from ringleader.node.store import long_reads
 from ringleader.node.store.batches import BAD_BATCH, decode_batch, decoded, encode_batch
@@ -41,8 +47,11 @@ __all__ = ["SNAPSHOT_MAGIC", "SNAPSHOT_VERSION", "Store", "decode_batch", "encod
 _WRONG_TYPE_REPLY: Final = ReplyError(WRONG_TYPE)
 _SET: Final = (b"SET", b"set")
 _MAY_BE_LONG: Final = {
-    KNOWN[name] for name in (b"HGETALL", b"HKEYS", b"HVALS", b"KEYS", b"SLOT.KEYS")
+    KNOWN[name]
+    for name in (b"HGETALL", b"HKEYS", b"HVALS", b"KEYS", b"SLOT.KEYS", b"MGET", b"HMGET")
 }
+#: MGET copies so many values between two looks at their size.
+_VALUES_TOGETHER: Final = 32
 _known = KNOWN.get
 #: The errors that a bug in a command raises.
 _MISTAKES: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
@@ -56,15 +65,15 @@ class Store(Keys):
     answering   whether `apply` returns replies.  If not, it skips reads.
     faults      number of invalid entries, and of commands that hit a bug.
     level       returns the level in force, which decides the version of snapshots.
-    streams     whether a long read is answered with a `Stream`.
+    reply_bytes_max     if set, long reads give a `Stream`, and larger MGETs are refused.
     """
 
-    __slots__ = ("answering", "applied", "faults", "level", "streams")
+    __slots__ = ("answering", "applied", "faults", "level", "reply_bytes_max")
 
-    def __init__(self, level: Callable[[], int] = lambda: 1, streams: bool = False) -> None:
+    def __init__(self, level: Callable[[], int] = lambda: 1, reply_bytes_max: int = 0) -> None:
         super().__init__()
         self.level = level
-        self.streams = streams
+        self.reply_bytes_max = reply_bytes_max
         self.applied = 0
         self.answering = True
         self.faults = 0
@@ -141,8 +150,8 @@ class Store(Keys):
                 if not command.is_write:
                     return self._read_hiding(args, self.hide_ms)
                 self.remove_all(keys_of(command, args), self.now)
-            if command in _MAY_BE_LONG and (stream := self._stream(args)):
-                return stream
+            if command in _MAY_BE_LONG and self.reply_bytes_max:
+                return self._long(command, args)
             return command.run(self, args)
         except CommandError as error:
             return error.reply
@@ -192,18 +201,35 @@ class Store(Keys):
         if len(args) != arity and (arity > 0 or len(args) < -arity):
             return wrong_arity(args).reply
         try:
-            if command in _MAY_BE_LONG and (stream := self._stream(args)):
-                return stream
+            if command in _MAY_BE_LONG and self.reply_bytes_max:
+                return self._long(command, args)
             return command.run(self, args)
         except CommandError as error:
             return error.reply
         except _MISTAKES as error:
             return self._mistake(error)
 
-    def _stream(self, args: list[bytes]) -> Listing | None:
-        source = self.long_read(args, self.hide_ms) if self.streams else None
+    def _values(self, command: Command, args: list[bytes], first: int) -> Reply:
+        """MGET or HMGET.  A short command can ask for gigabytes, so stop copying at the limit."""
+        values, size, most = [], 0, self.reply_bytes_max
+        for at in range(first, len(args), _VALUES_TOGETHER):
+            some = command.run(self, args[:first] + args[at : at + _VALUES_TOGETHER])
+            size += sum(map(len, filter(None, some)))
+            if size > most + CLIENT_OUTPUT_PAUSE_BYTES:
+                raise CommandError(
+                    f"ERR the reply is too large: limits.client_output_bytes_max is {most}"
+                )
+            values += some
+        return values
+
+    def _long(self, command: Command, args: list[bytes]) -> Reply:
+        if command.arity < 0:
+            if len(args) <= _VALUES_TOGETHER:
+                return command.run(self, args)
+            return self._values(command, args, -command.arity - 1)
+        source = self.long_read(args, self.hide_ms)
         if source is None:
-            return None
+            return command.run(self, args)
         stream = Listing(source, lambda: self.long_read(args, self.hide_ms))
         stream.args = args
         return stream
