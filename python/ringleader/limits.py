@@ -216,7 +216,9 @@ SHARD_BATCH_COMMANDS_MAX: Final = 4096
 #: Never change this number: all nodes, of all versions, must agree on it.
 PAXOS_WINDOW: Final = 1024
 #: Sent to one replica and not acknowledged. One that catches up gets this much in a single turn.
-SHARD_INFLIGHT_BYTES_MAX: Final = 2**23
+#: Between datacenters it must also fill a long round trip.
+SHARD_INFLIGHT_BYTES_MAX: Final = 2**21
+SHARD_WAN_INFLIGHT_BYTES_MAX: Final = 2**23
 #: Proposed batches of a shard that are not yet applied.
 SHARD_BATCHES_MAX: Final = 256
 #: While one is pending, the next batch gathers commands for at most this time.

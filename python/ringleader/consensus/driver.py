@@ -418,6 +418,7 @@ class Driver:
         if ready.snapshot is not None:
             ready.snapshot.source = self.storage.open_snapshot()
         if self._held or (ready.snapshot is not None and self._begin_restore(ready.snapshot)):
+            ready.block = None  # the log has these entries too, and the wait may be long
             self._held.append(ready)
             self._resume_soon()
         else:

@@ -5,9 +5,13 @@ from __future__ import annotations
 import _thread
 import contextlib
 import os
+import signal
+import sys
 from pathlib import Path
 
 from ringleader.limits import FILE_LARGE_BYTES
+
+_one_at_a_time = _thread.allocate_lock()
 
 
 def unlink(path: Path) -> None:
@@ -29,6 +33,37 @@ def close(fd: int) -> None:
         found = os.fstat(fd)
         if not found.st_nlink and found.st_size >= FILE_LARGE_BYTES:
             # Not `threading`: it takes locks, and a finalizer may call this while they are held.
-            _thread.start_new_thread(os.close, (fd,))
+            _thread.start_new_thread(_free, (fd,))
             return
     os.close(fd)
+
+
+def _free(fd: int) -> None:
+    """Close a deleted file. If nobody else has it open, shrink it in steps first: freeing a
+    gigabyte at once can delay the log's syncs for an election timeout."""
+    with _one_at_a_time, contextlib.suppress(OSError):
+        try:
+            if sys.platform == "linux":
+                import fcntl
+
+                link = Path(f"/proc/self/fd/{fd}")
+                fd, read_only = os.open(link, os.O_RDWR), fd
+                os.close(read_only)
+                # A lease is refused if any process has the file open. SIGIO would end this one.
+                fcntl.fcntl(fd, fcntl.F_SETSIG, signal.SIGURG)
+                fcntl.fcntl(fd, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+                fcntl.fcntl(fd, fcntl.F_SETLEASE, fcntl.F_UNLCK)
+                _shrink(fd, link.with_name(str(fd)).readlink().parent)
+        finally:
+            os.close(fd)
+
+
+def _shrink(fd: int, directory: Path) -> None:
+    names = os.open(directory, os.O_RDONLY)
+    try:
+        os.fsync(names)  # a crash must not bring the name back with a part of the bytes
+    finally:
+        os.close(names)
+    for size in reversed(range(0, os.fstat(fd).st_size, 2 * FILE_LARGE_BYTES)):
+        os.ftruncate(fd, size)
+        os.fsync(fd)

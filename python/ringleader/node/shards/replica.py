@@ -18,6 +18,7 @@ from ringleader.limits import (
     SHARD_INFLIGHT_BYTES_MAX,
     SHARD_KEEP_ENTRIES,
     SHARD_SNAPSHOT_BYTES_MIN,
+    SHARD_WAN_INFLIGHT_BYTES_MAX,
 )
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.cluster.layout import ShardLayout
@@ -47,13 +48,17 @@ def driver_of(
 ) -> Driver:
     """Recover a replica from its storage.  `members` is its group until the log says otherwise."""
     recovered = storage.load()
+    is_wan = len({node.dc for node in config.nodes}) > 1
+    inflight_bytes = SHARD_WAN_INFLIGHT_BYTES_MAX if is_wan else SHARD_INFLIGHT_BYTES_MAX
     settings: dict[str, Any] = {
         "election_ticks": config.election_ticks,
         "heartbeat_ticks": config.heartbeat_ticks,
         "lease": True,
         "priorities": spec.priorities,
         "priority_ticks": config.priority_ticks,
-        "max_inflight_bytes": SHARD_INFLIGHT_BYTES_MAX,
+        "max_inflight_bytes": inflight_bytes,
+        # Multi-Paxos answers a Fetch with this many blocks.
+        "max_block_bytes": inflight_bytes // PaxosConfig().max_inflight_chunks,
         "max_uncommitted_bytes": config.limits.uncommitted_bytes_max,
         # Followers of a shard learn of a commit from the next batch or heartbeat: this saves a
         # message.  Those of the cell have clients that wait for it.
