@@ -353,8 +353,8 @@ def test_requests_in_several_frames() -> None:
 def test_one_long_request_is_a_frame_of_its_own() -> None:
     sent = c.Request(1, 0, "write", [bytes(2 * PEER_FRAME_BYTES)], 10)
     made, too_large = c.frames(c.REQUESTS, [sent])
-    assert (len(made), too_large) == (1, [])
-    assert read(made[0]) == (c.REQUESTS, [sent])
+    assert (len(made), too_large) == (2, []), "its head, and its body without a copy"
+    assert read(b"".join(made)) == (c.REQUESTS, [sent])
 
 
 def test_a_request_that_fits_no_frame_is_named(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -256,7 +256,7 @@ def frame(
 
 def frames(kind: int, values: Sequence[Any]) -> tuple[list[bytes], list[Any]]:
     """Encode REQUESTS or RESPONSES in frames of about `limits.PEER_FRAME_BYTES`.  Returns the
-    frames, and the values that are too large for any frame.  O(bytes)."""
+    pieces to send, and the values that are too large for any frame.  O(bytes)."""
     made: list[bytes] = []
     too_large: list[Any] = []
     start = size = 0
