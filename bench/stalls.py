@@ -226,7 +226,7 @@ def main() -> int:
             if not wanted:
                 continue
             for start in [ours] if chosen.no_redis else [ours, redis]:
-                directory = Path(chosen.keep or scratch) / f"{start.__name__}-{shards}"
+                directory = Path(chosen.keep or scratch).resolve() / f"{start.__name__}-{shards}"
                 with start(directory, shards) as servers:
                     for title, case in wanted.items():
                         cells = measure(servers, case, chosen.scale)
