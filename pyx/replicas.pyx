@@ -228,11 +228,16 @@ cdef class RingReplicas:
         rl_successors_plan(&plan, &self.rule._rule, view.ring.count)
         if _rows_bytes(&plan) + 2 * plan.count > <size_t>self.bytes_max:
             return None
-        with self._building:
+        # Walk instead of waiting: after a fork, the thread that builds is gone.
+        if not self._building.acquire(False):
+            return None
+        try:
             successors = self._cell[0]
             if successors is None:
                 successors = _Successors.build(&plan, self.rule, view)
                 self._cell[0] = successors
+        finally:
+            self._building.release()
         return successors
 
     def walk(self, table, key):

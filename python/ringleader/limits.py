@@ -19,6 +19,8 @@ KERNEL_RUN_KEYS: Final = 2**20
 #: Keys per thread. With fewer, starting the thread costs more than it saves.
 THREAD_KEYS_MIN: Final = 65_536
 THREADS_MAX: Final = 1024
+#: How long a fork waits for the changes of locators in other threads.
+FORK_WAIT_S_MAX: Final = 10
 
 # --- rings ----------------------------------------------------------------------------------
 #: Positions are uint32, and 2**32-1 stands for "no node".

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from bisect import bisect_left
 from collections.abc import Sequence
 from typing import Any
@@ -10,6 +9,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from ringleader import forks
 from ringleader._reference.keys import Column, key_bytes
 from ringleader._reference.ring import Table, simd, simd_force, simd_supported
 from ringleader.errors import MisuseError, NodeNotFound, NodeTypeError
@@ -96,7 +96,7 @@ class LoadsBase:
     def _open(self, locator: Any, has_table: bool) -> None:
         self._locator = locator
         self._has_table = has_table
-        self._lock = threading.Lock()
+        self._lock = forks.Lock()
         self._table: Table | None = None
         self._source_bound: object = None
         self._names: tuple[str, ...] = ()

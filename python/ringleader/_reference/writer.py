@@ -122,7 +122,7 @@ class Writer:
 
     def poll(self) -> list[tuple[int, int, int]]:
         """The jobs completed since the last call, as (token, errno or 0, nanoseconds on disk)."""
-        if self._out < 0:
+        if self._out < 0 or os.getpid() != self._process:
             return []
         with contextlib.suppress(BlockingIOError):
             os.read(self._out, 4096)

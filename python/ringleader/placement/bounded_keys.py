@@ -20,7 +20,6 @@ Entries are hints: they are pushed whenever a load changes, and checked when pop
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -28,6 +27,7 @@ from fractions import Fraction
 from heapq import heappop, heappush
 from typing import Any
 
+from ringleader import forks
 from ringleader.errors import EmptyRingError, KeyNotHeld
 from ringleader.keys import Key, key_bytes
 from ringleader.placement.bounded import check_locator, checked_bound, shares_of, walk, weights_of
@@ -110,7 +110,7 @@ class BoundedKeys:
         self._c = checked_bound(c)
         check_locator(locator)
         self._locator = locator
-        self._lock = threading.Lock()
+        self._lock = forks.Lock()
         self._seen: object = None  # the locator's state at the last `_sync`
         self._live = 0
         self._whole = 1

@@ -8,14 +8,13 @@ are undone in reverse order, the mapping is the same as before.
 from __future__ import annotations
 
 import operator
-import threading
 from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar, NamedTuple, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader import kernels, limits
+from ringleader import forks, kernels, limits
 from ringleader.errors import FormatError, VersionError, WeightError
 from ringleader.hashing import resolve_hash
 from ringleader.placement import saved
@@ -82,7 +81,7 @@ class BucketLocator(SampledLocator):
     KIND: ClassVar[int]
     _settings: tuple[str, int]
     _now: Buckets
-    _changing: threading.Lock
+    _changing: forks.Lock
 
     # --- defined by each algorithm --------------------------------------------------------------
 
@@ -108,7 +107,7 @@ class BucketLocator(SampledLocator):
     def _begin(self, hash: str, seed: int) -> None:
         resolve_hash(hash, seed)
         self._settings = (hash, operator.index(seed))
-        self._changing = threading.Lock()
+        self._changing = forks.Lock()
 
     def _members(self, nodes: Iterable[str | Node] | Mapping[str, float]) -> tuple[Node, ...]:
         members = sorted_nodes(nodes)
@@ -292,7 +291,7 @@ class BucketLocator(SampledLocator):
         """Make a copy. Later changes of one do not affect the other. O(1)."""
         twin = type(self).__new__(type(self))
         twin._settings = self._settings
-        twin._changing = threading.Lock()
+        twin._changing = forks.Lock()
         with self._changing:
             twin._now = self._now
             twin._publish(self.table)

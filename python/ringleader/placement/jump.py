@@ -12,14 +12,13 @@ buckets would change; and all buckets have the same weight.
 from __future__ import annotations
 
 import operator
-import threading
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, ClassVar, TypeVar, overload
 
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader import kernels, limits
+from ringleader import forks, kernels, limits
 from ringleader.errors import (
     DuplicateNode,
     FormatError,
@@ -219,7 +218,7 @@ class JumpHash(PlacerLocator):
     ) -> None:
         resolve_hash(hash, seed)
         self._hash, self._seed = hash, operator.index(seed)
-        self._changing = threading.Lock()
+        self._changing = forks.Lock()
         if hasattr(nodes, "__index__"):
             self._rebuild(_Numbered(_checked_count(checked_int("nodes", nodes))))
         else:
@@ -531,7 +530,7 @@ class JumpHash(PlacerLocator):
         """Make a copy. Later changes of one do not affect the other. O(1)."""
         twin = type(self).__new__(type(self))
         twin._hash, twin._seed = self._hash, self._seed
-        twin._changing = threading.Lock()
+        twin._changing = forks.Lock()
         twin._publish(self.table)
         return twin
 

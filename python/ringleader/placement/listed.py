@@ -7,14 +7,13 @@ the list matters, and each change builds the whole ring.
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, ClassVar, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader import limits
+from ringleader import forks, limits
 from ringleader.errors import FormatError, LimitError, WeightError
 from ringleader.placement import saved
 from ringleader.placement.located import checked_int, checked_names, found_position, heading, joined
@@ -61,12 +60,12 @@ class ListedRing(PointRing):
 
     _saved_kind: ClassVar[int]
     _hash_kind: ClassVar[int]  # csrc/hash.h
-    _changing: threading.Lock
+    _changing: forks.Lock
     _servers: tuple[str, ...]
     _settings: tuple[Any, ...]
 
     def _start(self, listed: Sequence[Node], *settings: Any) -> None:
-        self._changing = threading.Lock()
+        self._changing = forks.Lock()
         self._settings = settings
         self._settle(listed)
 
@@ -204,7 +203,7 @@ class ListedRing(PointRing):
     def copy(self: Self) -> Self:
         """Copy the ring. Later changes of one do not affect the other. O(1)."""
         twin = type(self).__new__(type(self))
-        twin._changing = threading.Lock()
+        twin._changing = forks.Lock()
         with self._changing:
             twin._settings, twin._servers = self._settings, self._servers
             twin._share(self)

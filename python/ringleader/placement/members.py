@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import operator
-import threading
 from abc import abstractmethod
 from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar, TypeVar
 
-from ringleader import kernels
+from ringleader import forks, kernels
 from ringleader.hashing import resolve_hash
 from ringleader.placement.located import (
     PlacerLocator,
@@ -45,7 +44,7 @@ class MemberPlacer(PlacerLocator):
         """The last call in a subclass's `__init__`. `options` are already checked."""
         resolve_hash(hash, seed)
         self._hash, self._seed, self._options = hash, operator.index(seed), options
-        self._changing = threading.Lock()
+        self._changing = forks.Lock()
         self._rebuild(sorted_nodes(nodes))
 
     @abstractmethod
@@ -155,7 +154,7 @@ class MemberPlacer(PlacerLocator):
         """Make a copy. Later changes of one do not affect the other. O(1)."""
         twin = type(self).__new__(type(self))
         twin._hash, twin._seed, twin._options = self._hash, self._seed, self._options
-        twin._changing = threading.Lock()
+        twin._changing = forks.Lock()
         twin._publish(self.table)
         return twin
 

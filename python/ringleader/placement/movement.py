@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from functools import cached_property
 from operator import add, index
 from typing import TYPE_CHECKING, Any
 
@@ -22,6 +21,7 @@ from numpy.typing import NDArray
 
 from ringleader import kernels
 from ringleader.errors import NodeNotFound, NodeTypeError, PolicyTypeError, SpaceError
+from ringleader.forks import cached_property
 from ringleader.keys import KeyColumn, as_column
 from ringleader.placement.locator import Locator
 from ringleader.placement.node import Node

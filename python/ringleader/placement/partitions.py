@@ -27,7 +27,6 @@ from __future__ import annotations
 
 import math
 import operator
-import threading
 import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
@@ -37,7 +36,7 @@ from typing import Any, ClassVar, TypeVar
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader import kernels, limits
+from ringleader import forks, kernels, limits
 from ringleader.errors import (
     DuplicateNode,
     EmptyRingError,
@@ -176,7 +175,7 @@ class Partitions(PlacerLocator):
         self._kernel_hash = resolve_hash(hash, seed)
         self._settings = (hash, operator.index(seed))
         self._power = power
-        self._changing = threading.Lock()
+        self._changing = forks.Lock()
         self._staged = staged
         self._built: Built | None = None
         if staged.nodes:
@@ -690,7 +689,7 @@ class Partitions(PlacerLocator):
             twin._built = self._built
             if self._built is not None:
                 twin._publish(self.table)
-        twin._changing = threading.Lock()
+        twin._changing = forks.Lock()
         return twin
 
     __copy__ = copy

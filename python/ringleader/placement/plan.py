@@ -21,7 +21,6 @@ import json
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from functools import cached_property
 from itertools import pairwise
 from typing import Any
 
@@ -30,6 +29,7 @@ from numpy.typing import NDArray
 
 from ringleader import kernels, limits
 from ringleader.errors import SettingError, SettingTypeError
+from ringleader.forks import cached_property
 from ringleader.placement.located import checked_int
 from ringleader.placement.movement import CIRCLE, Movement, exact_sums, joined, lengths_of
 

@@ -13,14 +13,13 @@ from __future__ import annotations
 
 import math
 import operator
-import threading
 from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar, NamedTuple, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader import kernels, limits
+from ringleader import forks, kernels, limits
 from ringleader.errors import (
     FormatError,
     LimitError,
@@ -132,7 +131,7 @@ class Rendezvous(SampledLocator):
 
     _settings: Settings
     _salts: NDArray[np.uint64]
-    _changing: threading.Lock
+    _changing: forks.Lock
 
     def __init__(
         self,
@@ -166,7 +165,7 @@ class Rendezvous(SampledLocator):
 
     def _begin(self, settings: Settings, members: tuple[Node, ...]) -> None:
         self._settings = settings
-        self._changing = threading.Lock()
+        self._changing = forks.Lock()
         for node in members:
             self._check_weight(node)
         self._adopt(members, self._salts_of([node.name.encode() for node in members]))
@@ -338,7 +337,7 @@ class Rendezvous(SampledLocator):
         """Make a copy. Later changes of one do not affect the other. O(1)."""
         twin = type(self).__new__(type(self))
         twin._settings = self._settings
-        twin._changing = threading.Lock()
+        twin._changing = forks.Lock()
         with self._changing:
             twin._salts = self._salts
             twin._publish(self.table)

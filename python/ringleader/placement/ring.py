@@ -19,14 +19,13 @@ from __future__ import annotations
 
 import math
 import operator
-import threading
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, ClassVar, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader import limits
+from ringleader import forks, limits
 from ringleader.errors import (
     LimitError,
     PolicyTypeError,
@@ -170,7 +169,7 @@ class HashRing(PointRing):
         kind, seed_lo, seed_hi = resolve_hash(hash, seed)
         self._settings = (vnodes, hash, operator.index(seed))
         self._placement, self._policy = placement, replicas
-        self._changing = threading.Lock()
+        self._changing = forks.Lock()
         members = sorted_nodes(nodes)
         counts = _counts_of(members, vnodes)
         _checked_points(sum(counts))
@@ -390,7 +389,7 @@ class HashRing(PointRing):
         twin = type(self).__new__(type(self))
         twin._settings = self._settings
         twin._placement, twin._policy = self._placement, self._policy
-        twin._changing = threading.Lock()
+        twin._changing = forks.Lock()
         twin._share(self)
         return twin
 

@@ -18,7 +18,6 @@ allow. Let d_i = 16384 * weight / total for node i, in the order of names:
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Iterable, Mapping, Sequence
 from fractions import Fraction
 from typing import Any, ClassVar, TypeVar
@@ -26,7 +25,7 @@ from typing import Any, ClassVar, TypeVar
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader import hashing, kernels
+from ringleader import forks, hashing, kernels
 from ringleader.errors import (
     FormatError,
     LimitError,
@@ -117,7 +116,7 @@ class RedisSlots(PlacerLocator):
         if slots is not None and not members:
             members = sorted_nodes(slots.keys())
         _check_count(members)
-        self._changing = threading.Lock()
+        self._changing = forks.Lock()
         if slots is None:
             self._settle(members, _dealt(members))
             return
@@ -373,7 +372,7 @@ class RedisSlots(PlacerLocator):
     def copy(self: Self) -> Self:
         """Make a copy. Later changes of one do not affect the other. O(1)."""
         twin = type(self).__new__(type(self))
-        twin._changing = threading.Lock()
+        twin._changing = forks.Lock()
         with self._changing:
             twin._owners = self._owners
             twin._publish(self.table)
@@ -428,7 +427,7 @@ class RedisSlots(PlacerLocator):
 
         nodes, owners = saved.unframe(data, KIND, body)
         table = cls.__new__(cls)
-        table._changing = threading.Lock()
+        table._changing = forks.Lock()
         table._settle(nodes, owners)
         return table
 

@@ -10,7 +10,6 @@ A node without tokens of its own gets token("<name>-<i>"), as many as a hash rin
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import ClassVar, TypeVar
@@ -18,7 +17,7 @@ from typing import ClassVar, TypeVar
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader import hashing, limits
+from ringleader import forks, hashing, limits
 from ringleader.errors import (
     FormatError,
     LimitError,
@@ -151,7 +150,7 @@ class TokenRing(PointRing):
                     f"tokens are given for {name!r}, which is not a node of the ring"
                 )
             given[str(name)] = checked_tokens(name, numbers)
-        self._changing = threading.Lock()
+        self._changing = forks.Lock()
         self._vnodes = vnodes
         self._settle(members, given)
 
@@ -362,7 +361,7 @@ class TokenRing(PointRing):
     def copy(self: Self) -> Self:
         """Make a copy. Later changes of one do not affect the other. O(1)."""
         twin = type(self).__new__(type(self))
-        twin._changing = threading.Lock()
+        twin._changing = forks.Lock()
         with self._changing:
             twin._vnodes, twin._given = self._vnodes, self._given
             twin._share(self)

@@ -14,6 +14,16 @@ from ringleader.limits import FILE_LARGE_BYTES
 _one_at_a_time = _thread.allocate_lock()
 
 
+def _renew_lock() -> None:
+    """The child of a fork lacks the thread that would release it."""
+    global _one_at_a_time
+    _one_at_a_time = _thread.allocate_lock()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_renew_lock)
+
+
 def unlink(path: Path) -> None:
     """Remove a file's name now, and leave the freeing of its blocks to `close`."""
     fd = -1

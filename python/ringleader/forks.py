@@ -1,0 +1,102 @@
+"""Locks that survive a fork.
+
+The child of a fork has one thread. What the others had locked stays locked, and what they were
+changing stays half changed. A new lock would mend only the first. So a fork waits until it holds
+every `Lock`, and the child starts with whole objects and new locks.
+"""
+
+from __future__ import annotations
+
+import functools
+import os
+import threading
+import time
+import warnings
+from collections.abc import Callable
+from contextlib import nullcontext
+from typing import TYPE_CHECKING, Any
+from weakref import WeakKeyDictionary
+
+from ringleader import limits
+
+__all__ = ["Lock", "cached_property"]
+
+#: Held by the thread that forks. It guards the two below.
+_forking = threading.RLock()
+_locks: WeakKeyDictionary[Lock, None] = WeakKeyDictionary()  # oldest first
+_taken: list[Lock] = []
+
+
+class Lock:
+    """A lock for `with`. Its holder may take older ones, but not take or create newer ones."""
+
+    __slots__ = ("__weakref__", "_is_wanted", "_lock")
+
+    def __init__(self) -> None:
+        self._renew()
+        with _forking:
+            _locks[self] = None
+
+    def _renew(self) -> None:
+        self._lock = threading.Lock()
+        self._is_wanted = False
+
+    # Properties, so that `with` calls C. Ctrl-C in a Python method could leave the lock held.
+    @property
+    def __enter__(self) -> Callable[[], bool]:
+        if self._is_wanted:  # locks are not fair: a busy thread would starve the fork
+            with _forking:
+                pass
+        return self._lock.__enter__
+
+    @property
+    def __exit__(self) -> Callable[[Any, Any, Any], None]:
+        return self._lock.__exit__
+
+
+def _before_fork() -> None:
+    _forking.acquire()
+    # The wait has an end: the holder may be this thread, or wait for it.
+    deadline = time.monotonic() + limits.FORK_WAIT_S_MAX
+    locks = list(_locks)
+    for lock in reversed(locks):
+        lock._is_wanted = True
+        if lock._lock.acquire(timeout=max(0.0, deadline - time.monotonic())):
+            _taken.append(lock)
+        lock._is_wanted = False
+    if len(_taken) < len(locks):
+        warnings.warn(
+            f"a fork waited {limits.FORK_WAIT_S_MAX} s for a change of a locator or its loads; "
+            "the child may see half of that change, so build the object again there",
+            RuntimeWarning,
+            stacklevel=2,
+        )
+
+
+def _in_parent() -> None:
+    while _taken:
+        _taken.pop()._lock.release()
+    _forking.release()
+
+
+def _in_child() -> None:
+    global _forking
+    _forking = threading.RLock()
+    _taken.clear()
+    for lock in _locks:
+        lock._renew()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_before_fork, after_in_parent=_in_parent, after_in_child=_in_child)
+
+if TYPE_CHECKING:
+    from functools import cached_property
+else:
+
+    class cached_property(functools.cached_property):
+        """Without the lock that Python 3.11 shares among all instances."""
+
+        def __init__(self, func: Callable[[Any], Any]) -> None:
+            super().__init__(func)
+            self.lock = nullcontext()
