@@ -22,7 +22,7 @@ from typing import Any, Protocol, TypeAlias, cast
 import numpy as np
 from numpy.typing import DTypeLike, NDArray
 
-from ringleader import kernels
+from ringleader import containers, kernels
 from ringleader.errors import (
     KeyTypeError,
     OutputError,
@@ -41,6 +41,9 @@ __all__ = ["Column", "Key", "KeyColumn", "as_column", "compute", "key_bytes"]
 
 Column = kernels.keys.Column
 key_bytes = kernels.keys.key_bytes
+
+_DIRECT = (list, tuple, np.ndarray)
+_SINGLE = (str, bytes, bytearray, memoryview, int, np.generic)
 
 
 class ArrowStream(Protocol):
@@ -64,24 +67,38 @@ KeyColumn: TypeAlias = Iterable[Key] | NDArray[Any] | ArrowStream | ArrowArray
 Kernel: TypeAlias = Callable[[Column, NDArray[Any], int, int], object]
 
 
-def as_column(keys: KeyColumn) -> Column:
+def as_column(keys: KeyColumn, first: int = 0) -> Column:
     """Convert a container of keys to a `Column`. An iterator is read to its end.
+
+    Errors count positions from `first`.
 
     Raises:
         KeyTypeError: `keys` is a single key or a mapping, or contains objects that are not keys.
         ColumnError: `keys` is damaged, or has more than one dimension.
     """
-    column = _random_access(keys)
-    return Column(list(cast("Iterable[Key]", keys))) if column is None else column
+    column = _random_access(keys, first)
+    return Column(list(cast("Iterable[Key]", keys)), first) if column is None else column
 
 
-def _random_access(keys: Any) -> Column | None:
-    """Convert a container with random access to a `Column`. None: `keys` can only be iterated."""
-    if isinstance(keys, list | tuple | np.ndarray):
-        return Column(keys)
-    if isinstance(keys, Column):
-        return keys
-    if isinstance(keys, str | bytes | bytearray | memoryview | int | np.generic):
+def as_rows(keys: Any) -> Any:
+    """The same keys in a container whose rows can be selected (`containers.take`)."""
+    _check_many(keys)
+    if containers.family(keys) != "numpy":
+        keys = containers.indexable(keys)
+    elif hasattr(keys, "__array__"):
+        keys = np.asanyarray(keys)
+    elif isinstance(keys, Iterable):
+        return list(keys)
+    else:
+        Column(keys)  # raises the error
+    shape = getattr(keys, "shape", (0,))
+    if len(shape) != 1 and (isinstance(keys, np.ndarray) or shape[1] != 1):
+        as_column(keys)  # raises the error
+    return keys
+
+
+def _check_many(keys: Any) -> None:
+    if isinstance(keys, _SINGLE):
         raise KeyTypeError(
             f"{type(keys).__name__} is one key, not a column of keys; "
             "use get_node(key), or pass a list with the key"
@@ -90,19 +107,38 @@ def _random_access(keys: Any) -> Column | None:
         raise KeyTypeError(
             f"{type(keys).__name__} is a mapping, not a column of keys; pass a list of its keys"
         )
+
+
+def _random_access(keys: Any, first: int = 0) -> Column | None:
+    """Convert a container with random access to a `Column`. None: `keys` can only be iterated."""
+    try:
+        return _as_it_is(keys, first)
+    except (TypeError, ValueError, OverflowError, NotImplementedError):  # also those of pyarrow
+        other = containers.second_choice(keys)
+        if other is None:
+            raise
+    return Column(other, first)
+
+
+def _as_it_is(keys: Any, first: int) -> Column | None:
+    if isinstance(keys, _DIRECT):
+        return Column(keys, first)
+    if isinstance(keys, Column):
+        return keys
+    _check_many(keys)
     has_array = hasattr(keys, "__array__")
     # A pandas Series holds a NumPy array, so Arrow is not needed. Some versions export Arrow only
     # with pyarrow installed, and Arrow would guess one type for mixed objects.
     if has_array and isinstance(getattr(keys, "dtype", None), np.dtype):
-        return Column(np.asarray(keys))
+        return Column(np.asarray(keys), first)
     if hasattr(keys, "__arrow_c_stream__") or hasattr(keys, "__arrow_c_array__"):
         try:
-            return Column(keys)
+            return Column(containers.for_export(keys), first)
         except ImportError:
             if not has_array:
                 raise
     if has_array or isinstance(keys, array.array):
-        return Column(np.asarray(keys))
+        return Column(np.asarray(keys), first)
     if isinstance(keys, Iterable):
         return None
     return Column(keys)  # raises the error
@@ -129,7 +165,10 @@ def compute(
     """
     kind = type(keys)
     if kind is list or kind is tuple or kind is np.ndarray:
-        column = Column(keys)
+        try:
+            column = Column(keys)
+        except KeyTypeError:
+            column = as_column(keys)  # an empty array may have any type
     else:
         found = _random_access(keys)
         if found is None:
@@ -146,7 +185,7 @@ def compute(
     if out is None:
         result = np.empty(shape, dtype)
     else:
-        _check_out(out, np.dtype(dtype), (count,) if width is None else (count, width), column)
+        check_out(out, np.dtype(dtype), (count,) if width is None else (count, width), column)
         result = np.empty(shape, dtype) if column.can_fail else out
     if count > 0:
         if threads == 1:
@@ -237,7 +276,8 @@ def _check_threads(threads: int) -> int:
     return threads
 
 
-def _check_out(out: Any, dtype: np.dtype[Any], shape: tuple[int, ...], column: Column) -> None:
+def check_out(out: Any, dtype: np.dtype[Any], shape: tuple[int, ...], column: Column) -> None:
+    """Check that `out` can take the results for this column."""
     error: type[OutputError | OutputTypeError] = OutputError
     if not isinstance(out, np.ndarray):
         error, wrong = OutputTypeError, f"it is {type(out).__name__}"

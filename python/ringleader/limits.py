@@ -19,6 +19,8 @@ KERNEL_RUN_KEYS: Final = 2**20
 #: Keys per thread. With fewer, starting the thread costs more than it saves.
 THREAD_KEYS_MIN: Final = 65_536
 THREADS_MAX: Final = 1024
+#: With more nodes, a column of their names lists only those that occur in it.
+CATEGORIES_MAX: Final = 2**20
 #: How long a fork waits for the changes of locators in other threads.
 FORK_WAIT_S_MAX: Final = 10
 

@@ -4,6 +4,7 @@ from typing import TYPE_CHECKING, Any
 
 from ringleader.placement.locator import Locator
 from ringleader.placement.node import Node
+from ringleader.placement.owners import NO_NODE
 from ringleader.placement.ranges import Ranges, Space
 from ringleader.placement.ring import HashRing
 from ringleader.placement.ringfile import load_locator, load_ring, locator_from_bytes
@@ -60,6 +61,7 @@ _HOMES = {
 }
 
 __all__ = [
+    "NO_NODE",
     "AnchorHash",
     "BoundedKeys",
     "BoundedLoads",

@@ -23,6 +23,7 @@ from ringleader.errors import (
 )
 from ringleader.keys import Column, Kernel, Key, KeyColumn, compute
 from ringleader.placement.node import Node
+from ringleader.placement.owners import Library, Nulls, grouped, named, with_nulls
 from ringleader.placement.stats import SampledStats, ideal_shares
 from ringleader.placement.topology import Replicas, closeness
 
@@ -109,7 +110,11 @@ class Located:
         return nodes[found_position(nodes, name)]
 
     def lookup(
-        self, keys: KeyColumn, out: NDArray[np.uint32] | None = None, threads: int = 1
+        self,
+        keys: KeyColumn,
+        out: NDArray[np.uint32] | None = None,
+        threads: int = 1,
+        nulls: Nulls = "refuse",
     ) -> NDArray[np.uint32]:
         """The position in `nodes` of each key's owner: the fastest way to look up many keys.
 
@@ -118,13 +123,17 @@ class Located:
             >>> ring.lookup(["user:42", "user:43"])
             array([2, 1], dtype=uint32)
 
-        The class says how long one key takes.
+        The class says how long one key takes. Positions shift when nodes come and go. If another
+        thread may change the locator, use `lookup_names`, `group_keys`, or a `copy()`.
 
         Args:
             keys: a list, an iterator, a NumPy array, or an object with the Arrow PyCapsule
                 protocol.
             out: array for the result: uint32, shape (len(keys),), C-contiguous.
             threads: number of threads. Columns of Python objects use only one.
+            nulls: what to do with missing keys (null, masked, None, NaN, NA): "refuse" them,
+                "skip" their rows, or "keep" these with the position `NO_NODE`, 2**32 - 1.
+                The last two copy the keys, and need pyarrow for an Arrow column.
 
         Returns:
             `out`, or a new uint32 array of shape (len(keys),).
@@ -138,7 +147,63 @@ class Located:
         """
         table = self.table
         table.check_wanted(1)
+        if nulls != "refuse":
+            return with_nulls(partial(self._lookup_in, table, threads), keys, nulls, out)
         return compute(keys, table.lookup, np.uint32, None, out, threads)
+
+    def _lookup_in(self, table: Table, threads: int, keys: KeyColumn) -> NDArray[np.uint32]:
+        table.check_wanted(1)
+        return compute(keys, table.lookup, np.uint32, None, None, threads)
+
+    def lookup_names(
+        self,
+        keys: KeyColumn,
+        *,
+        to: Library | None = None,
+        threads: int = 1,
+        nulls: Nulls = "refuse",
+    ) -> Any:
+        """The name of each key's owner. It is right even while another thread changes the nodes.
+
+            >>> from ringleader import HashRing
+            >>> ring = HashRing(["cache-1", "cache-2", "cache-3"])
+            >>> ring.lookup_names(["user:42", None], nulls="keep")
+            array(['cache-3', None], dtype=object)
+
+        Arguments and errors are those of `lookup`, and:
+
+        Args:
+            to: the result's library; by default that of `keys`. "arrow" gives a dictionary array,
+                "polars" a Series of type Enum, and "numpy" an array of objects. "pandas" gives a
+                Categorical, in a Series if `keys` has an index. The categories are `names`; with
+                over 2**20 nodes, only those that occur.
+
+        Raises:
+            MissingExtra: the library is not installed.
+        """
+        table = self.table
+        return named(partial(self._lookup_in, table, threads), table.names, keys, to, nulls)
+
+    def group_keys(
+        self, keys: KeyColumn, *, rows: bool = False, threads: int = 1, nulls: Nulls = "refuse"
+    ) -> dict[str, Any]:
+        """The keys by the name of their owner, to send each node one batch.
+
+            >>> from ringleader import HashRing
+            >>> ring = HashRing(["cache-1", "cache-2", "cache-3"])
+            >>> ring.group_keys(["user:42", "user:43", "user:42"])
+            {'cache-2': ['user:43'], 'cache-3': ['user:42', 'user:42']}
+
+        A batch is a list, or a column of the library of `keys`. It keeps the order of the keys.
+        Nodes without keys are left out. Nulls that are kept stand under None.
+
+        Arguments and errors are those of `lookup`, and:
+
+        Args:
+            rows: give arrays of indexes into `keys` instead, to pick values or put replies back.
+        """
+        table = self.table
+        return grouped(partial(self._lookup_in, table, threads), table.names, keys, rows, nulls)
 
     def lookup_replicas(
         self,
@@ -146,6 +211,7 @@ class Located:
         n: int | Replicas,
         out: NDArray[np.uint32] | None = None,
         threads: int = 1,
+        nulls: Nulls = "refuse",
     ) -> NDArray[np.uint32]:
         """The positions of each key's replicas, owner first.
 
@@ -161,6 +227,8 @@ class Located:
                 missing.
             SettingTypeError: `n` is neither an int nor a policy.
         """
+        if nulls != "refuse":
+            return with_nulls(partial(self.lookup_replicas, n=n, threads=threads), keys, nulls, out)
         table = self.table
         if isinstance(n, Replicas):
             placing = self._replicas(table, n)

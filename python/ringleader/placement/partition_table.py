@@ -12,10 +12,9 @@ from ringleader import kernels, limits
 from ringleader.errors import EmptyRingError, LimitError, TooFewNodes
 from ringleader.placement import partition_plan
 from ringleader.placement.node import Node
+from ringleader.placement.owners import NO_NODE as NO_NODE
 from ringleader.placement.partition_plan import Topology
 
-#: Marks a replica that does not exist.
-NO_NODE = 2**32 - 1
 _ABSENT = 2**32 - 2
 _HOLE = 2**32 - 1
 

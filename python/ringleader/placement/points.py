@@ -11,16 +11,18 @@ from numpy import ndarray
 from numpy.typing import NDArray
 
 from ringleader import kernels, limits
-from ringleader.errors import PolicyError
+from ringleader.errors import KeyTypeError, PolicyError
 from ringleader.keys import Column, Kernel, Key, KeyColumn
 from ringleader.limits import BLOCK_KEYS
 from ringleader.placement.located import Located
 from ringleader.placement.node import Node
+from ringleader.placement.owners import Nulls
 from ringleader.placement.ranges import Ranges, Space
 from ringleader.placement.stats import RingStats
 from ringleader.placement.topology import Replicas
 
 Self = TypeVar("Self", bound="PointRing")
+_ONE = 1  # compared by identity, as True and 1.0 are refused
 
 
 class PointRing(Located, kernels.ring.RingBase):
@@ -51,19 +53,26 @@ class PointRing(Located, kernels.ring.RingBase):
             """Save the ring."""
 
     def lookup(
-        self, keys: KeyColumn, out: NDArray[np.uint32] | None = None, threads: int = 1
+        self,
+        keys: KeyColumn,
+        out: NDArray[np.uint32] | None = None,
+        threads: int = 1,
+        nulls: Nulls = "refuse",
     ) -> NDArray[np.uint32]:
         # With few keys the call overhead dominates, so this path keeps it small.
         kind = type(keys)
-        if (kind is ndarray or kind is list) and threads == 1:
-            column = Column(keys)
-            if len(column) <= BLOCK_KEYS and type(threads) is int:
+        if (kind is ndarray or kind is list) and threads is _ONE and nulls == "refuse":
+            try:
+                column = Column(keys)
+            except KeyTypeError:  # an empty array may have any type
+                return super().lookup(keys, out)
+            if len(column) <= BLOCK_KEYS:
                 owners = self.table.owners_of(column)
                 if out is None:
                     return owners
                 if kernels.ring.copy_owners(owners, out, column):
                     return out
-        return super().lookup(keys, out, threads)
+        return super().lookup(keys, out, threads, nulls)
 
     lookup.__doc__ = Located.lookup.__doc__
 

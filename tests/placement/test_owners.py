@@ -1,0 +1,176 @@
+"""Keys as data frames hold them; nulls; owners as names and as batches."""
+
+from __future__ import annotations
+
+import sys
+import uuid
+from collections.abc import Iterator
+from typing import Any
+
+import numpy as np
+import pytest
+from placement.test_locators import KINDS, NODES, Kind
+
+from ringleader import HashRing, Replicas, errors
+from ringleader.keys import as_column
+from ringleader.placement import NO_NODE, JumpHash
+
+pa, pd, pl = map(pytest.importorskip, ("pyarrow", "pandas", "polars"))
+
+RING = HashRing(NODES)
+TEXTS = [None, "a", "", None, "a key of more than twelve bytes", "b", "a"]
+INTS = [None, 2**60 + 1, 0, None, -5, 7, 0]
+LABELS = [9, 3, 3, 0, 8, 1, 2]
+COLUMNS: dict[str, tuple[list[Any], Any]] = {
+    "list": (TEXTS, list),
+    "NaN and NA": (TEXTS, lambda keys: (np.nan, *keys[1:3], pd.NA, *keys[4:])),
+    "iterator": (INTS, iter),
+    "objects": (INTS, np.array),
+    "masked": (INTS, lambda keys: np.ma.masked_equal([1 if k is None else k for k in keys], 1)),
+    "strings": (TEXTS, lambda keys: np.array(keys, np.dtypes.StringDType(na_object=None))),
+    "arrow": (INTS, pa.array),
+    "chunks": (TEXTS, lambda keys: pa.chunked_array([keys[:2], keys[2:]])),
+    "views": (TEXTS, lambda keys: pa.array(keys, pa.string_view())),
+    "dictionary": (TEXTS, lambda keys: pa.array(keys).dictionary_encode("encode")),
+    "stream": (TEXTS, lambda keys: pa.table({"id": keys}).to_reader(3)),
+    "polars": (INTS, pl.Series),
+    "polars frame": (TEXTS, lambda keys: pl.DataFrame({"id": keys})),
+    "polars categories": (TEXTS, lambda keys: pl.Series(keys, dtype=pl.Categorical)),
+    "polars objects": (TEXTS, lambda keys: pl.Series(keys, dtype=pl.Object)),
+    "pandas": (TEXTS, lambda keys: pd.Series(keys, LABELS)),
+    "pandas Int64": (INTS, lambda keys: pd.Series(pd.array(keys), LABELS)),
+    "pandas array": (INTS, pd.array),
+    "pandas index": (INTS, lambda keys: pd.Index(pd.array(keys))),
+    "pandas frame": (TEXTS, lambda keys: pd.DataFrame({"id": keys}, LABELS)),
+    "pandas categories": (INTS, lambda keys: pd.Series(pd.array(keys)).astype("category")),
+    "pandas sparse": (TEXTS, lambda keys: pd.Series(keys, dtype="Sparse[object]")),
+}
+
+
+def listed(names: Any) -> list[str | None]:
+    found = names.to_pylist() if isinstance(names, pa.Array) else names
+    return [name if isinstance(name, str) else None for name in found]
+
+
+@pytest.mark.parametrize(("keys", "make"), COLUMNS.values(), ids=COLUMNS)
+def test_nulls_in_every_container(keys: list[Any], make: Any) -> None:
+    present = [key for key in keys if key is not None]
+    names = [None if key is None else RING[key] for key in keys]
+    positions = [RING.names.index(name) if name else NO_NODE for name in names]
+    for call in (RING.lookup, RING.lookup_names, RING.group_keys):
+        with pytest.raises(errors.KeyTypeError, match="position 0"):
+            call(make(keys))
+    assert RING.lookup(make(keys), nulls="keep").tolist() == positions
+    assert RING.lookup(make(keys), nulls="skip").tolist() == RING.lookup(present).tolist()
+    for to in (None, "arrow", "pandas", "polars", "numpy"):
+        assert listed(RING.lookup_names(make(keys), to=to, nulls="keep")) == names
+        assert listed(RING.lookup_names(make(keys), to=to, nulls="skip")) == [*filter(None, names)]
+    rows = {name: [row for row in range(7) if names[row] == name] for name in names}
+    found = RING.group_keys(make(keys), rows=True, nulls="keep")
+    assert {name: batch.tolist() for name, batch in found.items()} == rows
+    batches = RING.group_keys(make(keys), nulls="skip")
+    assert batches.keys() == rows.keys() - {None}
+    for name, batch in batches.items():
+        assert as_column(batch).tolist() == as_column([keys[row] for row in rows[name]]).tolist()
+
+
+@pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.name)
+def test_every_locator(kind: Kind) -> None:
+    locator = kind.make(NODES)
+    assert locator.lookup(np.array([])).shape == (0,)
+    assert locator.lookup([None, "a"], nulls="keep").tolist() == [NO_NODE, *locator.lookup(["a"])]
+    for n in (2, Replicas(2)):
+        row = locator.lookup_replicas(["a"], n).tolist()
+        assert locator.lookup_replicas([None, "a"], n, nulls="skip").tolist() == row
+        assert locator.lookup_replicas([None], n, nulls="keep").tolist() == [[NO_NODE] * 2]
+    keys = [f"user:{number}" for number in range(60)]
+    names = [locator[key] for key in keys]
+    batches = {name: [key for key in keys if locator[key] == name] for name in names}
+
+    def changing(changed: Any) -> Iterator[str]:
+        """The keys. While they are read, a node joins whose name is the first."""
+        changed.add_node("10.0.0.0:1")
+        yield from keys
+
+    twin = locator.copy()
+    assert twin.lookup_names(changing(twin)).tolist() == names
+    assert locator.group_keys(changing(locator)) == batches
+
+
+def test_names_come_in_the_library_of_the_keys() -> None:
+    assert RING.lookup_names(pa.array([1])).dictionary.to_pylist() == list(RING.names)
+    assert RING.lookup_names(pl.Series([1])).dtype == pl.Enum(RING.names)
+    found = RING.lookup_names(pd.Series(TEXTS, LABELS), nulls="skip")
+    assert tuple(found.cat.categories) == RING.names
+    assert found.index.tolist() == [3, 3, 8, 1, 2]
+
+
+@pytest.mark.parametrize("count", [255, 256, 257, 2**31 - 1])
+def test_many_nodes(count: int) -> None:
+    jump, keys = JumpHash(count), [None, *range(2000)]
+    names = [None, *map(jump.get_node, range(2000))]
+    assert listed(jump.lookup_names(keys, to="arrow", nulls="keep")) == names
+    batches = jump.group_keys(keys, nulls="keep")
+    found = {key: name for name, batch in batches.items() for key in batch}
+    assert [found[key] for key in keys] == names
+
+
+def test_objects_of_polars_are_not_read_as_addresses() -> None:
+    objects = pl.Series(["a", 5, b"c"], dtype=pl.Object)
+    for keys in (objects, objects.to_frame()):
+        assert as_column(keys).tolist() == as_column(["a", 5, b"c"]).tolist()
+    with pytest.raises(errors.KeyTypeError, match="position 0 is UUID"):
+        RING.lookup(pl.Series([uuid.UUID(int=1)], dtype=pl.Object))
+
+
+def test_empty_columns_of_any_type() -> None:
+    for keys in (
+        *(np.array([]), pa.array([]), pa.table({"id": []}), pl.Series([])),
+        *(pl.DataFrame({"id": []}), pd.Series([], dtype=float), pd.DataFrame({"id": []})),
+    ):
+        assert RING.lookup(keys).shape == RING.assign_bounded(keys).shape == (0,)
+        assert RING.lookup_replicas(keys, 2, nulls="skip").shape == (0, 2)
+        assert len(RING.lookup_names(keys)) == 0
+        assert RING.group_keys(keys) == {}
+
+
+def test_columns_that_only_pandas_has() -> None:
+    days = pd.period_range("1970-01-02", periods=2, freq="D")
+    for keys, same in (
+        (pd.Series([2**60 + 1, 0], dtype="Sparse[int]"), [2**60 + 1, 0]),
+        (pd.Series(["a", 1], dtype="category"), ["a", 1]),
+        (pd.Series([2**63, -1], dtype=object), [2**63, -1]),
+        (pd.Series(days), [1, 2]),
+    ):
+        assert as_column(keys).tolist() == as_column(same).tolist()
+        assert as_column(keys.to_frame("id")).tolist() == as_column(same).tolist()
+    for keys in (days, pd.Series(pd.interval_range(0, 2)), pd.Series([0.5], dtype="Sparse")):
+        with pytest.raises(errors.KeyTypeError, match=r"position 0 is (Period|Interval|float)"):
+            RING.lookup(keys)
+
+
+def test_refusals(monkeypatch: pytest.MonkeyPatch) -> None:
+    out = np.full(1, 77, np.uint32)
+    for call in (RING.lookup, RING.lookup_names, RING.group_keys):
+        with pytest.raises(errors.SettingError, match="'refuse', 'skip', 'keep'"):
+            call(["a"], nulls="drop")
+        for keys in ([None, None, 1.5], [None, "a", 1.5]):
+            with pytest.raises(errors.KeyTypeError, match="position 2"):
+                call(keys, nulls="skip")
+        two = {"a": [1, None], "b": [2, 3]}
+        frames = pd.DataFrame(two), pl.DataFrame(two), pa.table(two)
+        for keys in ("ab", None, two, np.ones((2, 1), int), *frames):
+            with pytest.raises((errors.KeyTypeError, errors.ColumnError)):
+                call(keys, nulls="skip")
+    with pytest.raises(errors.OutputError):
+        RING.lookup([None, "a"], out, nulls="keep")
+    assert out[0] == 77
+    assert RING.lookup([None, "a"], out, nulls="skip") is out
+    assert RING.names[out[0]] == RING["a"]
+    with pytest.raises(errors.EmptyRingError):
+        HashRing([]).lookup_names([None], nulls="keep")
+    with pytest.raises(errors.SettingError, match="to='excel'"):
+        RING.lookup_names(["a"], to="excel")
+    monkeypatch.setitem(sys.modules, "polars", None)
+    with pytest.raises(errors.MissingExtra, match="pip install polars"):
+        RING.lookup_names(["a"], to="polars")
