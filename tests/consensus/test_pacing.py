@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator
+from functools import partial
 from random import Random
 from typing import Any
 
@@ -13,7 +14,7 @@ import pytest
 from ringleader import limits
 from ringleader.consensus import paxos, raft
 from ringleader.consensus.driver import Driver
-from ringleader.consensus.log import Log
+from ringleader.consensus.log import ENTRY_BYTES, Log
 from ringleader.node.shards.pacer import LoopPacer
 from ringleader.sim.clock import Clock
 from ringleader.sim.disk import SimDisk
@@ -207,6 +208,61 @@ def test_the_log_is_kept_during_a_long_restore(group: Group) -> None:
     group.tick(20)
     assert group.third.commands == group.leader.commands
     assert group.third.restores == 1
+
+
+@pytest.mark.parametrize("retained_bytes", [0, 3000])
+def test_the_log_behind_a_slow_transfer_is_bounded(
+    group: Group, retained_bytes: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "CATCH_UP_BYTES", retained_bytes)
+    leader, third = group.leader, group.third
+    for replica in group.replicas:  # overwrites: the state stays as large as it is
+        replica.commands = deque(maxlen=50)
+    group.leave_third_behind()
+    bound = max(retained_bytes, 2 * leader.core.snapshot.source.total_bytes)
+    kept = []
+    for _ in range(10):
+        third.disk.hang()
+        group.write(20)
+        leader.driver.take_snapshot()
+        group.settle()
+        kept.append(len(leader.core.log) * (8 + ENTRY_BYTES))
+        third.disk.go_on()
+        sent = group.chunk_bytes
+        for _ in range(10_000):  # until the next chunks are on their way
+            if group.chunk_bytes == sent:
+                group.clock.run(group.clock.now_us + 1)
+    assert bound / 2 < max(kept) <= bound
+    group.write(3, 5)
+    group.tick(30)
+    assert third.commands[-50:] == list(leader.commands)
+
+
+@pytest.mark.parametrize("power", [False, True])
+def test_a_crash_at_each_step_of_a_cut_loses_nothing(power: bool) -> None:
+    found_snapshot = set()
+    for steps in range(99):
+        group = Group("raft")
+        third = group.third
+        group.write(3)
+        third.driver.take_snapshot()
+        syncs: deque[Callable[[], None]] = deque()
+        third.disk._submit = lambda request, disk=third.disk, syncs=syncs: syncs.append(
+            partial(disk._synced, request)
+        )
+        for _ in range(steps):
+            (third.calls or syncs).popleft()()
+        is_last = not third.calls and not syncs
+        del third.disk._submit
+        third.disk.crash(power)
+        found = GroupStorage(third.disk, third.storage.identity).load()
+        saved = found.snapshot.source.read(0, 999).split(b",")[:-1] if found.snapshot else []
+        logged = found.log.entries(found.log.base + 1, found.log.last + 1, 999)
+        assert saved + [bytes(command) for _, command in logged] == third.commands
+        found_snapshot.add(bool(saved))
+        if is_last:
+            break
+    assert found_snapshot == {False, True}
 
 
 def test_chunks_do_not_outrun_the_disk(group: Group) -> None:

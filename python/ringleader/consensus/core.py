@@ -24,6 +24,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
+from ringleader import limits
 from ringleader.consensus.config import CoreConfig
 from ringleader.consensus.constants import (
     CANDIDATE,
@@ -658,16 +659,15 @@ class CoreBase:
                 f"the membership at {snapshot.index} is {self.membership_at(snapshot.index)}, not "
                 f"{snapshot.membership}: ask membership_at()"
             )
-        if keep_from is None:
-            keep_from = snapshot.index + 1
+        keep_from = snapshot.index + 1 if keep_from is None else keep_from
         if keep_from > snapshot.index + 1:
-            raise MisuseError(
-                f"keep_from={keep_from} would drop entries after {snapshot.index}, which the "
-                "snapshot does not cover"
-            )
+            raise MisuseError(f"keep_from={keep_from} would drop entries after {snapshot.index}")
         self.snapshot = snapshot
         # Keep entries that have not been handed to storage yet.
-        drop = self._unneeded(min(keep_from - 1, self._handed))
+        wanted = max(self._base, min(keep_from - 1, self._handed))
+        unneeded = max(self._base, self._unneeded(wanted))
+        kept_bytes_max = max(limits.CATCH_UP_BYTES, 2 * snapshot.source.total_bytes)
+        drop = unneeded if self._bytes_between(unneeded, wanted) <= kept_bytes_max else wanted
         if drop > self._base:
             self.log.compact(drop)
             self._base = drop
