@@ -7,7 +7,9 @@ from random import Random
 import pytest
 from node_group import NAMES, TICK_S, Answer, NodeGroup
 
+from ringleader.node.replies import ReplyError
 from ringleader.node.shards.routing import PENDING, Origin
+from ringleader.node.store.store import Store
 
 pytestmark = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
@@ -60,6 +62,28 @@ def test_a_stale_read_is_answered_once_there_is_a_leader(consensus: str) -> None
     group.lead("a")
     run(group, 0.5)
     assert read == [None]
+
+
+def test_a_stale_read_does_not_see_half_of_a_batch(
+    consensus: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    group = NodeGroup(consensus=consensus)
+    group.lead("a")
+    run(group, 0.1)
+    shard, answer = group["a"].shards[0], Answer()
+
+    def set_half(store: Store, pairs: list[bytes]) -> None:
+        store.set(*pairs[:2])
+        if store is shard.machine:
+            raise MemoryError
+
+    monkeypatch.setattr(Store, "set_all", set_half)
+    shard.enqueue(b"MSET k 1 l 1".split(), Answer())
+    with pytest.raises(MemoryError):
+        group.settle()
+    assert shard.read_stale(b"MGET k l".split(), answer, 3600.0) is PENDING
+    shard.end_waits(5.0)
+    assert answer.got == [ReplyError("STALE shard 0 has failed on this node")]
 
 
 def test_wait_ends_with_the_leadership(consensus: str) -> None:

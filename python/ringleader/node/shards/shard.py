@@ -672,7 +672,7 @@ class Shard:
         waiting, self._stale = self._stale, []
         now_s = self.clock.now_s()
         for args, waiter, lag_max_s, _ in waiting:
-            if now_s - self.fresh_s <= lag_max_s and not self.driver.restoring:
+            if now_s - self.fresh_s <= lag_max_s and self.failed is None and not self.restoring:
                 waiter.resolve(self._read_here(args))
             else:
                 waiter.resolve(self._too_old(lag_max_s))
@@ -703,6 +703,8 @@ class Shard:
 
     def _too_old(self, lag_max_s: float) -> ReplyError:
         self.meter.commands("stale_read", "refused", 1)
+        if self.failed is not None:
+            return ReplyError(f"STALE shard {self.number} has failed on this node")
         if self.driver.restoring:
             return ReplyError(f"STALE shard {self.number} is loading a snapshot on this node")
         age_s = self.clock.now_s() - self.fresh_s
