@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import gc
 import subprocess
 import sys
+from random import Random
 from typing import Any
 
 import pytest
+from msgspec import msgpack
 from store_parts import Shard
 
 from ringleader import hashing, kernels, limits
 from ringleader.consensus.ready import BytesSource
 from ringleader.errors import FormatError
 from ringleader.node.store import snapshots
+from ringleader.node.store.keys import sweeping
 from ringleader.node.store.store import Store
 
 KEYS = [b"{tag}%d" % number for number in range(5000)]
@@ -98,6 +102,43 @@ def test_a_restore_in_steps_that_fails_leaves_nothing(shard: Shard) -> None:
     with pytest.raises(FormatError, match="checksum"):
         list(shard.store.restoring(BytesSource(damaged)))
     assert shard.store.snapshot() == Store().snapshot()
+
+
+@pytest.mark.skipif(kernels.PURE, reason="needs the pool")
+def test_the_error_of_a_restore_holds_no_keys(shard: Shard) -> None:
+    damaged = shard.store.snapshot().replace(b"large", b"barge")
+    gc.collect()
+    list(sweeping())
+    before = kernels.keyspace.held_bytes()
+    with pytest.raises(FormatError) as kept:  # as `Driver.failed` keeps it
+        list(Store().restoring(BytesSource(damaged)))
+    list(sweeping())
+    assert kernels.keyspace.held_bytes() == before, kept
+
+
+@pytest.mark.parametrize("step_bytes", [1, 7, 40, 2**14])
+def test_damage_behind_a_right_checksum_at_any_border_of_steps(
+    step_bytes: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """What version 2 accepts is what an independent decoder reads."""
+    monkeypatch.setattr(snapshots, "STORE_RESTORE_BYTES", step_bytes)
+    monkeypatch.setattr(snapshots, "_READ_BYTES", step_bytes + 2)
+    data = {b"": b"", b"h": {b"f": b"1", b"": bytes(30)}, b"i": {b"f": b""}, b"k": b"v"}
+    good = msgpack.encode([2**40, 300, 2, data, {b"h": 2**41, b"k": 9}, {b"k": 1}, {b"k": 70_000}])
+    random, accepted = Random(step_bytes), 0
+    for _ in range(1500):
+        at, store = random.randrange(len(good)), Store()
+        other = random.choices(good + random.randbytes(40), k=random.randrange(3))
+        body = good[:at] + bytes(other) + good[at + random.randrange(3) :]
+        checksum = kernels.hashing.crc32c(body).to_bytes(4, "little")
+        try:
+            list(store.restoring(BytesSource(b"RLSTORE\x02" + body + checksum)))
+        except FormatError:
+            assert body != good
+        else:
+            accepted += body != good
+            assert msgpack.decode(store.snapshot()[12:]) == msgpack.decode(body)
+    assert accepted > 50
 
 
 @pytest.mark.skipif(sys.platform != "linux" or kernels.PURE, reason="needs /proc and the pool")

@@ -316,7 +316,11 @@ class Store(Keys):
         self._become(State())
         yield from islice(sweeping(), steps)
         state = State()
-        yield from reading(source, state)
+        try:
+            yield from reading(source, state)
+        except BaseException:
+            state.data.clear()  # a failed replica keeps the error, whose traceback holds the state
+            raise
         self._become(state)
 
     def _become(self, state: State) -> None:
