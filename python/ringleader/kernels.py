@@ -142,6 +142,9 @@ def _load(name: str) -> ModuleType:
             "(pip install --force-reinstall ringleader), or set RINGLEADER_PURE=1 to use "
             "the slow plain-Python twins"
         ) from error
+    # All stores share one pool, also with the threads that pack snapshots. The GIL guards it.
+    if name == "keyspace" and not PURE and not getattr(sys, "_is_gil_enabled", lambda: True)():
+        raise BuildError("the store needs the GIL: run it without PYTHON_GIL=0 and -X gil=0")
     if "ring" in _loaded and hasattr(kernel, "simd_force"):
         kernel.simd_force(_loaded["ring"].simd())
     _loaded[name] = kernel

@@ -1,4 +1,4 @@
-"""csrc/ring.c alone, on tokens that no hash gives: tests/c/ring_harness.c, compiled and run."""
+"""The programs in tests/c: a ring with tokens that no hash gives, a keyspace without memory."""
 
 from __future__ import annotations
 
@@ -67,3 +67,15 @@ def test_ring_c_does_what_its_model_does(tmp_path: Path) -> None:
     if done.returncode != 0:
         pytest.fail(f"ring_harness {ROUNDS} {SEED}: exit {done.returncode}\n{done.stderr}")
     assert done.stdout.rstrip().endswith(": ok")
+
+
+@pytest.mark.skipif(CC is None or os.name != "posix", reason="needs a C compiler and POSIX threads")
+@pytest.mark.skipif(not CSRC.is_dir(), reason=f"the C sources are not here: {CSRC}")
+def test_a_keyspace_without_memory_changes_nothing(tmp_path: Path) -> None:
+    names = ("keyspace", "tree", "cut", "packed", "xxh3", "crc", "simd")
+    sources = [TESTS / "c" / "keyspace_harness.c", *(CSRC / f"{name}.c" for name in names)]
+    program = tmp_path / "keyspace_harness"
+    built = run(str(CC), *FLAGS, *sanitizers(tmp_path), "-pthread", "-o", program, *sources)
+    assert built.returncode == 0, built.stderr
+    done = run(program)
+    assert done.stdout.endswith(": ok\n"), done.stderr

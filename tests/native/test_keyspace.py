@@ -12,10 +12,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringleader import hashing
-from ringleader._native import keyspace as native
+from ringleader import hashing, kernels
+from ringleader.errors import BuildError
 
+# First: the tests of a free-threaded wheel end here, before the kernel turns on the GIL.
 msgspec = pytest.importorskip("msgspec")
+from ringleader._native import keyspace as native  # noqa: E402
 from ringleader._reference import keyspace as reference  # noqa: E402
 
 KERNELS = (native, reference)
@@ -125,6 +127,14 @@ def test_a_thread_packs_while_keys_change() -> None:
             space.remove_fields(b"h", keys[at::100])
             space.remove_all(keys[at::200])
         assert packed.result() == {wanted}
+
+
+def test_the_kernel_is_refused_without_the_gil(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sys._is_gil_enabled", lambda: False, raising=False)
+    monkeypatch.setattr(kernels, "PURE", False)
+    monkeypatch.setattr(kernels, "_loaded", {})
+    with pytest.raises(BuildError, match="PYTHON_GIL"):
+        kernels._load("keyspace")
 
 
 def test_no_change_takes_or_frees_much_memory() -> None:
