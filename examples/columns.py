@@ -3,6 +3,8 @@
 Needs: pip install "ringleader[arrow]" polars
 """
 
+from collections import Counter
+
 import numpy as np
 import polars as pl
 import pyarrow as pa
@@ -14,18 +16,18 @@ ring = HashRing([f"shard-{number}" for number in range(8)])
 
 # A Polars column in, a column of shard names out.
 frame = pl.DataFrame({"user": [f"user:{number}" for number in range(200_000)]})
-names = pl.Series(ring.names)
-frame = frame.with_columns(shard=names[ring.lookup(frame["user"], threads=2)])
+frame = frame.with_columns(shard=ring.lookup_names(frame["user"], threads=2))
 print(frame.group_by("shard").len().sort("shard"))
 
-# A Parquet file, batch by batch, without copies.
+# A Parquet file, batch by batch, each divided among the shards.
 sink = pa.BufferOutputStream()
 pq.write_table(pa.table({"id": np.arange(500_000)}), sink)
-counts = np.zeros(len(ring), np.int64)
+counts: Counter[str] = Counter()
 for batch in pq.ParquetFile(pa.BufferReader(sink.getvalue())).iter_batches(columns=["id"]):
-    counts += np.bincount(ring.lookup(batch.column("id")), minlength=len(ring))
-for name, count in zip(ring.names, counts, strict=True):
+    for name, rows in ring.group_keys(batch.column("id"), rows=True).items():
+        counts[name] += len(rows)
+for name, count in counts.items():
     print(f"{name} {count:,}")
 
 # Equal integers are the same key, regardless of their type.
-assert ring[7] == ring.names[ring.lookup(np.array([7], np.uint8))[0]]
+assert ring[7] == ring.lookup_names(np.array([7], np.uint8))[0]

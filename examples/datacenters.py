@@ -24,13 +24,14 @@ print("standing in:", ", ".join(handoffs))
 
 # Whole columns: a row for each key, and the same rows with the nearest replica first.
 keys = np.arange(100_000)
-rows = ring.lookup_replicas(keys, policy)
-nearest = ring.local_first(rows, "us", "a")[:, 0]
-zones = Counter(ring.nodes[position].zone for position in nearest.tolist())
+fixed = ring.copy()  # positions shift if another thread changes the ring
+rows = fixed.lookup_replicas(keys, policy)
+nearest = fixed.local_first(rows, "us", "a")[:, 0]
+zones = Counter(fixed.nodes[position].zone for position in nearest.tolist())
 print(f"a reader in us, zone a, finds {zones['a'] / len(keys):.0%} of the keys in its own zone")
 
 # In each datacenter, no two replicas of a key share a zone.
-place = np.array([f"{node.dc}{node.zone}" for node in ring.nodes])
+place = np.array([f"{node.dc}{node.zone}" for node in fixed.nodes])
 assert all(len(set(row)) == policy.total for row in place[rows[:1000]].tolist())
 
 # If the nodes cannot satisfy a policy, the error says why.

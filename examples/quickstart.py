@@ -5,11 +5,10 @@ from ringleader import HashRing
 ring = HashRing(["cache-1", "cache-2", "cache-3"])
 print("user:42 lives on", ring["user:42"])
 
-# Many keys at once give positions in ring.names, as a NumPy array.
+# Many keys at once: one batch for each server.
 keys = [f"user:{number}" for number in range(100_000)]
-owners = ring.lookup(keys)
-for position, name in enumerate(ring.names):
-    print(f"{name} has {(owners == position).sum():,} of {len(keys):,} keys")
+for name, batch in ring.group_keys(keys).items():
+    print(f"{name} has {len(batch):,} of {len(keys):,} keys")
 
 before = {key: ring[key] for key in keys}
 ring.add_node("cache-4")

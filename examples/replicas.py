@@ -22,5 +22,6 @@ for name, count in sorted(heirs.items()):
     print(f"{name} inherits {count / len(orphans):.0%}")
 
 # For a whole column: one row for each key, one column for each replica.
-table = ring.lookup_replicas(keys, 3)
-assert [ring.names[position] for position in table[1001]] == replicas
+fixed = ring.copy()  # positions shift if another thread changes the ring
+table = fixed.lookup_replicas(keys, 3)
+assert [fixed.names[position] for position in table[1001]] == replicas

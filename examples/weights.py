@@ -19,11 +19,11 @@ for name, share, ideal in zip(stats.names, stats.share, stats.ideal, strict=True
 # Drain "old" in steps: each moves only keys that leave it.
 keys = np.arange(1_000_000)
 for weight in (1.5, 1.0, 0.5, 0.0):
-    before = ring.lookup(keys)
+    before = ring.lookup_names(keys)
     ring.set_weight("old", weight)
-    after = ring.lookup(keys)
+    after = ring.lookup_names(keys)
     moved = before != after
-    assert (before[moved] == ring.names.index("old")).all()
+    assert (before[moved] == "old").all()
     print(f"old at weight {weight}: {moved.mean():.2%} of the keys left it")
 
 ring.remove_node("old")  # it owns nothing any more, so nothing moves

@@ -16,7 +16,7 @@ import pyarrow as pa
 import pytest
 from numpy.typing import NDArray
 
-from ringleader import keys, limits
+from ringleader import HashRing, keys, limits
 from ringleader.errors import (
     ColumnError,
     KeyTypeError,
@@ -338,3 +338,13 @@ def test_limits_agree_with_the_kernels() -> None:
     found = re.search(r"#define RL_BLOCK_KEYS (\d+)", header.read_text())
     assert found is not None
     assert int(found[1]) == limits.BLOCK_KEYS
+
+
+def test_rows_of_arrow_columns() -> None:
+    """Needs pyarrow alone, so that it also runs on the lowest version."""
+    pa = pytest.importorskip("pyarrow")
+    ring = HashRing(["node"])
+    views = pa.array(["a", None], pa.string_view())
+    for column in (views, pa.DictionaryArray.from_arrays([0, 1], views), pa.table({"id": views})):
+        assert ring.lookup_names(column, nulls="keep").to_pylist() == ["node", None]
+        assert ring.group_keys(column, nulls="skip")["node"].to_pylist() == ["a"]

@@ -104,7 +104,6 @@ OUTSIDE: dict[str, set[str]] = {
     "_native": {"numpy", "typing_extensions"},  # stubs: no run-time import
     # typing_extensions for type checkers only, msgspec for what only a node uses.
     "_reference": {"numpy", "pyarrow", "typing_extensions", "msgspec"},
-    "kernels": set(),
     "locks": set(),
     "cell": {"msgspec"},
     "node.backup": {"msgspec"},

@@ -98,13 +98,16 @@ def indexable(keys: Any) -> Any:
     column = pa.chunked_array(keys if is_stream else [pa.array(keys)])
     if pa.types.is_struct(column.type) and column.type.num_fields == 1:
         column = column.flatten()[0]
-    # pyarrow cannot take rows of views.
-    plain = {"string_view": pa.large_string(), "binary_view": pa.large_binary()}
     if pa.types.is_dictionary(column.type):
-        kind = plain.get(str(column.type.value_type), column.type.value_type)
-        parts = [chunk.dictionary.cast(kind).take(chunk.indices) for chunk in column.chunks]
-        return pa.chunked_array(parts, kind)
-    return column.cast(plain[str(column.type)]) if str(column.type) in plain else column
+        parts = [_no_views(pa, chunk.dictionary).take(chunk.indices) for chunk in column.chunks]
+        return pa.chunked_array(parts) if parts else column
+    return _no_views(pa, column)
+
+
+def _no_views(pa: Any, column: Any) -> Any:
+    """pyarrow cannot take rows of views."""
+    kind = {"string_view": pa.large_string, "binary_view": pa.large_binary}.get(str(column.type))
+    return column if kind is None else column.cast(kind())
 
 
 def nulls(keys: Any) -> NDArray[np.bool_]:

@@ -27,6 +27,8 @@ from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING
 
+import numpy
+
 from ringleader.errors import BuildError, SettingError
 
 __all__ = [
@@ -61,6 +63,11 @@ __all__ = [
     "slots",
     "writer",
 ]
+
+if int(numpy.__version__.partition(".")[0]) < 2:
+    raise BuildError(
+        f'ringleader needs numpy ≥ 2, but {numpy.__version__} is installed: pip install "numpy>=2"'
+    )
 
 _flag = os.environ.get("RINGLEADER_PURE", "")
 if _flag not in {"", "0", "1", "cores"}:

@@ -91,8 +91,8 @@ def as_rows(keys: Any) -> Any:
         return list(keys)
     else:
         Column(keys)  # raises the error
-    shape = getattr(keys, "shape", (0,))
-    if len(shape) != 1 and (isinstance(keys, np.ndarray) or shape[1] != 1):
+    shape: tuple[int, ...] = getattr(keys, "shape", (0,))
+    if len(shape) != 1 and (isinstance(keys, np.ndarray) or shape[1:] != (1,)):
         as_column(keys)  # raises the error
     return keys
 

@@ -36,7 +36,7 @@ from ringleader.errors import (
     KeyTypeError,
     SettingError,
 )
-from ringleader.keys import as_column
+from ringleader.keys import Column
 from ringleader.limits import FILE_BATCH_BYTES_MAX as BATCH_BYTES
 from ringleader.limits import FILE_BATCH_KEYS as BATCH_KEYS
 from ringleader.limits import FILE_BLOCK_BYTES as BLOCK_BYTES
@@ -360,7 +360,7 @@ class _TypedSource(Source):
         import pyarrow as pa
 
         try:
-            as_column(pa.array([], type_))
+            Column(pa.array([], type_))
         except KeyTypeError as error:
             raise KeyTypeError(f"{path}: column {name!r}: {error}") from None
         plain = type_.value_type if pa.types.is_dictionary(type_) else type_
