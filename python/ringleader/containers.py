@@ -58,14 +58,22 @@ def _unwrapped(keys: Any) -> Any:
     return keys.to_series() if _is(keys, "polars", "DataFrame") and keys.width == 1 else keys
 
 
+def is_polars_series(keys: Any) -> bool:
+    return _package(keys.__class__) == "polars" and isinstance(keys, sys.modules["polars"].Series)
+
+
+def without_addresses(series: Any) -> Any:
+    """Polars exports the addresses of objects, and no mark tells them from keys of 8 bytes."""
+    return series.to_list() if type(series.dtype) is sys.modules["polars"].Object else series
+
+
 def for_export(keys: Any) -> Any:
     """What to read in place of a container that exports Arrow."""
     if not _package(keys.__class__):
         return keys
     keys = _unwrapped(keys)
-    if _is(keys, "polars", "Series"):
-        # Polars exports the addresses of objects, and no mark tells them from keys of 8 bytes.
-        return keys.to_list() if type(keys.dtype) is sys.modules["polars"].Object else keys
+    if is_polars_series(keys):
+        return without_addresses(keys)
     # pandas exports the index of a filtered frame as one more column.
     if _is(keys, "pandas", "DataFrame") and keys.shape[1] == 1:
         return keys.reset_index(drop=True)

@@ -125,6 +125,8 @@ def _as_it_is(keys: Any, first: int) -> Column | None:
         return Column(keys, first)
     if isinstance(keys, Column):
         return keys
+    if containers.is_polars_series(keys):
+        return Column(containers.without_addresses(keys), first)
     _check_many(keys)
     has_array = hasattr(keys, "__array__")
     # A pandas Series holds a NumPy array, so Arrow is not needed. Some versions export Arrow only
@@ -188,7 +190,9 @@ def compute(
         check_out(out, np.dtype(dtype), (count,) if width is None else (count, width), column)
         result = np.empty(shape, dtype) if column.can_fail else out
     if count > 0:
-        if threads == 1:
+        if threads == 1 and count <= KERNEL_RUN_KEYS:
+            kernel(column, result, 0, count)
+        elif threads == 1:
             _run(column, kernel, result, 0, count)
         else:
             _share_out(column, kernel, result, count, threads)
