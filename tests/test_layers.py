@@ -51,6 +51,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "cellsim": {"errors", "limits", "consensus", "sim", "shardsim", "node", "cell", "locks"},
     "availability": {"errors", "limits", "placement"},
     "cli": {
+        "containers",
         "errors",
         "limits",
         "kernels",

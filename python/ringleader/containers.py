@@ -150,3 +150,11 @@ def take(keys: Any, rows: NDArray[np.intp]) -> Any:
 def part(keys: Any, lo: int, hi: int) -> Any:
     """The keys of the rows lo ... hi-1."""
     return getattr(keys, "iloc", keys)[lo:hi]
+
+
+def arrow_bytes(cells: Any) -> int:
+    """The bytes of an Arrow array or batch."""
+    try:
+        return int(cells.nbytes)
+    except TypeError:  # pyarrow 21 counts views only by whole buffers
+        return int(cells.get_total_buffer_size())

@@ -24,6 +24,7 @@ from numpy.typing import NDArray
 
 from ringleader.cli.extras import needed
 from ringleader.cli.sources import Keys, Source, cell_bytes
+from ringleader.containers import arrow_bytes
 from ringleader.errors import FormatError, OutputExists, SettingError
 from ringleader.limits import FILE_GROUP_BYTES_MAX as GROUP_BYTES
 from ringleader.limits import FILE_GROUP_ROWS as GROUP_ROWS
@@ -258,7 +259,7 @@ class _TypedSink(Sink):
         ]
         self._waiting.append(pa.RecordBatch.from_arrays([keys, *nodes], schema=self._schema))
         self._row_count += len(keys)
-        self._bytes += keys.nbytes
+        self._bytes += arrow_bytes(keys)
         if self._row_count >= GROUP_ROWS or self._bytes >= GROUP_BYTES:
             self._flush()
 

@@ -29,6 +29,7 @@ from typing import Any, BinaryIO, Self, TypeAlias
 import numpy as np
 
 from ringleader.cli.extras import needed
+from ringleader.containers import arrow_bytes
 from ringleader.errors import (
     ColumnNotFound,
     FormatError,
@@ -462,7 +463,7 @@ def _open_arrow(path: str, column: str | None) -> Source:
 
 def _rows_of(batch: Any) -> int:
     """Rows per piece, if they are as large as those of `batch`."""
-    row_bytes = batch.nbytes / max(1, len(batch))
+    row_bytes = arrow_bytes(batch) / max(1, len(batch))
     return int(min(BATCH_KEYS, max(1, BATCH_BYTES // max(1, row_bytes))))
 
 
