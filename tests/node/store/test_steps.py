@@ -130,7 +130,7 @@ def test_damage_behind_a_right_checksum_at_any_border_of_steps(
         at, store = random.randrange(len(good)), Store()
         other = random.choices(good + random.randbytes(40), k=random.randrange(3))
         body = good[:at] + bytes(other) + good[at + random.randrange(3) :]
-        checksum = kernels.hashing.crc32c(body).to_bytes(4, "little")
+        checksum = snapshots._trailer(kernels.hashing.crc32c(body))
         try:
             list(store.restoring(BytesSource(b"RLSTORE\x02" + body + checksum)))
         except FormatError:
@@ -166,3 +166,12 @@ tell()
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True)
     empty, full, after = map(int, done.stdout.split())
     assert after - empty < (full - empty) / 5
+
+
+def test_a_transfer_can_tell_snapshots_of_one_length_apart() -> None:
+    shard, checksums = Shard(), set()
+    shard.store.level = lambda: 3
+    for value in "abcd":
+        shard("SET", "k", value)
+        checksums.add(kernels.hashing.crc32c(shard.store.snapshot()))
+    assert len(checksums) == 4

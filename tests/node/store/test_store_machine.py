@@ -534,7 +534,8 @@ def test_the_format_of_a_snapshot() -> None:
     shard.store.level = lambda: 2
     assert shard.store.snapshot() == snapshot
     shard.store.level = lambda: 3
-    second = b"RLSTORE\x02" + body + hashing.crc32c(body).to_bytes(4, "little")
+    trailer = (hashing.crc32c(body) * 0x9E3779B1 % 2**32).to_bytes(4, "little")
+    second = b"RLSTORE\x02" + body + trailer
     assert shard.store.snapshot() == second
     store = Store()
     store.restore(BytesSource(second))

@@ -99,7 +99,13 @@ def _version_2(state: State) -> Iterator[bytes]:
     for piece in _body(state):
         checksum = hashing.crc32c(piece, checksum)
         yield piece
-    yield checksum.to_bytes(4, "little")
+    yield _trailer(checksum)
+
+
+def _trailer(checksum: int) -> bytes:
+    """Bytes that end with their own plain CRC all have the same CRC.  A resumed transfer, which
+    knows a snapshot by its CRC, could then join the halves of two."""
+    return (checksum * 0x9E3779B1 % 2**32).to_bytes(4, "little")
 
 
 # --- reading -----------------------------------------------------------------------------------
@@ -201,8 +207,11 @@ def reading(source: SnapshotSource, state: State) -> Iterator[None]:
     yield from _read_watches(reader, state)
     if reader.left:
         raise _invalid("extra bytes follow it")
-    checksum = head[8:] if version == 1 else source.read(end - 4, 4)
-    if reader.checksum != int.from_bytes(checksum, "little"):
+    if version == 1:
+        is_whole = head[8:] == reader.checksum.to_bytes(4, "little")
+    else:
+        is_whole = source.read(end - 4, 4) == _trailer(reader.checksum)
+    if not is_whole:
         raise FormatError("a damaged snapshot: its checksum is wrong")
 
 
