@@ -595,6 +595,9 @@ class Peers(Connections):
         else:
             peer.counters.requests_lost += 1
         self._outcomes.add(self._tell([(call[0], Response(number, status))]))
+        if status == "unsent":
+            # Until the caller knows, its later requests could overtake this one on a new link.
+            self._outcomes.finish()
 
     def _settle_soon(self, peer: Peer, number: int, status: c.Status) -> None:
         self.loop.call_soon(self._settle, peer, number, status)
