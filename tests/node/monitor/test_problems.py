@@ -85,8 +85,8 @@ def test_others_are_not_blamed_for_a_dead_node() -> None:
         ({}, 200, 200),
         ({"shards": [FIRST, {"id": 1}]}, 200, 503),
         ({"shards": [], "cut_off": True}, 503, 503),
-        ({"disk_short": True}, 200, 503),
-        ({"certificate_left_s": -1}, 200, 503),
+        ({"disk_short": True}, 200, 200),
+        ({"certificate_left_s": -1}, 200, 200),
         ({"failed": "no space"}, 503, 503),
         ({"waiting": "it lost its data"}, 503, 503),
     ],
@@ -94,6 +94,7 @@ def test_others_are_not_blamed_for_a_dead_node() -> None:
 def test_alive_ready_and_healthy_differ(changes: dict[str, Any], ready: int, health: int) -> None:
     async def codes() -> list[int]:
         server = HealthServer(lambda: status(**changes))
+        assert server.answer("GET", "/health/all")[0] == (503 if changes else 200)
         return [server.answer("GET", path)[0] for path in ("/live", "/ready", "/health")]
 
     assert asyncio.run(codes()) == [200, ready, health]

@@ -2,7 +2,8 @@
 
     GET /live       200 while the node's event loop runs
     GET /ready      200 if the node works and reaches a leader, or 503 and the reasons, one per line
-    GET /health     the same, if also its shards have leaders, and disk and certificate are in order
+    GET /health     the same, if also its shards have leaders
+    GET /health/all the same, if also disk space and certificate are in order
     GET /status     the node's `status()` as JSON, which `ringleader status` collects
     GET /metrics    metrics for Prometheus
 
@@ -212,11 +213,15 @@ def unready(status: NodeStatus) -> list[str]:
 
 
 def troubles(status: NodeStatus) -> list[str]:
-    """What is wrong with this node or one of its shards."""
-    found = faults(status) + dangers(status)
+    """What is wrong with this node or one of its shards.  Not its `dangers`: they tend to hit all
+    nodes at once, and a balancer that checks /health would remove all while they still serve."""
+    found = faults(status)
     if named := listed(leaderless(status)):
         found.append(f"no known leader for shard {named}: check that most of its replicas are up")
     return found or unready(status)
+
+
+_CHECKS = {"/ready": [unready], "/health": [troubles], "/health/all": [troubles, dangers]}
 
 
 class HealthServer:
@@ -278,8 +283,9 @@ class HealthServer:
         match path.partition("?")[0]:
             case "/live":
                 return HTTPStatus.OK, TEXT, b"ok\n"
-            case "/ready" | "/health" as page:
-                if found := (unready if page == "/ready" else troubles)(self._looked_up()):
+            case page if page in _CHECKS:
+                status = self._looked_up()
+                if found := [each for check in _CHECKS[page] for each in check(status)]:
                     words = "".join(f"{each}\n" for each in found)
                     return HTTPStatus.SERVICE_UNAVAILABLE, TEXT, words.encode()
                 return HTTPStatus.OK, TEXT, b"ok\n"
@@ -288,7 +294,7 @@ class HealthServer:
             case "/metrics" if self._metrics is not None:
                 return HTTPStatus.OK, PROMETHEUS, self._metrics()
             case _:
-                known = b"/live\n/ready\n/health\n/status\n/metrics\n"
+                known = b"/live\n/ready\n/health\n/health/all\n/status\n/metrics\n"
                 return HTTPStatus.NOT_FOUND, TEXT, b"not found; the paths are:\n" + known
 
 
