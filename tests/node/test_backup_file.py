@@ -118,6 +118,19 @@ def test_a_shard_without_survivors_is_never_dropped_silently(tmp_path: Path) -> 
     assert counts("filled", "a", older=Backup(FROZEN)) == [1, 1]
 
 
+@pytest.mark.parametrize("kind", ["log", "snapshot"])
+def test_an_unusable_directory_is_named(tmp_path: Path, kind: str) -> None:
+    restore(Backup(FROZEN), config(), "a", tmp_path / "mine", int(time.time()), quiet)
+    file = min((tmp_path / "mine" / "log").glob(f"*.{kind}"))
+    data = bytearray(file.read_bytes())
+    data[20] ^= 1
+    file.write_bytes(data)
+    for name, words in (("mine", "mine: .*Leave out"), (".", "is data_dir/NAME")):
+        refused = pytest.raises((FormatError, IdentityError), match=words)
+        with writing(tmp_path / "b") as writer, refused:
+            salvage([tmp_path / name], writer, quiet, with_locks=True, older=None, allow_empty=True)
+
+
 def log_of(entries: str, after: int = 0) -> Log:
     """Each word is a term, and a letter to append."""
     log = Log(after, min(1, after))

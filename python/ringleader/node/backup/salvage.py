@@ -14,7 +14,7 @@ from typing import Any
 
 from ringleader.consensus.driver import Recovered
 from ringleader.consensus.log import Entries, Log
-from ringleader.errors import IdentityError, SettingError, StorageError
+from ringleader.errors import FormatError, IdentityError, LogDamagedError, SettingError, StorageError
 from ringleader.limits import CELL_GROUP
 from ringleader.node.backup.file import Backup, Report, Writer, machine_of, name_of, pieces
 from ringleader.node.cluster import identity
@@ -29,6 +29,11 @@ class _Survivor:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
+        if not (directory / identity.FILE_NAME).exists():
+            raise IdentityError(
+                f"{directory}: not a node's directory, which is data_dir/NAME and has "
+                f"{identity.FILE_NAME}"
+            )
         self.fields = fields = identity.read(directory)
         self.name: str = fields["node"]
         sets = tuple(map(tuple, fields["sets"]))
@@ -43,7 +48,13 @@ class _Survivor:
             except StorageError as error:
                 if error.errno != errno.EROFS:  # a failing disk is often mounted read-only
                     raise
-            recovery.run()
+            try:
+                recovery.run()
+            except LogDamagedError as error:  # the files of all nodes have the same names
+                raise FormatError(
+                    f"{directory}: {error}.  Leave out this directory; `ringleader wal verify` "
+                    "tells more"
+                ) from error
         self.groups = {n: each.recovered() for n, each in recovery.groups.items() if each.log.last}
 
     def is_kin(self, other: _Survivor) -> bool:
