@@ -275,9 +275,10 @@ WORK_LANE_JOBS_MAX: Final = 2**8
 WORK_WAVE_ARGS: Final = 2**13
 #: A long reply travels in pieces of about this size.
 STREAM_PIECE_BYTES: Final = 2**17
-#: Pieces that a node asks of one peer in advance, and the steps after which it gets an answer.
+#: Pieces that a node asks of one peer in advance, and the steps or time until each is answered.
 STREAM_PULLS_AHEAD: Final = 16
 STREAM_PULL_STEPS: Final = 2**7
+STREAM_PULL_SECONDS: Final = 1
 #: Long replies that a node keeps for others, and for how long if nobody asks.
 STREAMS_LENT_MAX: Final = 2**14
 STREAM_IDLE_SECONDS: Final = 10

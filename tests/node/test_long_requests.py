@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from random import Random
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from node.conversation import Talk, encoded, replies_in
+from node.fake_loop import FakeLoop, FakeTransport
 from node.fake_router import FakeRouter
 from node_group import NAMES, NodeGroup
 
 from ringleader.errors import FormatError
-from ringleader.limits import STREAM_IDLE_SECONDS
+from ringleader.limits import STREAM_IDLE_SECONDS, STREAM_PULLS_AHEAD
 from ringleader.node import replies
 from ringleader.node.cluster.level import Level
+from ringleader.node.redis.server import ClientSettings, Connection, Server
 from ringleader.node.redis.service import Service
 from ringleader.node.redis.session import Session
+from ringleader.node.streams import Listing, bytes_of
 from ringleader.node.work import Work
 
 FIELDS = {b"%d" % at: b"%01000d" % at for at in range(6000)}
@@ -169,6 +172,71 @@ def test_nothing_follows_half_a_reply(paused: Client) -> None:
     paused.session.set_blocked_output(False)
     assert b"PONG" not in paused.rest()
     assert paused.session.is_finished
+
+
+def test_a_full_queue_to_the_leader_only_delays_a_stream(paused: Client) -> None:
+    paused.group.choked.add("a")
+    paused.session.set_blocked_output(False)
+    for _ in range(20):
+        paused.turn()
+    paused.group.choked.clear()
+    fields, pong = replies_in(paused.rest())
+    assert (as_map(fields), pong) == (FIELDS, b"PONG")
+
+
+def test_the_streams_of_a_pipeline_share_round_trips_but_wait_for_their_reader() -> None:
+    client = Client(group := cluster(), "b")
+    client.ask(["HSET", "h", *range(2200)])
+    client.session.receive(encoded("HKEYS", "h") * 100)
+    group.tick(3)
+    assert len(group["a"].router.relay.loans) == 100 - STREAM_PULLS_AHEAD
+    for _ in range(10):
+        group.settle()
+        while client.session.can_resume:
+            client.session.drain()
+            client.writes.append(client.session.take())
+    assert [len(each) for each in replies_in(b"".join(client.writes))] == [1100] * 100
+
+
+def test_a_busy_leader_answers_each_pull_before_its_reader_gives_up() -> None:
+    group = cluster()
+    time, lender, reader = group["a"].time, group["a"].router.relay, group["b"].router.relay
+
+    class Sparse:
+        is_map, count = False, None
+
+        def __iter__(self) -> Iterator[list[bytes]]:
+            for _ in range(300):
+                time.pass_s(0.1)  # the steps of a hundred other jobs
+                yield [bytes(500)]
+
+    stream = reader.borrow("a", [], lender.lend(Listing(Sparse(), Sparse)))
+    pieces = []
+    for piece in bytes_of(stream, 2):
+        pieces += [piece] if isinstance(piece, bytes) else []
+        while group.wire:
+            asked_s = time.seconds
+            group._carry(*group.wire.pop(0))
+            assert time.seconds - asked_s < STREAM_IDLE_SECONDS / 2
+    assert replies_in(b"".join(pieces)) == [[bytes(500)] * 300]
+
+
+def test_a_client_that_has_quit_may_read_for_long(paused: Client) -> None:
+    server = Server(ClientSettings(), paused.group["b"].router, FakeRouter())
+    server.loop = loop = FakeLoop()
+    transport = FakeTransport(connection := Connection(server))
+    transport.HIGH = 2**30  # it reads faster than the leader sends
+    connection.connection_made(transport)
+    connection.data_received(encoded("HGETALL", "h") + encoded("QUIT"))
+    while not transport.closing:
+        paused.group.tick()
+        loop.turn()
+        connection.flush()
+        if transport.unread:
+            transport.flush()
+            loop.now_s += 40
+            connection.check(loop.now_s)
+    assert transport.read[-5:] == b"+OK\r\n"
 
 
 def test_handles_keep_their_format_and_bad_ones_are_refused() -> None:

@@ -75,3 +75,14 @@ def test_a_bug_ends_only_its_job() -> None:
         loop.turns()
     loop.turns()
     assert loop.steps == [*"aaab"]
+
+
+def test_a_lane_gets_as_much_time_as_a_long_job() -> None:
+    due: list[Callable[[], None]] = []
+    spent_s: list[float] = []
+    work = Work(due.append, clock_s=lambda: sum(spent_s))
+    work.add(spent_s.append(0.001) for _ in range(100))
+    Lane(work).add(spent_s.append(0.00005) for _ in range(1000))
+    while due:
+        due.pop()()
+    assert spent_s[-40:] == [0.001] * 40

@@ -132,7 +132,9 @@ class Lane:
         deque(self._steps(), 0)
 
     def _steps(self) -> Job:
-        jobs = self._jobs
+        """Short steps add up to one of the usual length, or other jobs would starve the lane."""
+        jobs, clock_s = self._jobs, self._work.clock_s
+        since_s = clock_s()
         while jobs:
             try:
                 next(jobs[0])
@@ -141,5 +143,6 @@ class Lane:
             except Exception:
                 self._work.add(self._steps())
                 raise
-            else:
+            if clock_s() - since_s >= WORK_TURN_SECONDS / 4:
                 yield None
+                since_s = clock_s()

@@ -233,7 +233,6 @@ class Connection(asyncio.Protocol):
             self.session.set_blocked_output(True)
 
     def resume_writing(self) -> None:
-        self._stalled_bytes = -1  # a long reply fills the buffer again at once
         if self.session is not None:
             self.session.set_blocked_output(False)
             self._resume()
@@ -278,6 +277,7 @@ class Connection(asyncio.Protocol):
         if session.has_output:
             transport.write(data := session.take())
             self._server.service.bytes_out += len(data)
+            self._stalled_bytes = -1  # a long reply goes on, whatever the buffer shows
         if session.can_resume and not self._waits:
             self._waits = True
             self._server.wait_for_turn(self, session)

@@ -8,6 +8,9 @@ The response to the command has only a handle.  It leaves at once, so responses 
 
 A node pulls only while its client reads, and only a few pieces ahead.  So heartbeats on the same
 connection wait for little.  A stream outlives a change of the leader, but not its node.
+
+A few streams get their first piece before their turn.  Otherwise each reply of a pipeline would
+cost a round trip of its own.
 """
 
 from __future__ import annotations
@@ -17,13 +20,14 @@ import struct
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from typing import Final, final
-from weakref import WeakSet
+from weakref import WeakSet, WeakValueDictionary
 
 from ringleader.errors import FormatError
 from ringleader.limits import (
     SHARDS_MAX,
     STREAM_IDLE_SECONDS,
     STREAM_PIECE_BYTES,
+    STREAM_PULL_SECONDS,
     STREAM_PULL_STEPS,
     STREAM_PULLS_AHEAD,
     STREAM_VALUES_BYTES_MAX,
@@ -48,24 +52,28 @@ _TOO_MANY: Final = ReplyError(f"TRYAGAIN the leader has {STREAMS_LENT_MAX} long 
 
 @final
 class _Loan:
-    """A stream that another node reads."""
+    """A stream that another node reads.  Each of its `pulls` has a time for its answer: a reader
+    cannot tell a busy node from a lost one."""
 
-    def __init__(self, stream: Stream, now_s: float) -> None:
-        self.wanted_s = now_s
+    def __init__(self, stream: Stream, now_s: Callable[[], float]) -> None:
+        self._now_s = now_s
+        self.wanted_s = now_s()
         self.is_done = False
         self.held_bytes = (stream.count or 0) if stream.kind == b"$" else 0
-        self.pulls: deque[tuple[Request, Responder]] = deque()
+        self.pulls: deque[tuple[Request, Responder, float]] = deque()
         self._stream = stream
         self._counting = stream.counted()
         self._pieces = stream.pieces()
         self._offset = 0
 
-    def count(self) -> Steps[Reply]:
+    def count(self, due_s: float) -> Steps[Reply]:
         for _ in zip(range(STREAM_PULL_STEPS), self._counting, strict=False):
             yield None
+            if self._now_s() >= due_s:
+                break
         return self._stream.count
 
-    def piece(self) -> Steps[Reply]:
+    def piece(self, due_s: float) -> Steps[Reply]:
         offset = self._offset
         pieces = []
         for step, piece in enumerate(self._pieces):
@@ -73,7 +81,8 @@ class _Loan:
                 pieces.append(piece)
                 self._offset += len(piece)
             yield None
-            if self._offset - offset >= STREAM_PIECE_BYTES or step >= STREAM_PULL_STEPS:
+            is_late = step >= STREAM_PULL_STEPS or self._now_s() >= due_s
+            if is_late or self._offset - offset >= STREAM_PIECE_BYTES:
                 break
         else:
             self.is_done = True
@@ -90,24 +99,27 @@ class _Borrowed(Stream):
         self.id, count, kind = _HANDLE.unpack(handle)
         super().__init__(count if count >= 0 else None, kind)
         self.peer = peer
+        self.pulls: deque[Later] = deque()
         self._relay = relay
 
     def counted(self) -> Steps[int]:
         while self.count is None:
-            count = yield from _answer(self._relay.ask(self.peer, _COUNT, self.id))
+            count = yield from self._answer(self._relay.ask(self.peer, _COUNT, self.id))
             if count is not None and (count.__class__ is not int or count < 0):
                 raise CommandError(_LOST)
             self.count = count
         return self.count
 
     def pieces(self) -> Iterator[bytes | Later | None]:
-        relay, peer = self._relay, self.peer
-        pulls: deque[Later] = deque()
+        relay, peer, pulls = self._relay, self.peer, self.pulls
+        relay.on_read(self)
         offset = 0
         while True:
-            while not pulls or max(len(pulls), relay.asked[peer]) < STREAM_PULLS_AHEAD:
+            may_be_all = not offset and pulls and pulls[0].is_done
+            ahead = 0 if may_be_all else STREAM_PULLS_AHEAD
+            while not pulls or max(len(pulls), relay.asked[peer]) < ahead:
                 pulls.append(relay.ask(peer, _NEXT, self.id))
-            match (yield from _answer(pulls.popleft())):
+            match (yield from self._answer(pulls.popleft())):
                 case [int(at), bytes(piece), bool(is_last)] if at == offset:
                     offset += len(piece)
                     yield piece
@@ -118,18 +130,18 @@ class _Borrowed(Stream):
                 case _:
                     raise CommandError(_LOST)
 
-
-def _answer(later: Later) -> Steps[Reply]:
-    """The reply to a request; None if the peer was too busy for it."""
-    yield later
-    if later.reply.status == "refused":
-        return None
-    if later.reply.status != "done":
-        raise CommandError(_LOST)
-    try:
-        return replies.unpack(later.reply.reply)
-    except FormatError:
-        raise CommandError(_LOST) from None
+    def _answer(self, later: Later) -> Steps[Reply]:
+        """The reply to a request; None if the peer, or the way to it, was too busy for it."""
+        yield later
+        status = later.reply.status
+        if status == "refused" or (status == "unsent" and self._relay.connected(self.peer)):
+            return None
+        if status != "done":
+            raise CommandError(_LOST)
+        try:
+            return replies.unpack(later.reply.reply)
+        except FormatError:
+            raise CommandError(_LOST) from None
 
 
 @final
@@ -139,17 +151,22 @@ class Relay:
     def __init__(
         self,
         call: Callable[[str, Request, Done], bool],
+        connected: Callable[[str], bool],
         now_s: Callable[[], float],
         work: Work,
         level: Level | None,
     ) -> None:
         self._call = call
+        self.connected = connected
         self._now_s = now_s
         self._work = work
         self.level = level or Level(FIRST)
         self.loans: dict[bytes, _Loan] = {}
         self.asked: Counter[str] = Counter()
         self._borrowed: WeakSet[_Borrowed] = WeakSet()
+        #: Streams that nobody reads yet: with their first pull, and without it, oldest first.
+        self._early: WeakSet[_Borrowed] = WeakSet()
+        self._unasked: WeakValueDictionary[bytes, _Borrowed] = WeakValueDictionary()
         self._due_s = 0.0
 
     def lend(self, stream: Stream) -> Reply:
@@ -164,7 +181,7 @@ class Relay:
         if len(self.loans) >= STREAMS_LENT_MAX:
             return _TOO_MANY
         id = os.urandom(16)  # means nothing after a restart
-        self.loans[id] = _Loan(stream, self._now_s())
+        self.loans[id] = _Loan(stream, self._now_s)
         return Handle(_HANDLE.pack(id, -1 if stream.count is None else stream.count, stream.kind))
 
     def borrow(self, peer: str, args: list[bytes], handle: bytes) -> Stream:
@@ -172,7 +189,24 @@ class Relay:
         stream = _Borrowed(self, peer, handle)
         stream.args = args
         self._borrowed.add(stream)
+        if stream.count is not None:
+            self._unasked[stream.id] = stream
+            self._pull_early()
         return stream
+
+    def on_read(self, stream: _Borrowed) -> None:
+        """From now on, the stream pulls by itself."""
+        self._unasked.pop(stream.id, None)
+        self._early.discard(stream)
+        self._pull_early()
+
+    def _pull_early(self) -> None:
+        while len(self._early) < STREAM_PULLS_AHEAD:
+            if (stream := next(self._unasked.values(), None)) is None:
+                return
+            del self._unasked[stream.id]
+            self._early.add(stream)
+            stream.pulls.append(self.ask(stream.peer, _NEXT, stream.id))
 
     def ask(self, peer: str, *args: bytes) -> Later:
         """Send a request.  The result is resolved with its `Response`."""
@@ -196,7 +230,7 @@ class Relay:
             case [name, id] if name in (_COUNT, _NEXT) and id in self.loans:
                 loan = self.loans[id]
                 loan.wanted_s = self._now_s()
-                loan.pulls.append((request, respond))
+                loan.pulls.append((request, respond, loan.wanted_s + STREAM_PULL_SECONDS))
                 if len(loan.pulls) == 1:
                     self._work.add(self._send(id, loan))
             case _:
@@ -205,13 +239,13 @@ class Relay:
     def _send(self, id: bytes, loan: _Loan) -> Job:
         try:
             while loan.pulls:
-                request, respond = loan.pulls[0]
-                reply = yield from (loan.count() if request.args[0] == _COUNT else loan.piece())
+                request, respond, due_s = loan.pulls[0]
+                reply = yield from (loan.count if request.args[0] == _COUNT else loan.piece)(due_s)
                 respond(Response(request.id, "done", replies.pack(reply)))
                 loan.pulls.popleft()
         except CommandError:
             loan.is_done = True
-            for request, respond in loan.pulls:
+            for request, respond, _ in loan.pulls:
                 respond(Response(request.id, "unknown"))
         if loan.is_done:
             self.loans.pop(id, None)

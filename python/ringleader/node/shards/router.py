@@ -237,7 +237,7 @@ class Router:
         self.clock = clock
         self.patience_s = patience_s
         self.work = work or Work()
-        self.relay = Relay(peers.call, clock.now_s, self.work, level)
+        self.relay = Relay(peers.call, peers.connected, clock.now_s, self.work, level)
         self.expiry = Expiry(self.work)
         self.shards: list[Shard | None] = [None] * self.shard_count
         #: Whether the local shards have reached the memory limit.
