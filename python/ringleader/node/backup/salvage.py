@@ -14,7 +14,13 @@ from typing import Any
 
 from ringleader.consensus.driver import Recovered
 from ringleader.consensus.log import Entries, Log
-from ringleader.errors import FormatError, IdentityError, LogDamagedError, SettingError, StorageError
+from ringleader.errors import (
+    FormatError,
+    IdentityError,
+    LogDamagedError,
+    SettingError,
+    StorageError,
+)
 from ringleader.limits import CELL_GROUP
 from ringleader.node.backup.file import Backup, Report, Writer, machine_of, name_of, pieces
 from ringleader.node.cluster import identity
