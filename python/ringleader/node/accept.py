@@ -16,9 +16,11 @@ import ssl
 from collections import deque
 from collections.abc import Callable
 from functools import partial
+from typing import Any
 
 from ringleader.limits import (
     ACCEPT_RETRY_SECONDS,
+    CLIENT_KEEPALIVE_SECONDS,
     TLS_HANDSHAKES_MAX,
     TLS_HANDSHAKES_TURN,
     TLS_HELLO_RETRY_SECONDS,
@@ -234,3 +236,17 @@ def _is_whole(data: bytes) -> bool:
     if data[0] != _HANDSHAKE or len(data) == _RECORD_BYTES:
         return True
     return len(data) >= _HEAD_BYTES + int.from_bytes(data[3:_HEAD_BYTES])
+
+
+def keep_alive(listener: Any) -> None:
+    """Turn on TCP keepalive to detect dead clients.  Accepted connections inherit it."""
+    interval_s = CLIENT_KEEPALIVE_SECONDS // 3
+    listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in (
+        ("TCP_KEEPIDLE", CLIENT_KEEPALIVE_SECONDS),
+        ("TCP_KEEPALIVE", CLIENT_KEEPALIVE_SECONDS),  # its name on macOS
+        ("TCP_KEEPINTVL", interval_s),
+        ("TCP_KEEPCNT", 3),
+    ):
+        if (option := getattr(socket, name, None)) is not None:
+            listener.setsockopt(socket.IPPROTO_TCP, option, value)

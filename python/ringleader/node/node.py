@@ -241,6 +241,7 @@ class Node:
             self.disk.close()
             raise
         self.backups = Source(self.groups, self.locks, self.disks.restored)
+        bounds = config.limits
         self.server = Server(
             ClientSettings(
                 host=self.own.listen,
@@ -250,16 +251,14 @@ class Node:
                 is_protected=self._is_protected,
                 tls=self.contexts.clients,
                 readonly_lag_s=config.readonly_bound_ms / 1000,
-                clients_max=config.limits.clients_max,
-                clients_bytes_max=config.limits.clients_bytes_max,
-                patience_s=config.limits.patience_ms / 1000,
-                unanswered_max=config.limits.client_pending_max,
-                output_bytes_max=config.limits.client_output_bytes_max,
-                idle_s_max=config.limits.client_idle_s_max,
+                clients_max=bounds.clients_max,
+                clients_bytes_max=bounds.clients_bytes_max,
+                patience_s=bounds.patience_ms / 1000,
+                unanswered_max=bounds.client_pending_max,
+                output_bytes_max=bounds.client_output_bytes_max,
+                idle_s_max=bounds.client_idle_s_max,
                 requests=RequestLimits(
-                    config.limits.command_args_max,
-                    config.limits.value_bytes_max,
-                    config.limits.command_bytes_max,
+                    bounds.command_args_max, bounds.value_bytes_max, bounds.command_bytes_max
                 ),
             ),
             self.router,
@@ -447,6 +446,7 @@ class Node:
         await listen(self.own, "peer_port", self.peers.start())
         await listen(self.own, "http_port", self.health.start(self.own.listen, self.own.http_port))
         await listen(self.own, "port", self.server.start())
+        await listen(self.own, "second_port", self.server.open_second(self.own.second_port))
         await listen(self.own, "locks_port", self.locks.start(self.contexts.locks))
         self.observer.start(self.disk.path)
         self._every(self.config.tick_ms / 1000, self._tick)

@@ -27,6 +27,7 @@ def node_id(cluster_id: bytes, name: str) -> str:
 def topology(config: ClusterConfig, router: Router, peers: Peers) -> Topology:
     """The cluster, as this node sees it."""
     cluster_id = config.identity().cluster_id
+    abouts = peers.abouts()
     return Topology(
         tuple(
             NodeView(
@@ -38,6 +39,8 @@ def topology(config: ClusterConfig, router: Router, peers: Peers) -> Topology:
                 each.zone,
                 each.name == router.name or peers.connected(each.name),
                 each.peer_port,
+                # A peer that still runs with an older file does not listen there yet.
+                (abouts.get(each.name) or each).second_port,
             )
             for each in config.nodes
         ),

@@ -57,6 +57,7 @@ VALUES: dict[str, Any] = {
     "nodes.peer_port": 7998,
     "nodes.http_port": 7997,
     "nodes.locks_port": 7996,
+    "nodes.second_port": 7995,
     "nodes.weight": 2.0,
     "nodes.bind": "0.0.0.0",
     **{f"limits.{each.name}": each.default + 2**18 for each in fields(Limits)},  # type: ignore[operator]

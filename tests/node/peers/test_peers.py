@@ -101,6 +101,7 @@ class Place:
     host: str
     listen: str
     peer_port: int
+    second_port: int = 0
 
 
 @dataclass(frozen=True)

@@ -876,7 +876,7 @@ class TestTls:
 
         async def main() -> None:
             async with serving(tls=context) as server:
-                listener = server._listener
+                (listener,) = server._listeners
                 assert isinstance(listener, TlsListener)
                 [real] = listener.sockets
                 slow: Any = Listener(real)
@@ -897,7 +897,7 @@ class TestTls:
 
         async def main() -> None:
             async with serving(tls=context) as server:
-                listener = server._listener
+                (listener,) = server._listeners
                 assert isinstance(listener, TlsListener)
                 [real] = listener.sockets
                 listener._loop.remove_reader(real)

@@ -525,7 +525,7 @@ class TestTransactions:
                 ],
             ),
             (
-                ["MULTI", "KEYS *", "EXEC"],
+                ["MULTI", "CLIENT REPLY OFF", "EXEC"],
                 [
                     b"OK",
                     "ERR Command not allowed inside a transaction",
@@ -865,7 +865,7 @@ class TestScripts:
         assert talk.line(f"EVALSHA {self.NEW_EXTEND} 1 l me 0 1") == 1
         assert talk.line(f"EVALSHA {self.NEW_REACQUIRE} 1 l me 0") == 1
         assert talk.line(f"EVALSHA {self.NEW_REACQUIRE} 1 l other 0") == 0
-        assert "negative time" in str(talk.line(f"EVALSHA {self.NEW_EXTEND} 1 l me -20000 0"))
+        assert talk.line(f"EVALSHA {self.NEW_EXTEND} 1 l me -20000 0") == 1
         assert 9000 < talk.line("PTTL l") <= 10000
         assert talk.line(f"EVALSHA {self.NEW_EXTEND} 1 l me 5000 0") == 1
         assert 14000 < talk.line("PTTL l") <= 15000

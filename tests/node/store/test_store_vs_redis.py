@@ -295,14 +295,12 @@ def test_locks_are_the_scripts(redis: Redis, sequence: list[list[bytes]]) -> Non
         if args[0] in scripts:
             sent = [b"EVAL", scripts[args[0]].encode(), b"1", *args[1:]]
             try:
-                run = translate(sent)[1]
+                run = translate(sent, 3)[1]
             except CommandError:  # refused before anything changed
-                assert not args[3].isdigit()
+                assert not args[3].lstrip(b"-").isdigit()
                 continue
         own, their = encoded(shard(*run), 2), redis(*sent)
-        if run[0] != args[0] and their == b":1\r\n" and shard(b"PTTL", args[1]) == -1:
-            assert own == b":0\r\n"  # a difference that docs/reference/commands.md names
-        elif own[:1] == b"-":
+        if own[:1] == b"-":
             assert their[:1] == b"-", (sequence, their)
         elif args[0] == b"PTTL":
             assert comparable(args, own) == comparable(args, their), sequence

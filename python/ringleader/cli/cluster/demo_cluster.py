@@ -196,8 +196,8 @@ def _heading(out: Console, text: str) -> None:
 
 def _free_base_port(nodes: int) -> int:
     """A base port whose ports are free, below the ephemeral range."""
-    for base in range(21_000 + os.getpid() % 24 * 400, 32_000, 400):
-        ports = [base + offset + at for offset in (0, 100, 200, 300) for at in range(nodes)]
+    for base in range(21_000 + os.getpid() % 20 * 500, 32_000, 500):
+        ports = [base + offset + at for offset in range(0, 500, 100) for at in range(nodes)]
         try:
             for port in ports:
                 with socket.socket() as probe:

@@ -36,6 +36,7 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
             (`node.clock`).
         restored: marks the restore that its cluster began with, or b"" (`node.backup.restore`).
             None: it waits to refetch, and takes the mark of the first peer that it meets.
+        second_port: its port for cluster clients, or 0 (`node.redis.cluster_commands`).
     """
 
     level: _Level = 1
@@ -53,6 +54,7 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
     no_room: bool = False
     ahead_ms: int | None = None
     restored: Annotated[bytes, Meta(max_length=16)] | None = b""
+    second_port: Annotated[int, Meta(ge=0, le=65_535)] = 0
 
     def __post_init__(self) -> None:
         if self.level > self.knows:

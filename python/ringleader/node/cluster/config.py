@@ -123,6 +123,7 @@ class NodeConfig:
         bind: the address to listen on; "": `host`.
         port, peer_port, http_port: the ports for clients, for other nodes, for metrics and health.
         locks_port: the port for ZooKeeper clients, if the node holds the lock service.
+        second_port: the port for cluster clients, which lists no keys; 0: none.
         weight: its share of the shards relative to other nodes; 0: none.
     """
 
@@ -136,6 +137,7 @@ class NodeConfig:
     weight: float = 1.0
     bind: str = ""
     locks_port: int = LOCKS_PORT
+    second_port: int = 0
 
     @property
     def listen(self) -> str:
@@ -253,7 +255,8 @@ class ClusterConfig:
     @property
     def port_kinds(self) -> tuple[str, ...]:
         """The fields of `NodeConfig` that are ports in use."""
-        return ("port", "peer_port", "http_port", *(("locks_port",) if self.locks else ()))
+        second = ("second_port",) if any(node.second_port for node in self.nodes) else ()
+        return ("port", "peer_port", "http_port", *(("locks_port",) if self.locks else ()), *second)
 
     def directory(self, name: str) -> Path:
         """The data directory of a node."""

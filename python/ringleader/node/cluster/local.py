@@ -140,6 +140,7 @@ def written(options: Options) -> str:
             f"peer_port = {base + apart + at}",
             f"http_port = {base + 2 * apart + at}",
             f"locks_port = {base + 3 * apart + at}",
+            f"second_port = {base + 4 * apart + at}",
         ]
     return "\n".join(lines) + "\n"
 

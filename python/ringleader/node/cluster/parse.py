@@ -304,6 +304,7 @@ def _nodes(given: Any, faults: Faults) -> tuple[NodeConfig, ...]:
                 peer_port=peer_port,
                 http_port=http_port,
                 locks_port=table.number("locks_port", LOCKS_PORT, 1, 65_535),
+                second_port=table.number("second_port", 0, 1, 65_535),
                 weight=table.real("weight", 1.0, 0.0, 10**6),
                 bind=table.text("bind", "", pattern=_HOST, of="use the address to listen on"),
             )
@@ -337,7 +338,8 @@ def _check_distinct(nodes: Iterable[NodeConfig], faults: Faults, *, has_locks: b
                 "some file systems would give both the same directory",
             )  # fmt: skip
         names.add(node.name)
-        for kind in ("port", "peer_port", "http_port", *["locks_port"] * has_locks):
+        optional = ["locks_port"] * has_locks + ["second_port"] * bool(node.second_port)
+        for kind in ("port", "peer_port", "http_port", *optional):
             mine = f"{node.name}'s {kind}"
             other = ports.setdefault((node.host, getattr(node, kind)), mine)
             if other is not mine and node.host:

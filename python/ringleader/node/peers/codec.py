@@ -248,6 +248,8 @@ def frame(
         FormatError: the frame is too large, or msgpack cannot encode a field.
     """
     try:
+        if kind == HELLO:  # or the map's head would grow with the fields that it leaves out
+            value = msgspec.to_builtins(value, builtin_types=(bytes,))
         control = _encoder.encode(value)
     except (OverflowError, TypeError, ValueError, msgspec.MsgspecError) as error:
         raise FormatError(f"a frame cannot be encoded: {error}") from error

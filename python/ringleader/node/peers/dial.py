@@ -367,7 +367,7 @@ class Connections(ABC):
         """This node's `About` for a peer."""
         level, disks = self.level, self.disks
         more = {} if disks is None else disks.about(peer.name)
-        more["no_room"] = self.no_room
+        more |= {"no_room": self.no_room, "second_port": self._own.second_port}
         if self.charter is not None:
             more |= {"cell": self.charter.id, "has_cell": self.charter.is_founded}
         if self.clock is not None:

@@ -5,20 +5,28 @@ SLOTS and SHARDS show the roles by shard.  CLUSTER NODES has one role for each n
 that leads shards is the master of their slots, and any other is a replica of one such master.
 
 Any node answers for any key, so clients are never redirected.  The topology only saves a hop.
+
+Cluster clients send SCAN, KEYS and DBSIZE to every master, and add up the replies.  Nothing that
+they send tells them from plain clients, so the port does: a node's `second_port` lists no keys.
+Each topology names the first master by its `port`, and all other nodes by their second.  So it has
+one address that lists all keys, however old it is.  If each node listed the shards that it leads, a
+client would lose those of a new leader: without redirects, it never learns of one.
 """
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
+from dataclasses import replace
+from operator import itemgetter
 from typing import TYPE_CHECKING, Final
 
 from ringleader.node.cluster.slots import SLOTS, slot_of
 from ringleader.node.redis.connection_commands import integer
-from ringleader.node.redis.dispatch import Local, Subcommands, wrong_arity
+from ringleader.node.redis.dispatch import Local, Plan, Subcommands, wrong_arity
 from ringleader.node.replies import OK, CommandError, Reply
 from ringleader.node.shards.routing import NodeView, ShardView, Topology, Waiting
-from ringleader.node.store.commands import INTERNAL, Command
+from ringleader.node.store.commands import INTERNAL
 
 if TYPE_CHECKING:
     from ringleader.node.redis.session import Session
@@ -44,13 +52,26 @@ def _nodes_of(topology: Topology, shard: ShardView, dc: str) -> list[NodeView]:
     return sorted(nodes, key=lambda node: (node.name != shard.leader, node.dc != dc))
 
 
+def _advertised(topology: Topology, first: str | None = None) -> Topology:
+    """The topology with the ports for cluster clients.  `first` is the first master."""
+    first = first or next((shard.leader for shard in topology.shards if shard.leader), None)
+    nodes = (
+        node if first in (node.name, None) else replace(node, port=node.second_port or node.port)
+        for node in topology.nodes
+    )
+    return Topology(tuple(nodes), topology.shards)
+
+
 def slots(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     cluster = session.service.cluster
     topology = cluster.topology()
+    # Here a shard without a leader has a master too.
+    first_members = _members(topology, topology.shards[0], cluster.dc)
+    topology = _advertised(topology, first_members[0].name if first_members else None)
     rows: list[tuple[int, Reply]] = []
     for shard in topology.shards:
         nodes: list[Reply] = [
-            [node.host.encode(), node.port, node.id.encode(), []]
+            [node.host.encode(), node.port, node.id.encode(), {}]
             for node in _members(topology, shard, cluster.dc)
         ]
         rows += [(first, [first, last, *nodes]) for first, last in shard.ranges]
@@ -60,7 +81,7 @@ def slots(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
 
 def shards(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     cluster = session.service.cluster
-    topology = cluster.topology()
+    topology = _advertised(cluster.topology())
     replies: list[Reply] = []
     for shard in topology.shards:
         nodes = _nodes_of(topology, shard, cluster.dc)
@@ -101,7 +122,7 @@ def _ranges(led: Sequence[ShardView]) -> list[tuple[int, int]]:
 
 def nodes(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     cluster = session.service.cluster
-    topology = cluster.topology()
+    topology = _advertised(cluster.topology())
     now_ms = int(session.service.clock_s() * 1000)
     lines: list[str] = []
     for node in topology.nodes:
@@ -216,20 +237,22 @@ def _slot(text: bytes) -> int:
     return slot
 
 
-def _ask(session: Session, name: bytes, slot: int, args: list[bytes], waiter: Waiting) -> Reply:
-    command: Command = INTERNAL[name]
-    shard = session.service.router.shard_of_slot[slot]
-    return session.execute(command, [name, *args], shard, waiter)
-
-
-def countkeysinslot(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    return _ask(session, b"SLOT.COUNT", _slot(args[2]), args[2:], waiter)
-
-
-def getkeysinslot(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    if integer(args[3]) < 0:
+def _plan(session: Session, args: list[bytes]) -> Plan | None:
+    """None for the subcommands that read no keys."""
+    names = {(b"COUNTKEYSINSLOT", 3): b"SLOT.COUNT", (b"GETKEYSINSLOT", 4): b"SLOT.KEYS"}
+    name = names.get((args[1].upper(), len(args)))
+    if name is None:
+        return None
+    if len(args) == 4 and integer(args[3]) < 0:
         raise CommandError("ERR Invalid number of keys")
-    return _ask(session, b"SLOT.KEYS", _slot(args[2]), args[2:], waiter)
+    shard = session.service.router.shard_of_slot[_slot(args[2])]
+    return Plan(INTERNAL[name], [name, *args[2:]], (shard,), itemgetter(0))
+
+
+def in_slot(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    plan = _plan(session, args)
+    assert plan is not None, "the arity is checked"
+    return plan.run(session, waiter)
 
 
 def level(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
@@ -261,8 +284,8 @@ _CLUSTER: Final = Subcommands(
     "CLUSTER",
     {
         "BACKUP": (-3, backup),
-        "COUNTKEYSINSLOT": (3, countkeysinslot),
-        "GETKEYSINSLOT": (4, getkeysinslot),
+        "COUNTKEYSINSLOT": (3, in_slot),
+        "GETKEYSINSLOT": (4, in_slot),
         "INFO": (2, info),
         "KEYSLOT": (3, keyslot),
         "LEVEL": (-2, level),
@@ -301,4 +324,4 @@ _CLUSTER: Final = Subcommands(
     ),
 )
 
-COMMANDS: Final = (Local("CLUSTER", -2, _CLUSTER.run, "alone"),)
+COMMANDS: Final = (Local("CLUSTER", -2, _CLUSTER.run, "alone", plan=_plan),)

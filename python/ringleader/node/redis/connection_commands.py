@@ -107,6 +107,11 @@ def wait(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     return session.service.router.wait(session.origin, count, timeout_ms, waiter)
 
 
+def wait_in_transaction(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    """As in Redis, it counts the replicas and waits for none."""
+    return wait(session, [args[0], b"%d" % min(integer(args[1]), 0), args[2]], waiter)
+
+
 # --- authentication ----------------------------------------------------------------------------
 
 

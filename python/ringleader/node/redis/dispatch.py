@@ -6,19 +6,41 @@ be split or translated first (MGET over several shards, EXEC).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, final
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, final
 
 from ringleader.node.redis.requests import Oversized
 from ringleader.node.replies import CommandError, Reply, ReplyError
-from ringleader.node.shards.routing import Waiting
+from ringleader.node.shards.routing import Gather, Waiting
 from ringleader.node.store.commands import COMMANDS, Command
 
 if TYPE_CHECKING:
     from ringleader.node.redis.session import Session
 
 Run: TypeAlias = "Callable[[Session, list[bytes], Waiting], Reply]"
-Translate: TypeAlias = "Callable[[list[bytes]], tuple[Command, list[bytes]]]"
+Translate: TypeAlias = "Callable[[list[bytes], int], tuple[Command, list[bytes]]]"
+Planner: TypeAlias = "Callable[[Session, list[bytes]], Plan | None]"
+
+
+class Plan(NamedTuple):
+    """A data command without keys, the shards that execute it, and how their replies become one."""
+
+    command: Command
+    args: list[bytes]
+    shards: Sequence[int]
+    merge: Callable[[list[Reply]], Reply]
+
+    def run(
+        self, session: Session, waiter: Waiting, known: tuple[int, Reply] = (-1, None)
+    ) -> Reply:
+        """The reply, or PENDING.  `known` is a shard that has answered already, and its reply."""
+        gather = Gather(waiter, len(self.shards), self.merge)
+        for at, number in enumerate(self.shards):
+            if number == known[0]:
+                gather.put(at, known[1])
+            else:
+                gather.put(at, session.execute(self.command, self.args, number, gather.part(at)))
+        return gather.answer()
 
 
 @final
@@ -33,10 +55,11 @@ class Local:
             "barrier": begins when all earlier commands are answered.
             "open": allowed before authentication.
             "immediate": within a transaction it is run at once, not queued.
-            "alone": not allowed within a transaction.
+            "alone": a transaction with it runs alone among its connection's commands.
         is_slow: may take long: it lacks the flag "fast".
         command: the data command that does its work on one shard, or None.
-        translate: turns the arguments into a data command and its arguments; or None.
+        translate: turns arguments and level into a data command and its arguments; or None.
+        plan: tells a transaction what `run` would ask of the shards; or None.
     """
 
     __slots__ = (
@@ -50,6 +73,7 @@ class Local:
         "is_open",
         "is_slow",
         "name",
+        "plan",
         "run",
     )
 
@@ -61,11 +85,13 @@ class Local:
         flags: str = "",
         command: Command | None = None,
         translate: Translate | None = None,
+        plan: Planner | None = None,
     ) -> None:
         kinds = set(flags.split())
         self.name = name.encode()
         self.arity = arity
         self.run = run
+        self.plan = plan
         self.command = command
         self._translate = translate
         self.is_barrier = "barrier" in kinds
@@ -88,14 +114,14 @@ class Local:
         if count != self.arity if self.arity > 0 else count < -self.arity:
             raise wrong_arity(args[0])
 
-    def translated(self, args: list[bytes]) -> tuple[Command, list[bytes]] | None:
+    def translated(self, args: list[bytes], level: int) -> tuple[Command, list[bytes]] | None:
         """The data command that a transaction executes for it, or None.
 
         Raises:
             CommandError: the arguments are wrong.
         """
         if self._translate is not None:
-            return self._translate(args)
+            return self._translate(args, level)
         return None if self.command is None else (self.command, args)
 
 

@@ -15,11 +15,13 @@ from typing import TYPE_CHECKING, Final
 
 from ringleader.limits import WORK_STEP_ITEMS, WORK_WAVE_ARGS
 from ringleader.node.cluster.slots import slot_of
-from ringleader.node.redis.dispatch import Local, Run, wrong_arity
+from ringleader.node.redis import cursors
+from ringleader.node.redis.dispatch import Local, Plan, Run, wrong_arity
 from ringleader.node.replies import OK, CommandError, Reply, ReplyError
-from ringleader.node.shards.routing import PENDING, Gather, Mapped, Waiting
+from ringleader.node.shards.routing import PENDING, Gather, Waiting
 from ringleader.node.store.commands import COMMANDS as DATA
-from ringleader.node.store.commands import Command, check_sizes
+from ringleader.node.store.commands import INTERNAL, Command, check_level, check_sizes
+from ringleader.node.store.generic import parse_cursor
 from ringleader.node.streams import Joined, room_after
 from ringleader.node.work import Job, Later, Steps
 
@@ -184,22 +186,7 @@ def _splitter(name: bytes) -> Run:
     return run
 
 
-def _everywhere(name: bytes, merge: Callable[[list[Reply]], Reply]) -> Run:
-    """The function that runs a command without keys on all shards."""
-    command = DATA[name]
-
-    def run(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-        count = session.service.router.shard_count
-        gather = Gather(waiter, count, merge)
-        for number in range(count):
-            gather.put(number, session.execute(command, args, number, gather.part(number)))
-        return gather.answer()
-
-    return run
-
-
-def all_keys(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    return _everywhere(b"KEYS", partial(_merge_keys, args))(session, args, waiter)
+# --- commands without keys -----------------------------------------------------------------------
 
 
 def _merge_random(replies: list[Reply]) -> Reply:
@@ -210,30 +197,62 @@ def _merge_random(replies: list[Reply]) -> Reply:
     return random.choice(keys) if keys else None
 
 
-# --- SCAN --------------------------------------------------------------------------------------
-
-_SCAN: Final = DATA[b"SCAN"]
-
-
-def scan(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    """A cursor is the shard's own cursor times the number of shards, plus the shard's number."""
-    text = args[1]
-    count = session.service.router.shard_count
-    if not text.isdigit() or len(text) > 20:
-        raise CommandError("ERR invalid cursor")
-    cursor, number = divmod(int(text), count)
-    mapped = Mapped(waiter, partial(_scanned, number, count))
-    part = [args[0], b"%d" % cursor, *args[2:]]
-    return mapped.answer(session.execute(_SCAN, part, number, mapped))
+def _all(session: Session) -> range:
+    return range(session.service.router.shard_count)
 
 
-def _scanned(number: int, count: int, reply: Reply) -> Reply:
-    if reply.__class__ is not list:
-        return reply
-    cursor, keys = int(reply[0]), reply[1]
-    # The shard's cursor is 0 when its scan is complete.
-    following = cursor * count + number if cursor else (number + 1) % count
-    return [b"%d" % following, keys]
+def _listed(session: Session) -> range:
+    """The shards whose keys this connection lists.  `cluster_commands` explains the second port."""
+    is_second = session.local_address.endswith(f":{session.service.second_port}")
+    return range(0) if is_second else _all(session)
+
+
+def all_keys(session: Session, args: list[bytes]) -> Plan:
+    return Plan(DATA[b"KEYS"], args, _listed(session), partial(_merge_keys, args))
+
+
+def dbsize(session: Session, args: list[bytes]) -> Plan:
+    return Plan(DATA[b"DBSIZE"], args, _listed(session), partial(_merge_sum, is_write=False))
+
+
+def randomkey(session: Session, args: list[bytes]) -> Plan:
+    return Plan(DATA[b"RANDOMKEY"], args, _all(session), _merge_random)
+
+
+def flush(session: Session, args: list[bytes]) -> Plan:
+    """With either option the keys go at once, and their memory in the background."""
+    if len(args) > 2 or (len(args) == 2 and args[1].upper() not in (b"ASYNC", b"SYNC")):
+        raise CommandError("ERR syntax error")
+    command = INTERNAL[b"FLUSHDB"]
+    check_level(command, session.service.cluster.level.in_force)
+    return Plan(command, [command.name], _all(session), _merge_ok)
+
+
+def scan(session: Session, args: list[bytes]) -> Plan:
+    """A scan that has begun goes on through all shards, on any node and port."""
+    cursor = parse_cursor(args[1])
+    if not cursor and not _listed(session):
+        return Plan(DATA[b"SCAN"], args, (), lambda _: [b"0", []])
+    shards = session.service.router.shard_of_slot
+    level = session.service.cluster.level.in_force
+    number, position = cursors.decode(cursor, shards)
+
+    def merge(replies: list[Reply]) -> Reply:
+        (reply,) = replies
+        if reply.__class__ is not list:
+            return reply
+        return [b"%d" % cursors.following(number, int(reply[0]), shards, level), reply[1]]
+
+    return Plan(DATA[b"SCAN"], [args[0], b"%d" % position, *args[2:]], (number,), merge)
+
+
+def _planned(
+    name: str, arity: int, plan: Callable[[Session, list[bytes]], Plan], flags: str
+) -> Local:
+    def run(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+        return plan(session, args).run(session, waiter)
+
+    return Local(name, arity, run, f"{flags} alone", plan=plan)
 
 
 def _split(name: str, flags: str) -> Local:
@@ -248,10 +267,10 @@ COMMANDS: Final = (
     _split("UNLINK", "write fast"),
     _split("EXISTS", "read fast"),
     _split("TOUCH", "read fast"),
-    Local("SCAN", -2, scan, "read alone"),
-    Local("KEYS", 2, all_keys, "read alone"),
-    Local(
-        "DBSIZE", 1, _everywhere(b"DBSIZE", partial(_merge_sum, is_write=False)), "read fast alone"
-    ),
-    Local("RANDOMKEY", 1, _everywhere(b"RANDOMKEY", _merge_random), "read alone"),
+    _planned("SCAN", -2, scan, "read"),
+    _planned("KEYS", 2, all_keys, "read"),
+    _planned("DBSIZE", 1, dbsize, "read fast"),
+    _planned("RANDOMKEY", 1, randomkey, "read"),
+    _planned("FLUSHDB", -1, flush, "write"),
+    _planned("FLUSHALL", -1, flush, "write"),
 )

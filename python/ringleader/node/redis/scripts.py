@@ -1,7 +1,7 @@
-"""EVAL, EVALSHA and SCRIPT, for the three scripts of redis-py's `Lock` and no others.
+"""EVAL, EVALSHA and SCRIPT, for the scripts of redis-py's `Lock` and django-redis's `incr`.
 
 A Lua script would have to be replicated and bounded in time.  Clients mostly need scripts for a
-lock that only its owner can release.  So the scripts of `redis.lock.Lock` are recognised by their
+lock that only its owner can release.  So a few scripts are recognised by their
 SHA1, and mapped to commands of the store.  They need not be loaded first.
 """
 
@@ -14,7 +14,7 @@ from ringleader.node.redis.connection_commands import integer
 from ringleader.node.redis.dispatch import Local, Subcommands
 from ringleader.node.replies import OK, CommandError, Reply
 from ringleader.node.shards.routing import Waiting
-from ringleader.node.store.commands import INTERNAL, Command
+from ringleader.node.store.commands import INTERNAL, KNOWN, Command
 
 if TYPE_CHECKING:
     from ringleader.node.redis.session import Session
@@ -27,6 +27,9 @@ SCRIPTS: Final[dict[bytes, tuple[Command, int]]] = {
     # Since redis-py 8.2:
     b"f335028e570b0f7f958d558097d9857b8dd9b09b": (INTERNAL[b"LOCK.EXTEND"], 3),
     b"86adac77e1e4eac7090cbbe12386ad98a2b4124c": (INTERNAL[b"LOCK.REACQUIRE"], 2),
+    # django-redis, without and with `ignore_key_check`:
+    b"f4a7da3e5d8ea3b46642af08427151cae0190400": (INTERNAL[b"INCRBY.EXISTING"], 1),
+    b"4d15273b16b10c15e1d9202cbe93c959ab7d250b": (KNOWN[b"INCRBY"], 1),
 }
 #: Scripts that keep the lock unchanged if the new time is not positive.  The others delete it.
 _KEEP_LOCK: Final = (
@@ -34,9 +37,16 @@ _KEEP_LOCK: Final = (
     b"86adac77e1e4eac7090cbbe12386ad98a2b4124c",
 )
 _UNSUPPORTED: Final = (
-    "ERR scripts are not supported, except the three of redis-py's Lock (release, extend, "
-    "reacquire), which are recognised by their SHA1"
+    "ERR scripts are not supported, except those of redis-py's Lock and django-redis's incr, "
+    "which are recognised by their SHA1"
 )
+#: django-redis takes any ResponseError for an overflow.  It falls back to GET and SET, and loses
+#: counts.  redis-py raises a ConnectionError for NOAUTH, which gets through.  Other scripts must
+#: not get this code: after it redis-py repeats a whole pipeline, even what took effect.
+_NO_COUNTER: Final = "NOAUTH not a matter of passwords: this script for a counter "
+_COUNTER: Final = b"'INCRBY', KEYS[1], ARGV[1]"
+#: The level of INCRBY.EXISTING, LOCK.SHORTEN and LOCK.OWNED.
+_LEVEL: Final = 3
 _NOSCRIPT: Final = "NOSCRIPT No matching script. Please use EVAL."
 
 
@@ -58,7 +68,7 @@ def eval_keys(args: list[bytes]) -> list[bytes]:
     return args[3 : 3 + count]
 
 
-def translate(args: list[bytes]) -> tuple[Command, list[bytes]]:
+def translate(args: list[bytes], level: int) -> tuple[Command, list[bytes]]:
     """The command that an EVAL or EVALSHA stands for, with its arguments.
 
     Raises:
@@ -68,21 +78,29 @@ def translate(args: list[bytes]) -> tuple[Command, list[bytes]]:
     sha1 = sha1_of(args[1]) if by_text else args[1].lower()
     known = SCRIPTS.get(sha1)
     if known is None:
+        if by_text and _COUNTER in args[1]:
+            raise CommandError(_NO_COUNTER + "is not supported")
         raise CommandError(_UNSUPPORTED if by_text else _NOSCRIPT)
     keys = eval_keys(args)
     command, count = known
     if len(keys) != 1 or len(args) - 4 < count:
         raise CommandError(f"ERR this script takes 1 key and {count} arguments")
+    if command.name == b"INCRBY.EXISTING" and level < _LEVEL:
+        raise CommandError(f"{_NO_COUNTER}needs level {_LEVEL}: see `ringleader cluster upgrade`")
     if sha1 in _KEEP_LOCK and (span_ms := integer(args[5])) <= 0:
         if span_ms < 0 and args[6 : 4 + count] == [b"0"]:  # LOCK.EXTEND could delete the lock
-            raise CommandError("ERR cannot extend a lock by a negative time; use replace_ttl")
+            if level < _LEVEL:
+                raise CommandError("ERR cannot extend a lock by a negative time; use replace_ttl")
+            return INTERNAL[b"LOCK.SHORTEN"], [b"LOCK.SHORTEN", *args[3:6]]
+        if command.name == b"LOCK.REACQUIRE" and level >= _LEVEL:
+            return INTERNAL[b"LOCK.OWNED"], [b"LOCK.OWNED", *args[3:5]]
         command = INTERNAL[b"LOCK.EXTEND"]  # by 0 ms
         return command, [command.name, *args[3:5], b"0", b"0"]
     return command, [command.name, *args[3 : 4 + count]]
 
 
 def eval_(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    command, translated = translate(args)
+    command, translated = translate(args, session.service.cluster.level.in_force)
     return session.route(command, translated, waiter)
 
 
@@ -117,7 +135,7 @@ _SCRIPT: Final = Subcommands(
         "FLUSH [ASYNC|SYNC]",
         "    Does nothing: the known scripts stay.",
         "LOAD <script>",
-        "    Return the SHA1 of a script of redis-py's Lock.",
+        "    Return the SHA1 of a known script.",
     ),
 )
 

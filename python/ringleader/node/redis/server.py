@@ -20,7 +20,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import socket
 import ssl
 import traceback
 from collections import deque
@@ -33,7 +32,6 @@ from ringleader.limits import (
     CLIENT_BACKLOG_MAX,
     CLIENT_DRAIN_SECONDS,
     CLIENT_HANDSHAKE_SECONDS,
-    CLIENT_KEEPALIVE_SECONDS,
     CLIENT_OUTPUT_BYTES_MAX,
     CLIENT_OUTPUT_PAUSE_BYTES,
     CLIENT_PARTIAL_BYTES_PER_SECOND,
@@ -50,7 +48,7 @@ from ringleader.limits import (
     CLIENTS_LOOKED_AT,
     CLIENTS_MAX,
 )
-from ringleader.node.accept import TlsListener, is_from_here
+from ringleader.node.accept import TlsListener, is_from_here, keep_alive
 from ringleader.node.redis.requests import RequestLimits
 from ringleader.node.redis.service import Service
 from ringleader.node.redis.session import Session
@@ -601,7 +599,7 @@ class Server:
         self._crowd = _Crowd(self)
         self._sweeps_count = 0
         self._woken: list[Connection] = []
-        self._listener: asyncio.AbstractServer | TlsListener | None = None
+        self._listeners: list[asyncio.Server | TlsListener] = []
         self._sweeper: asyncio.TimerHandle | None = None
         self._all_gone: asyncio.Event | None = None
 
@@ -615,10 +613,20 @@ class Server:
         Raises:
             OSError: the address cannot be listened on.
         """
-        if self._listener is not None:
+        if self._listeners:
             raise MisuseError("the server is already started")
         self.loop = asyncio.get_running_loop()
-        host, port, tls = self.settings.host, self.settings.port, self.settings.tls
+        self.service.port = await self._listen(self.settings.port)
+        self._sweep()
+
+    async def open_second(self, port: int) -> None:
+        """After `start`, also listen on the port for cluster clients; 0: there is none."""
+        self.service.second_port = port
+        if port:
+            await self._listen(port)
+
+    async def _listen(self, port: int) -> int:
+        host, tls = self.settings.host, self.settings.tls
         listener: asyncio.Server | TlsListener
         if tls is None:
             listener = await self.loop.create_server(
@@ -629,11 +637,10 @@ class Server:
                 self._accepted, tls, seconds=CLIENT_TLS_SECONDS, admits=self._admits
             )
             await listener.listen(host, port, CLIENT_BACKLOG_MAX)
-        self._listener = listener
+        self._listeners.append(listener)
         for each in listener.sockets:
-            _keep_alive(each)
-        self.service.port = listener.sockets[0].getsockname()[1]
-        self._sweep()
+            keep_alive(each)
+        return int(listener.sockets[0].getsockname()[1])
 
     def _admits(self, handshakes_count: int) -> bool:
         """Whether another client is allowed.  Unfinished handshakes count as clients."""
@@ -741,8 +748,8 @@ class Server:
             await self._all_gone.wait()
 
     async def _close_listener(self) -> None:
-        if self._listener is not None:
-            listener, self._listener = self._listener, None
+        while self._listeners:
+            listener = self._listeners.pop()
             listener.close()
             if isinstance(listener, TlsListener):
                 await listener.wait_closed()
@@ -784,20 +791,6 @@ def _some_of(rest: deque[Connection]) -> Iterator[Connection]:
     """Pop the connections to check in one turn."""
     for _ in range(min(len(rest), CLIENTS_LOOKED_AT)):
         yield rest.popleft()
-
-
-def _keep_alive(listener: Any) -> None:
-    """Turn on TCP keepalive to detect dead clients.  Accepted connections inherit it."""
-    interval_s = CLIENT_KEEPALIVE_SECONDS // 3
-    listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for name, value in (
-        ("TCP_KEEPIDLE", CLIENT_KEEPALIVE_SECONDS),
-        ("TCP_KEEPALIVE", CLIENT_KEEPALIVE_SECONDS),  # its name on macOS
-        ("TCP_KEEPINTVL", interval_s),
-        ("TCP_KEEPCNT", 3),
-    ):
-        if (option := getattr(socket, name, None)) is not None:
-            listener.setsockopt(socket.IPPROTO_TCP, option, value)
 
 
 def _address(name: Any) -> str:

@@ -366,6 +366,7 @@ COMMANDS: Final = (
     Local("CONFIG", -2, _CONFIG.run, "admin"),
     Local("SLOWLOG", -2, _SLOWLOG.run, "admin"),
     Local("TIME", 1, time, "fast"),
+    Local("HSCAN", -3, about_key, "read", INTERNAL[b"HSCAN"]),
     Local("MEMORY", -2, _MEMORY.run, "read", INTERNAL[b"MEMORY"]),
     Local("OBJECT", -2, _OBJECT.run, "read", INTERNAL[b"OBJECT"]),
 )

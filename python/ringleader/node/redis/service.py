@@ -77,6 +77,7 @@ class Service:
         sessions: the open connections, by id.
         strangers: the sessions that have not authenticated; oldest first.
         held_bytes: memory held for all clients, as of the last check.
+        second_port: the port that lists no keys (`cluster_commands`), or 0.
     """
 
     def __init__(
@@ -109,6 +110,7 @@ class Service:
         self.output_bytes_max = output_bytes_max
         self.idle_s_max = idle_s_max
         self.port = port
+        self.second_port = 0
         self.turn = turn if turn is not None else Turn()
         self.clock_s = clock_s
         self._warn = warn

@@ -1,13 +1,17 @@
-"""MULTI, EXEC, DISCARD, WATCH, UNWATCH: transactions on the keys of one slot.
+"""MULTI, EXEC, DISCARD, WATCH, UNWATCH: transactions on the keys of one shard.
 
 The commands that MULTI queues go to the shard as one command, EXEC, which is one step of the state
 machine.  Nothing runs between them, and after a crash all or none have taken effect.  WATCH also
 goes through the log, and returns a version.  EXEC carries that version, and does nothing if a
 watched key was modified since.  So both survive leader changes.
+
+KEYS, FLUSHDB and the like have their place in that step for the transaction's shard.  Other shards
+execute them after it, and so do commands that touch no data, like CLIENT.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -17,11 +21,12 @@ from ringleader.limits import (
     TRANSACTION_COMMANDS_MAX,
 )
 from ringleader.node.cluster.slots import slot_of
-from ringleader.node.redis.dispatch import Local, wrong_arity
+from ringleader.node.redis.connection_commands import wait_in_transaction
+from ringleader.node.redis.dispatch import Local, Plan, wrong_arity
 from ringleader.node.redis.session import CROSSSLOT
 from ringleader.node.redis.waiters import BLOCKED
-from ringleader.node.replies import OK, CommandError, Reply
-from ringleader.node.shards.routing import Mapped, Waiting
+from ringleader.node.replies import OK, CommandError, Reply, ReplyError
+from ringleader.node.shards.routing import PENDING, Mapped, Waiting
 from ringleader.node.store.commands import (
     INTERNAL,
     Command,
@@ -31,6 +36,7 @@ from ringleader.node.store.commands import (
     keys_of,
 )
 from ringleader.node.store.internal import exec_args
+from ringleader.node.work import Job, Later, Steps
 
 if TYPE_CHECKING:
     from ringleader.node.redis.session import Session
@@ -42,6 +48,24 @@ _ARGUMENT_BYTES: Final = 8
 _NOT_HERE: Final = "ERR Command not allowed inside a transaction"
 
 
+def _one_shard(session: Session, keys: Iterable[bytes], known: Iterable[int] = ()) -> set[int]:
+    """The shards of these keys, and the known ones: one or none.
+
+    Raises:
+        CommandError: there are more.
+    """
+    shards = session.service.router.shard_of_slot
+    numbers = {shards[slot_of(key)] for key in keys}.union(known)
+    if len(numbers) > 1:
+        raise CommandError(CROSSSLOT)
+    return numbers
+
+
+def _awaited(later: Later, reply: Reply) -> Steps[Reply]:
+    yield later if reply is PENDING else None
+    return later.reply if reply is PENDING else reply
+
+
 class Transaction:
     """The commands queued since MULTI.
 
@@ -49,7 +73,7 @@ class Transaction:
         failed: a command was refused; EXEC will be, too.
     """
 
-    __slots__ = ("_bytes", "_data", "_order", "_session", "_slot", "failed")
+    __slots__ = ("_bytes", "_data", "_is_alone", "_order", "_session", "_shards", "failed")
 
     def __init__(self, session: Session) -> None:
         self.failed = False
@@ -58,7 +82,9 @@ class Transaction:
         self._data: list[list[bytes]] = []
         #: All commands in order: a local one, or None for the next one of `_data`.
         self._order: list[tuple[Local, list[bytes]] | None] = []
-        self._slot = -1
+        #: The shard of `_data`, once it has one.
+        self._shards: set[int] = set()
+        self._is_alone = False
         self._bytes = 0
 
     @property
@@ -82,8 +108,11 @@ class Transaction:
                 f"and {TRANSACTION_BYTES_MAX} bytes"
             )
         if local is not None and local.is_alone:
-            raise CommandError(_NOT_HERE)
-        translated = local.translated(args) if local is not None else None
+            if local.name == b"CLIENT" and args[1].upper() == b"REPLY":
+                raise CommandError(_NOT_HERE)  # it would leave a hole in the reply of EXEC
+            self._is_alone, command = True, None
+        level = self._session.service.cluster.level.in_force
+        translated = local.translated(args, level) if local is not None else None
         if translated is not None:
             command, args = translated
         if command is None:
@@ -92,34 +121,26 @@ class Transaction:
             return "QUEUED"
         if not has_arity(command, args):
             raise wrong_arity(args[0])
-        check_level(command, self._session.service.cluster.level.in_force)
+        check_level(command, level)
         check_sizes(command, args)
-        slots = {slot_of(key) for key in keys_of(command, args)}
-        if self._slot >= 0:
-            slots.add(self._slot)
-        if len(slots) != 1:
-            raise CommandError(CROSSSLOT)
-        self._slot = slots.pop()
+        self._shards = _one_shard(self._session, keys_of(command, args), self._shards)
         self._data.append(args)
         self._order.append(None)
         return "QUEUED"
 
     def execute(self, waiter: Waiting) -> Reply:
-        """The replies of all commands, or PENDING.
+        """The replies of all commands, PENDING or BLOCKED.
 
         Raises:
-            CommandError: the watched keys are in another slot.
+            CommandError: the watched keys are in another shard.
         """
         session = self._session
         watched = session.watched
-        slots = {slot_of(key) for key in watched}
-        if self._slot >= 0:
-            slots.add(self._slot)
-        if not slots:
+        shard = max(_one_shard(session, watched, self._shards), default=-1)
+        if self._is_alone:
+            return session.run_alone(self._job(shard, watched, waiter))
+        if shard < 0:
             return self._merge([], waiter)
-        if len(slots) > 1:
-            raise CommandError(CROSSSLOT)
-        shard = session.service.router.shard_of_slot[slots.pop()]
         mapped = Mapped(waiter, partial(self._answered, waiter))
         args = exec_args(watched.items(), self._data)
         return mapped.answer(session.execute(_EXEC, args, shard, mapped))
@@ -132,20 +153,65 @@ class Transaction:
         if len(replies) == len(self._order):
             return replies
         left = iter(replies)
-        merged: list[Reply] = []
+        return [self._local(*queued, waiter) if queued else next(left) for queued in self._order]
+
+    def _local(self, local: Local, args: list[bytes], waiter: Waiting) -> Reply:
+        if local.run is unwatch:  # EXEC has already cleared the watches
+            return OK
+        run = wait_in_transaction if local.name == b"WAIT" else local.run
+        try:
+            return run(self._session, args, waiter)
+        except CommandError as error:
+            return error.reply
+
+    def _job(self, shard: int, watched: dict[bytes, int], waiter: Waiting) -> Job:
+        try:
+            reply = yield from self._steps(shard, watched)
+        except CommandError as error:
+            reply = error.reply
+        except Exception:
+            waiter.resolve(ReplyError("UNCERTAIN internal error"))
+            raise
+        waiter.resolve(reply)
+
+    def _steps(self, shard: int, watched: dict[bytes, int]) -> Steps[Reply]:
+        """`execute`, when local commands may have to wait for shards."""
+        session = self._session
+        if session.service.router.shard_count == 1:
+            shard = 0
+        commands, data = [], iter(self._data)
+        plans: list[Plan | ReplyError | None] = []
         for queued in self._order:
+            plans.append(plan := self._plan(*queued) if queued else None)
             if queued is None:
-                merged.append(next(left))
-                continue
-            local, args = queued
-            if local.run is unwatch:  # EXEC has already cleared the watches
-                merged.append(OK)
-                continue
-            try:
-                merged.append(local.run(self._session, args, waiter))
-            except CommandError as error:
-                merged.append(error.reply)
+                commands.append(next(data))
+            elif isinstance(plan, Plan) and shard in plan.shards:
+                commands.append(plan.args)
+            yield None
+        replies: Reply = []
+        if commands or watched:
+            later, args = Later(), exec_args(watched.items(), commands)
+            replies = yield from _awaited(later, session.execute(_EXEC, args, shard, later))
+            if replies.__class__ is not list:
+                return replies
+        merged, left = [], iter(replies)
+        for queued, plan in zip(self._order, plans, strict=True):
+            later = Later()
+            if isinstance(plan, Plan):
+                own = next(left) if shard in plan.shards else None
+                reply = plan.run(session, later, (shard, own))
+            elif queued is None:
+                reply = next(left)
+            else:
+                reply = self._local(*queued, later) if plan is None else plan
+            merged.append((yield from _awaited(later, reply)))
         return merged
+
+    def _plan(self, local: Local, args: list[bytes]) -> Plan | ReplyError | None:
+        try:
+            return local.plan(self._session, args) if local.plan else None
+        except CommandError as error:
+            return error.reply
 
 
 def multi(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
@@ -162,12 +228,15 @@ def exec_(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
         raise CommandError("ERR EXEC without MULTI")
     if session.watches_under_way:
         return BLOCKED
+    reply: Reply = None
     try:
         if transaction.failed:
             raise CommandError("EXECABORT Transaction discarded because of previous errors.")
-        return transaction.execute(waiter)
+        reply = transaction.execute(waiter)
     finally:
-        _forget(session)
+        if reply is not BLOCKED:
+            _forget(session)
+    return reply
 
 
 def discard(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
@@ -196,13 +265,10 @@ def watch(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     if session.transaction is not None:
         raise CommandError("ERR WATCH inside MULTI is not allowed")
     keys = args[1:]
-    slots = {slot_of(key) for key in keys} | {slot_of(key) for key in session.watched}
-    if len(slots) != 1:
-        raise CommandError(CROSSSLOT)
+    (shard,) = _one_shard(session, [*keys, *session.watched])
     if len(session.watched) + len(keys) > CLIENT_WATCHED_KEYS_MAX:
         raise CommandError(f"ERR too many keys are watched, {CLIENT_WATCHED_KEYS_MAX} at most")
     mapped = Mapped(waiter, partial(_watching, session, keys))
-    shard = session.service.router.shard_of_slot[slots.pop()]
     session.watches_under_way += 1
     try:
         reply = session.execute(_WATCH, [b"WATCH", *keys], shard, mapped)

@@ -69,6 +69,7 @@ class NodeView:
     zone: str = ""
     alive: bool = True
     peer_port: int = 0
+    second_port: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -143,9 +143,15 @@ COMMANDS: Final = _table(
 #: The commands that only nodes send: see `ringleader.node.store.internal`.
 INTERNAL: Final = _table(
     ("EXEC", 3, "write internal", 0, 0, 0, internal.exec_),
+    ("FLUSHDB", 1, "write internal", 0, 0, 0, generic.flushdb),
+    ("HSCAN", -3, "read internal", 1, 1, 1, hashes.hscan),
+    ("INCRBY.EXISTING", 3, "write denyoom fast internal", 1, 1, 1, internal.incrby_existing),
     ("LOCK.EXTEND", 5, "write fast internal", 1, 1, 1, internal.lock_extend),
+    # Through the log like the other scripts, so that READONLY cannot make it stale.
+    ("LOCK.OWNED", 3, "write fast internal", 1, 1, 1, internal.lock_owned),
     ("LOCK.REACQUIRE", 4, "write fast internal", 1, 1, 1, internal.lock_reacquire),
     ("LOCK.RELEASE", 3, "write fast internal", 1, 1, 1, internal.lock_release),
+    ("LOCK.SHORTEN", 4, "write fast internal", 1, 1, 1, internal.lock_shorten),
     ("MEMORY", -3, "read internal", 2, 2, 1, internal.memory),
     ("OBJECT", 3, "read fast internal", 2, 2, 1, internal.object_),
     ("SLOT.COUNT", 2, "read internal", 0, 0, 0, internal.slot_count),
@@ -154,7 +160,9 @@ INTERNAL: Final = _table(
 )
 
 #: The level of each command that the first release lacks.
-_LEVELS: Final = {b"MEMORY": 3, b"OBJECT": 3}
+_LEVELS: Final = dict.fromkeys(
+    b"FLUSHDB HSCAN INCRBY.EXISTING LOCK.OWNED LOCK.SHORTEN MEMORY OBJECT".split(), 3
+)
 
 _ALL: Final = COMMANDS | INTERNAL
 #: All commands, by name in upper and in lower case.

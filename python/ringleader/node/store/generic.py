@@ -6,7 +6,7 @@ import random
 from itertools import chain
 from typing import Final
 
-from ringleader.node.replies import INT64_MAX, INT64_MIN, CommandError, Reply
+from ringleader.node.replies import INT64_MAX, INT64_MIN, OK, CommandError, Reply
 from ringleader.node.store.globs import matcher
 from ringleader.node.store.keys import Keys
 from ringleader.node.store.scan import step, steps
@@ -118,6 +118,13 @@ def dbsize(store: Keys, args: list[bytes]) -> Reply:
     return len(store.data) - store.data.due_count(store.hide_ms)
 
 
+def flushdb(store: Keys, args: list[bytes]) -> Reply:
+    """Remove all keys, and end all watches.  `sweeping` frees the memory later."""
+    store.data.clear()
+    store.disarm(len(store.armed))
+    return OK
+
+
 def keys(store: Keys, args: list[bytes]) -> Reply:
     matcher(args[1])  # an empty shard refuses a bad pattern too
     return list(chain.from_iterable(steps(store.data, args[1], store.hide_ms, len(store.data))))
@@ -142,31 +149,32 @@ def scan(store: Keys, args: list[bytes]) -> Reply:
     A cursor is a position in the order of the keys' 48-bit hashes, so it is valid on every replica.
     Every key that exists during the whole scan is returned.
     """
-    cursor = _cursor(args[1])
-    pattern, kind = b"*", None
-    count = SCAN_COUNT
-    for at in range(2, len(args), 2):
-        option = args[at].upper()
-        if at + 1 == len(args):
-            raise CommandError(SYNTAX)
-        value = args[at + 1]
-        if option == b"COUNT":
-            count = integer(value)
-            if count < 1:
-                raise CommandError(SYNTAX)
-        elif option == b"MATCH":
-            pattern = value
-        elif option == b"TYPE":
-            kind = value.lower()
-        else:
-            raise CommandError(SYNTAX)
+    cursor = parse_cursor(args[1])
+    count, pattern, kind = scan_options(args[2:], b"TYPE")
     following, found = step(store.data, cursor, count, pattern, store.hide_ms)
     if kind is not None:
         found = [key for key in found if _type_name(store, key).encode() == kind]
     return [b"%d" % following, found]
 
 
-def _cursor(text: bytes) -> int:
+def scan_options(args: list[bytes], own: bytes) -> tuple[int, bytes, bytes | None]:
+    """COUNT, MATCH, and the value of the command's `own` option: TYPE, or NOVALUES (empty)."""
+    count, pattern, given = SCAN_COUNT, b"*", None
+    rest = iter(args)
+    for option in map(bytes.upper, rest):
+        value = b"" if option == b"NOVALUES" else next(rest, None)
+        if value is None or option not in (b"COUNT", b"MATCH", own):
+            raise CommandError(SYNTAX)
+        if option == b"MATCH":
+            pattern = value
+        elif option == own:
+            given = value.lower()
+        elif (count := integer(value)) < 1:
+            raise CommandError(SYNTAX)
+    return count, pattern, given
+
+
+def parse_cursor(text: bytes) -> int:
     if not text.isdigit() or len(text) > 20 or int(text) >= 2**64:
         raise CommandError("ERR invalid cursor")
     return int(text)

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 from typing import Final
 
+from ringleader.limits import STORE_STEP_BYTES, STORE_STEP_ITEMS
 from ringleader.node.replies import INT64_MAX, INT64_MIN, OK, CommandError, Reply
-from ringleader.node.store import strings
-from ringleader.node.store.keys import Keys
+from ringleader.node.store import scan, strings
+from ringleader.node.store.generic import parse_cursor, scan_options
+from ringleader.node.store.keys import HIDE_NONE, Keys
 from ringleader.node.store.numbers import parse_int
 from ringleader.node.store.strings import OVERFLOW, integer, long_double, sum_of_floats, wrong_arity
 
 NOT_INTEGER: Final = "ERR hash value is not an integer"
 NOT_FLOAT: Final = "ERR hash value is not a float"
+#: Redis scans a hash of this many fields in one call, whatever the COUNT.  Programs rely on it.
+_SMALL_FIELDS: Final = 128
 
 
 def _set_pairs(store: Keys, args: list[bytes]) -> int:
@@ -73,6 +77,28 @@ def hkeys(store: Keys, args: list[bytes]) -> Reply:
 
 def hvals(store: Keys, args: list[bytes]) -> Reply:
     return _listed(store, args[1], keys=False, values=True)
+
+
+def hscan(store: Keys, args: list[bytes]) -> Reply:
+    """HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES], with the promises of SCAN."""
+    cursor = parse_cursor(args[2])
+    fields = store.hash(args[1])
+    if fields is None:
+        return [b"0", []]
+    count, pattern, no_values = scan_options(args[3:], b"NOVALUES")
+    count = _SMALL_FIELDS if len(fields) <= _SMALL_FIELDS else min(count, STORE_STEP_ITEMS)
+    values, size = {}, 0
+    if no_values is None:  # long values end the step early
+        for name in fields.walk(fields.position_of(cursor), count, scan.step_bytes(pattern))[1]:
+            values[name] = fields[name]
+            size += len(values[name])
+            if size >= STORE_STEP_BYTES:
+                count = len(values)
+                break
+    following, found = scan.step(fields, cursor, count, pattern, HIDE_NONE)
+    if no_values is None:
+        found = [part for name in found for part in (name, values.get(name) or fields[name])]
+    return [b"%d" % following, found]
 
 
 def hlen(store: Keys, args: list[bytes]) -> Reply:

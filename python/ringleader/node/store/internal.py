@@ -5,10 +5,15 @@
     LOCK.RELEASE key token          1 or 0, as the three scripts of redis.lock.Lock
     LOCK.EXTEND key token ms replace
     LOCK.REACQUIRE key token ms
+    LOCK.SHORTEN key token ms       LOCK.EXTEND by negative ms, unless that would end the lock
+    LOCK.OWNED key token            1 or 0
+    INCRBY.EXISTING key amount      INCRBY, or None if the key is missing: django-redis's script
+    FLUSHDB                         a client's FLUSHDB or FLUSHALL, for one shard
     SLOT.COUNT slot                 how many keys the slot has, for CLUSTER COUNTKEYSINSLOT
     SLOT.KEYS slot count            up to `count` of them, for CLUSTER GETKEYSINSLOT
     MEMORY USAGE key [SAMPLES n]    as clients send them, once the level allows it
     OBJECT subcommand key
+    HSCAN key cursor ...
 
 An optimistic transaction survives a leader change, because its marks are replicated.  WATCH *arms*
 keys.  When an armed key or its expiry is modified, the key gets a new *mark*.  EXEC fails if a
@@ -38,7 +43,7 @@ from ringleader.node.store.keys import (
     count_in_slot,
 )
 from ringleader.node.store.scan import steps
-from ringleader.node.store.strings import integer
+from ringleader.node.store.strings import incrby, integer
 
 _encode = msgspec.msgpack.Encoder().encode
 _Watches = Annotated[list[tuple[bytes, int]], msgspec.Meta(max_length=WATCHED_KEYS_MAX)]
@@ -104,7 +109,7 @@ def exec_(store: Keys, args: list[bytes]) -> Reply:
     return store.run_all(commands)
 
 
-# --- locks -------------------------------------------------------------------------------------
+# --- scripts -----------------------------------------------------------------------------------
 
 
 def _owns(store: Keys, args: list[bytes]) -> bool:
@@ -138,6 +143,20 @@ def lock_extend(store: Keys, args: list[bytes]) -> Reply:
 
 def lock_reacquire(store: Keys, args: list[bytes]) -> Reply:
     return _expire_in(store, args, 0) if _owns(store, args) else 0
+
+
+def lock_shorten(store: Keys, args: list[bytes]) -> Reply:
+    if _owns(store, args) and 0 <= pttl(store, args) <= -integer(args[3]):
+        return 1
+    return lock_extend(store, [*args, b"0"])
+
+
+def lock_owned(store: Keys, args: list[bytes]) -> Reply:
+    return int(_owns(store, args))
+
+
+def incrby_existing(store: Keys, args: list[bytes]) -> Reply:
+    return incrby(store, args) if args[1] in store.data else None
 
 
 # --- slots -------------------------------------------------------------------------------------

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from ringleader.limits import SCAN_COUNT_MAX, STORE_STEP_BYTES, STORE_STEP_ITEMS
 from ringleader.node.store.globs import matcher
 
 if TYPE_CHECKING:
     from ringleader.kernels import keyspace
+
+#: A step ends at a multiple of this, so that a client's cursor has room for the shard.
+CURSOR_GRAIN: Final = 2**24
 
 
 def step_bytes(pattern: bytes) -> int:
@@ -27,12 +30,12 @@ def step(
 ) -> tuple[int, list[bytes]]:
     """Visit up to `count` keys from `cursor` on.  Returns the next cursor (0: done), and matches.
 
-    Keys with the same hash are visited together, even beyond `count`: no cursor lies between them.
+    Keys of one `CURSOR_GRAIN` are visited together, even beyond `count`: no cursor parts them.
     """
     count = min(count, SCAN_COUNT_MAX)
     end, found = table.walk(table.position_of(cursor), count, step_bytes(pattern), hide_ms)
     if end < len(table):
-        cursor = table.cursor_at(end - 1) + 1
+        cursor = (table.cursor_at(end - 1) // CURSOR_GRAIN + 1) * CURSOR_GRAIN
         end, same = table.walk(end, table.position_of(cursor) - end, sys.maxsize, hide_ms)
         found += same
     return (cursor if end < len(table) else 0), _matching(pattern, found)
