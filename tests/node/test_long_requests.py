@@ -221,7 +221,10 @@ def test_a_busy_leader_answers_each_pull_before_its_reader_gives_up() -> None:
     assert replies_in(b"".join(pieces)) == [[bytes(500)] * 300]
 
 
-def test_a_client_that_has_quit_may_read_for_long(paused: Client) -> None:
+def test_a_client_that_has_quit_may_read_for_long(
+    paused: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(type(paused.session.service.turn), "is_over", lambda turn: True)
     server = Server(ClientSettings(), paused.group["b"].router, FakeRouter())
     server.loop = loop = FakeLoop()
     transport = FakeTransport(connection := Connection(server))

@@ -110,7 +110,8 @@ class Flow:
         size = 0
         for piece in self._pieces:
             if isinstance(piece, bytes):
-                out.append(piece)
+                if piece:
+                    out.append(piece)
                 size += len(piece)
             elif piece is not None and not piece.is_done:
                 piece.wake = partial(self._wake, waiter)
