@@ -10,7 +10,7 @@
 #include "xxh64.h"
 
 int rl_hasher_init(rl_hasher *hasher, uint32_t kind, uint64_t seed, uint64_t seed_hi) {
-    if (kind > RL_HASH_REDIS) return -1;
+    if (kind > RL_HASH_TWEMPROXY) return -1;
     hasher->kind = kind;
     hasher->seed = seed;
     hasher->seed_hi = seed_hi;
@@ -32,6 +32,35 @@ static RL_NOINLINE uint64_t ketama(const uint8_t *bytes, size_t size) {
     return ketama_of(digest);
 }
 
+/* libmemcached and twemproxy read keys as `char`, which is signed on x86. */
+RL_INLINE uint32_t signed_byte(uint8_t byte) { return (uint32_t)(byte - 2 * (byte & 128)); }
+
+static RL_NOINLINE uint64_t jenkins(const uint8_t *bytes, size_t size) {
+    uint32_t h = 0;
+    for (size_t i = 0; i < size; i++) {
+        h = (h + signed_byte(bytes[i])) * 1025;
+        h ^= h >> 6;
+    }
+    h *= 9;
+    return (uint64_t)((h ^ h >> 11) * 32769) << 32;
+}
+
+static RL_NOINLINE uint64_t twemproxy(const uint8_t *bytes, size_t size, uint64_t tag) {
+    if (size == 0) return 0;
+    const uint8_t *end = bytes + size;
+    const uint8_t *opens = tag ? memchr(bytes, (uint8_t)tag, size) : NULL;
+    if (opens != NULL) {
+        const uint8_t *closes = memchr(opens + 1, (uint8_t)(tag >> 8), (size_t)(end - opens - 1));
+        if (closes != NULL && closes > opens + 1) {
+            bytes = opens + 1;
+            end = closes;
+        }
+    }
+    uint32_t h = 0x84222325; /* the low halves of FNV's 64-bit constants */
+    for (; bytes < end; bytes++) h = (h ^ signed_byte(*bytes)) * 0x1B3;
+    return (uint64_t)h << 32;
+}
+
 uint64_t rl_hash_bytes(const rl_hasher *hasher, const void *data, size_t size) {
     const uint8_t *bytes = (const uint8_t *)data;
     switch (hasher->kind) {
@@ -49,6 +78,10 @@ uint64_t rl_hash_bytes(const rl_hasher *hasher, const void *data, size_t size) {
         return rl_cassandra(bytes, size);
     case RL_HASH_REDIS:
         return (uint64_t)rl_redis_slot(bytes, size) << RL_REDIS_SLOT_SHIFT;
+    case RL_HASH_JENKINS:
+        return jenkins(bytes, size);
+    case RL_HASH_TWEMPROXY:
+        return twemproxy(bytes, size, hasher->seed);
     default:
         return rl_siphash13(bytes, size, hasher->seed, hasher->seed_hi);
     }
@@ -168,7 +201,7 @@ static void words_as_spans(const rl_hasher *hasher, const uint64_t *words, size_
 
 void rl_hash_words(const rl_hasher *hasher, const uint64_t *words, size_t count, uint64_t *out) {
     uint32_t kind = hasher->kind;
-    if (kind == RL_HASH_KETAMA || kind == RL_HASH_CRC32 || kind == RL_HASH_REDIS) {
+    if (kind == RL_HASH_KETAMA || kind == RL_HASH_CRC32 || kind >= RL_HASH_REDIS) {
         words_as_spans(hasher, words, count, out);
         return;
     }
@@ -266,6 +299,13 @@ void rl_hash_spans(const rl_hasher *hasher, const rl_span *spans, size_t count, 
         return;
     case RL_HASH_REDIS:
         rl_redis_slots(spans, count, out);
+        return;
+    case RL_HASH_JENKINS:
+    case RL_HASH_TWEMPROXY:
+        for (size_t i = 0; i < count; i++) {
+            fetch_ahead(spans, i, count);
+            out[i] = rl_hash_bytes(hasher, spans[i].data, spans[i].size);
+        }
         return;
     default:
         for (size_t i = 0; i < count; i++) {

@@ -3,7 +3,7 @@
  *
  * The kinds from RL_HASH_KETAMA on are other systems' hashes, and keep the order of their circles:
  * narrower values fill the top bits, and signed values have the sign bit flipped. They have no
- * seed. */
+ * seed, unless noted. */
 #ifndef RL_HASH_H
 #define RL_HASH_H
 
@@ -24,7 +24,9 @@ enum {
     RL_HASH_KETAMA = 4,    /* the first 4 bytes of MD5, little-endian: 32 bits */
     RL_HASH_CRC32 = 5,     /* zlib's, as nginx hashes: 32 bits */
     RL_HASH_CASSANDRA = 6, /* the token of Cassandra's Murmur3Partitioner: signed */
-    RL_HASH_REDIS = 7      /* the slot of Redis Cluster, hash tags included: 14 bits */
+    RL_HASH_REDIS = 7,     /* the slot of Redis Cluster, hash tags included: 14 bits */
+    RL_HASH_JENKINS = 8,   /* one-at-a-time, the default of libmemcached: 32 bits */
+    RL_HASH_TWEMPROXY = 9  /* its fnv1a_64: 32 bits. The seed is 0, or the hash tag's two bytes */
 };
 #define RL_REDIS_SLOT_SHIFT 50
 

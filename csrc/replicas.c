@@ -47,6 +47,7 @@ typedef struct filling {
     size_t found;
     uint32_t *row;
     rl_quota left[RL_REPLICAS_MAX];
+    uint8_t reasons[RL_REPLICAS_MAX]; /* why an even rule took each node of the row */
 } filling;
 
 RL_INLINE void begin(filling *f, const rl_rule *rule, uint32_t *row) {
@@ -55,10 +56,34 @@ RL_INLINE void begin(filling *f, const rl_rule *rule, uint32_t *row) {
     memcpy(f->left, rule->quotas, rule->group_count * sizeof *f->left);
 }
 
+static RL_NOINLINE void meet_evenly(filling *f, const rl_rule *rule, uint32_t position) {
+    enum { LEVEL, ABOVE, EXTRA };
+    const rl_place place = rule->places[position];
+    const rl_even even = rule->evens[position];
+    size_t in_zone = 0, above = 0, extras = 0;
+    for (size_t i = 0; i < f->found; i++) {
+        const rl_place *other = &rule->places[f->row[i]];
+        if (f->row[i] == position) return;
+        if (other->group != place.group) continue;
+        in_zone += other->zone == place.zone;
+        above += f->reasons[i] != LEVEL && (!rule->spreads_dcs || other->dc == place.dc);
+        extras += f->reasons[i] == EXTRA;
+    }
+    if (in_zone > even.level) return;
+    uint8_t reason = in_zone < even.level ? LEVEL : above < even.above ? ABOVE : EXTRA;
+    if (reason == EXTRA && (above > even.above || extras >= even.extras)) return;
+    f->reasons[f->found] = reason;
+    f->row[f->found++] = position;
+}
+
 /* Meet one node. */
 RL_INLINE void meet(filling *f, const rl_rule *rule, uint32_t position) {
     const rl_place place = rule->places[position];
     if (place.group == RL_NO_GROUP) return;
+    if (rule->evens != NULL) {
+        meet_evenly(f, rule, position);
+        return;
+    }
     uint8_t *left = f->left[place.group].tiers;
     if (!(left[0] | left[1] | left[2])) return;
     int new_dc = rule->spreads_dcs, new_zone = rule->spreads_zones;
@@ -143,6 +168,17 @@ RL_INLINE size_t leaving(const rl_successors *s, const rl_rule *rule, size_t nex
     uint32_t *zone_stamps = stamps + rule->node_count;
     for (size_t i = 0; i < total; i++)
         if (get(s->rows, next + i, is_wide) == first) return i;
+    if (rule->evens != NULL) {
+        uint32_t row[RL_REPLICAS_MAX];
+        filling f;
+        begin(&f, rule, row);
+        meet_evenly(&f, rule, first);
+        for (size_t i = 0; i + 1 < total; i++) {
+            meet_evenly(&f, rule, get(s->rows, next + i, is_wide));
+            if (f.found < i + 2) return i;
+        }
+        return total - 1;
+    }
     rl_quota left = rule->quotas[place.group];
     left.tiers[rule->spreads_dcs ? 0 : rule->spreads_zones ? 1 : 2]--;
     stamps[place.dc] = zone_stamps[place.zone] = turn;

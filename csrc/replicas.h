@@ -11,6 +11,10 @@
  * of its datacenters and zones fix its quota for each tier. So each node is accepted or refused as
  * soon as it is met. Refused nodes need no record, because they would be refused again.
  *
+ * An even rule has no tiers. A *pool* is a datacenter if the rule spreads over them, else a group.
+ * Each zone takes nodes up to its pool's level. The first few zones that offer one more take it.
+ * The numbers are fixed in advance (rl_even), so here too a node is judged as soon as it is met.
+ *
  * On a ring, the rows of all points can be precomputed backwards. A point's row is its own node,
  * followed by the next point's row without the displaced node. */
 #ifndef RL_REPLICAS_H
@@ -33,6 +37,13 @@ typedef struct rl_quota {
     uint8_t tiers[3];
 } rl_quota;
 
+/* What a node's pool takes under an even rule. */
+typedef struct rl_even {
+    uint8_t level;  /* nodes of each zone, if it has so many */
+    uint8_t above;  /* zones that take one node more */
+    uint8_t extras; /* one further zone does, while fewer pools of the group have done so */
+} rl_even;
+
 typedef struct rl_rule {
     size_t node_count;
     size_t group_count;     /* Invariant: 1 <= group_count <= total */
@@ -41,6 +52,7 @@ typedef struct rl_rule {
     int spreads_zones;
     const rl_place *places; /* [node_count] by position */
     rl_quota *quotas;       /* [group_count] */
+    const rl_even *evens;   /* [node_count] by position; NULL unless the rule is even */
 } rl_rule;
 
 /* Fill quotas from the places and from how many nodes are wanted of each group.  seen: node_count

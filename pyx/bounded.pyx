@@ -1,6 +1,7 @@
 """Bounded loads: whole columns assigned in two rounds, and the counters for one key at a time."""
 
 cimport cython
+from cpython.number cimport PyIndex_Check
 from cpython.pycapsule cimport PyCapsule_GetPointer
 from libc.stdint cimport UINT32_MAX, uint32_t, uint64_t
 
@@ -227,6 +228,7 @@ cdef class LoadsBase:
     cdef object _locator
     cdef list _cell  # holds the current state; read without a lock (tablecell.h)
     cdef bint _has_table
+    cdef object _int_key
 
     def __cinit__(self, *args, **kwargs):
         cdef _State state = _State.__new__(_State)
@@ -245,6 +247,7 @@ cdef class LoadsBase:
         """Start with no nodes. If `has_table`, `locator.table` serves as the source."""
         self._locator = locator
         self._has_table = has_table
+        self._int_key = getattr(locator, "_int_key", None)
 
     @property
     def _bound(self):
@@ -321,6 +324,8 @@ cdef class LoadsBase:
         cdef _State state = self._now()
         cdef uint64_t value
         cdef uint32_t slot
+        if self._int_key is not None and PyIndex_Check(key):
+            key = self._int_key(key)
         if state.view == NULL:
             state = self._current()
             if state.view == NULL:
@@ -373,7 +378,7 @@ cdef class LoadsBase:
             state = self._now()
             found = state.slots.get(name)
             if found is None:
-                raise NodeNotFound(f"there is no node {name!r} to release")
+                break
             slot = found
             with cython.critical_section(self):
                 if self._now() is not state:
@@ -386,8 +391,12 @@ cdef class LoadsBase:
                     else:
                         state.departed -= 1
             break
-        if left == 0:
+        if left != 0:
+            return
+        # Ask the locator: the slots follow it only in `acquire`.
+        if found is not None or any([node.name == name for node in self._locator.nodes]):
             raise MisuseError(f"node {name!r} holds nothing to release")
+        raise NodeNotFound(f"there is no node {name!r} to release")
 
     def _counts(self):
         """A consistent copy of (names, number present, loads, shares, whole), by slot."""

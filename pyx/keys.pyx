@@ -14,6 +14,7 @@ cimport numpy as cnp
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_FromStringAndSize
 from cpython.list cimport PyList_AsTuple, PyList_GET_SIZE
+from cpython.number cimport PyIndex_Check, PyNumber_Index
 from cpython.pycapsule cimport (
     PyCapsule_GetContext,
     PyCapsule_GetPointer,
@@ -25,7 +26,7 @@ from cpython.ref cimport Py_INCREF, Py_XDECREF, PyObject
 from cpython.tuple cimport PyTuple_GET_SIZE
 from libc.stddef cimport ptrdiff_t, size_t
 from libc.stdint cimport uint8_t, uint64_t, uintptr_t
-from libc.string cimport memset
+from libc.string cimport memcpy, memset
 
 from csrc.arrow cimport (
     ArrowArray, ArrowArrayStream, ArrowSchema, RL_ARROW_COLUMNS, RL_ARROW_OK, RL_ARROW_REFUSED,
@@ -57,6 +58,34 @@ def key_bytes(object key, Py_ssize_t position=-1):
         return PyBytes_FromStringAndSize(<const char *>span.data, <Py_ssize_t>span.size)
     finally:
         rl_key_release(&room)
+
+
+cpdef object int_as_text(object key, Py_ssize_t position=-1):
+    if not PyIndex_Check(key) or isinstance(key, (str, bytes)):
+        return key
+    key_bytes(key, position)  # refuses a bool, and an int out of range
+    return str(PyNumber_Index(key))
+
+
+cdef enum:
+    DECIMAL_BYTES = 20  # of 2**64-1, and of -2**63
+
+
+cdef inline void write_decimal(uint64_t word, bint is_signed, uint8_t *cell) noexcept nogil:
+    cdef uint8_t text[2 * DECIMAL_BYTES]
+    cdef size_t at = DECIMAL_BYTES
+    cdef bint negative = is_signed and word >> 63 != 0
+    memset(text, 0, sizeof(text))
+    if negative:
+        word = ~word + 1
+    while word != 0 or at == DECIMAL_BYTES:
+        at -= 1
+        text[at] = <uint8_t>(c'0' + word % 10)
+        word //= 10
+    if negative:
+        at -= 1
+        text[at] = c'-'
+    memcpy(cell, &text[at], DECIMAL_BYTES)
 
 
 cdef void drop_column(object capsule) noexcept:
@@ -223,6 +252,48 @@ cdef class Column:
         finally:
             rl_scratch_free(&scratch)
         return out
+
+    def has_ints(self, Py_ssize_t lo, Py_ssize_t hi):
+        cdef Py_ssize_t at
+        if not 0 <= lo <= hi <= len(self):
+            raise ValueError(f"[{lo}, {hi}) lies outside a column of {len(self)} keys")
+        if self._keys != &self._objects.keys:
+            return lo < hi and self.is_words
+        for at in range(lo, hi, 1024):  # in pieces that stay in the cache
+            for key in self._owner[at : min(at + 1024, hi)]:
+                if PyIndex_Check(key):
+                    return True
+        return False
+
+    def ints_as_text(self, Py_ssize_t lo, Py_ssize_t hi):
+        cdef uint64_t buffer[RL_BLOCK_KEYS]
+        cdef rl_scratch scratch = rl_scratch(NULL, 0, 0, 0)
+        cdef const rl_keys *keys = self._keys
+        cdef const uint64_t *words = buffer
+        cdef size_t at = <size_t>lo, count, i
+        cdef bint is_signed = self._cells.is_signed or self._arrow.type.values.is_signed
+        if not self.has_ints(lo, hi):
+            return None
+        first = self._first + lo
+        if keys == &self._objects.keys:
+            part = self._owner[lo:hi]
+            return Column([int_as_text(key, n) for n, key in enumerate(part, first)], first)
+        cdef cnp.ndarray texts = numpy.empty(hi - lo, ("S", <int>DECIMAL_BYTES))
+        cdef uint8_t *cell = <uint8_t *>cnp.PyArray_DATA(texts)
+        with nogil:
+            while at < <size_t>hi:
+                count = min(<size_t>hi - at, <size_t>RL_BLOCK_KEYS)
+                words = keys.words(keys, at, count, buffer, &scratch)
+                if words == NULL:
+                    break
+                for i in range(count):
+                    write_decimal(words[i], is_signed, cell)
+                    cell += <size_t>DECIMAL_BYTES
+                at += count
+            rl_scratch_free(&scratch)
+        if words == NULL:
+            self.raise_error(scratch.error, scratch.error_index)
+        return Column(texts, first)
 
     cdef void _walk(self, PyObject *list_, const void *cells, size_t count, ptrdiff_t stride):
         rl_objects_init(

@@ -26,6 +26,7 @@ from ringleader.errors import (
     KeyTypeError,
     SettingTypeError,
     TooFewNodes,
+    _only_these,
 )
 
 cdef extern from "Python.h":
@@ -107,7 +108,7 @@ cdef class Placer:
     ):
         """out[lo:hi] = the positions of the first out.shape[1] distinct nodes of each key."""
         self._check(column, out.shape[0], lo, hi)
-        _check_count(out.shape[1], self.live_count)
+        _check_count(out.shape[1], self.live_count, self.nodes)
         if lo < hi:
             self._run(column, <size_t>out.shape[1], &out[0, 0], <size_t>lo, <size_t>hi, True)
 
@@ -130,7 +131,7 @@ cdef class Placer:
         self._check_live()
         if isinstance(wanted, bool) or not PyIndex_Check(wanted):
             raise SettingTypeError(f"n must be an int or Replicas, not {type(wanted).__name__}")
-        return _check_count(PyNumber_AsSsize_t(wanted, NULL), self.live_count)
+        return _check_count(PyNumber_AsSsize_t(wanted, NULL), self.live_count, self.nodes)
 
     cdef uint64_t _hash(self, object key) except? 0:
         cdef rl_span span
@@ -260,14 +261,14 @@ cdef object _raise_empty(object nodes):
     raise EmptyRingError("there are no nodes to place keys on; add one")
 
 
-cdef Py_ssize_t _check_count(Py_ssize_t wanted, Py_ssize_t live) except -1:
+cdef Py_ssize_t _check_count(Py_ssize_t wanted, Py_ssize_t live, object nodes) except -1:
     if 1 <= wanted <= live:
         return wanted
     if wanted < 1:
         raise TooFewNodes(f"n={wanted} nodes were asked for; ask for at least 1")
     raise TooFewNodes(
-        f"n={wanted} distinct nodes were asked for, but only {live} nodes have a positive "
-        "weight; ask for fewer, or add nodes"
+        f"n={wanted} distinct nodes were asked for, but only {live} nodes "
+        f"{_only_these(live, nodes)}; ask for fewer, or add nodes"
     )
 
 
@@ -283,6 +284,7 @@ cdef class PlacerBase:
     """
 
     cdef list _cell
+    cdef public object _int_key  # None, or a function that replaces an int key
 
     def __cinit__(self, *args, **kwargs):
         self._cell = [_NO_NODES]
@@ -298,6 +300,8 @@ cdef class PlacerBase:
     def __getitem__(self, key):
         """The name of the node that owns `key`."""
         cdef Placer placer = <Placer>rl_cell_take(self._cell)
+        if self._int_key is not None and PyIndex_Check(key):
+            key = self._int_key(key)
         return placer.names[placer._owner(key)]
 
     def get_node(self, key):
@@ -308,4 +312,6 @@ cdef class PlacerBase:
             EmptyRingError: no node has a positive weight.
         """
         cdef Placer placer = <Placer>rl_cell_take(self._cell)
+        if self._int_key is not None and PyIndex_Check(key):
+            key = self._int_key(key)
         return placer.names[placer._owner(key)]

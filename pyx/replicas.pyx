@@ -17,7 +17,7 @@ from csrc.replicas cimport (
     RL_NO_GROUP, RL_REPLICAS_MAX, rl_place, rl_quota, rl_rows_by_rank, rl_rule, rl_rule_init,
     rl_rule_select, rl_rule_walk, rl_rule_walks, rl_successors, rl_successors_build,
     rl_successors_plan, rl_successors_row, rl_successors_rows, rl_successors_unpack,
-    rl_successors_word_rows,
+    rl_successors_word_rows, rl_even,
 )
 from csrc.ring cimport RL_RING_CAPSULE, RL_TOKENS_PAD, rl_ring_view
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
@@ -64,25 +64,53 @@ cdef object _unsatisfied():
     return ValueError("the rule does not match this table's nodes")
 
 
+cdef object _evens_of(list places, list wanted, bint spreads_dcs):
+    """The rl_even of each position.
+
+    A replica costs (replicas in its pool, replicas in its zone), and a group takes the cheapest.
+    The costs are the same for all keys: the walk only decides between equal ones.
+    """
+    pools, in_zone, evens = [{} for _ in wanted], {}, {}
+    for group, dc, zone in places:
+        if group != NO_GROUP:
+            in_zone[group, zone] = rank = in_zone.get((group, zone), -1) + 1
+            pools[group].setdefault(dc if spreads_dcs else 0, []).append(rank)
+    for group, count in enumerate(wanted):
+        costs = []
+        for ranks in pools[group].values():
+            ranks.sort()
+            costs.extend(enumerate(ranks[:count]))
+        costs = sorted(costs)[:count]
+        dearest = costs[count - 1]
+        for pool, ranks in pools[group].items():
+            sure = sum([cost < dearest for cost in enumerate(ranks[:count])])
+            level = ranks[sure] if sure < len(ranks) else RL_REPLICAS_MAX
+            extras = costs.count(dearest) if (sure, level) == dearest else 0
+            evens[group, pool] = (level, ranks[:sure].count(level), extras)
+    rows = [evens.get((group, dc if spreads_dcs else 0), (0, 0, 0)) for group, dc, _ in places]
+    return np.array(rows, dtype=np.uint8)
+
+
 @cython.final
 cdef class Rule:
     """A policy over positions: how many replicas each group of nodes takes, and how they spread.
 
     `groups`, `dcs`, `zones`: for each position a number; NO_GROUP for a node that takes none.
     `wanted`: how many replicas each group takes.  `spread`: 0 over nodes, 1 over zones, 2 over
-    datacenters and then zones.
+    datacenters and then zones; 3 and 4 as 1 and 2, but evenly.
     """
 
     cdef rl_rule _rule
     cdef uint32_t[:, ::1] _places
     cdef uint8_t[:, ::1] _quotas
+    cdef uint8_t[:, ::1] _evens
 
     def __init__(self, groups, dcs, zones, wanted, int spread):
         if self._rule.total != 0:
             raise TypeError("the rule is already initialised and may be in use")
         cdef Py_ssize_t count = len(groups), i
         cdef Py_ssize_t group_count = len(wanted), total = 0
-        if not (len(dcs) == len(zones) == count) or not 0 <= spread <= 2:
+        if not (len(dcs) == len(zones) == count) or not 0 <= spread <= 4:
             raise ValueError("groups, dcs and zones must have one number for each node")
         cdef uint32_t[:, ::1] places = np.array([groups, dcs, zones], dtype=np.uint32).T.copy()
         cdef uint32_t[::1] each = np.array(wanted, dtype=np.uint32)
@@ -105,12 +133,16 @@ cdef class Rule:
         rule.node_count = <size_t>count
         rule.group_count = <size_t>group_count
         rule.total = <size_t>total
-        rule.spreads_dcs = spread == 2
+        rule.spreads_dcs = spread == 2 or spread == 4
         rule.spreads_zones = spread >= 1
         rule.places = <const rl_place *>&places[0, 0]
         rule.quotas = <rl_quota *>&quotas[0, 0]
         if rl_rule_init(&rule, &each[0], &seen[0]) != 0:
             raise _unsatisfied()
+        rule.evens = NULL
+        if spread >= 3:
+            self._evens = _evens_of(np.asarray(places).tolist(), list(each), rule.spreads_dcs)
+            rule.evens = <const rl_even *>&self._evens[0, 0]
         self._rule = rule
         self._places = places
         self._quotas = quotas

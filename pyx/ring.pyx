@@ -33,6 +33,7 @@ from ringleader.errors import (
     KeyTypeError,
     SettingTypeError,
     TooFewNodes,
+    _only_these,
 )
 
 cdef extern from "Python.h":
@@ -461,7 +462,7 @@ cdef class Table:
     ):
         """out[lo:hi] = the positions of the first out.shape[1] distinct owners of each key."""
         self._check(column, out.shape[0], lo, hi)
-        _check_count(out.shape[1], self.live_count)
+        _check_count(out.shape[1], self.live_count, self.nodes)
         if lo < hi:
             self._run(column, <size_t>out.shape[1], &out[0, 0], <size_t>lo, <size_t>hi, True)
 
@@ -484,7 +485,7 @@ cdef class Table:
         self._check_points()
         if isinstance(wanted, bool) or not PyIndex_Check(wanted):
             raise SettingTypeError(f"n must be an int or Replicas, not {type(wanted).__name__}")
-        return _check_count(PyNumber_AsSsize_t(wanted, NULL), self.live_count)
+        return _check_count(PyNumber_AsSsize_t(wanted, NULL), self.live_count, self.nodes)
 
     cdef int _run(
         self, column, size_t width, uint32_t *out, size_t lo, size_t hi, bint replicas
@@ -607,14 +608,14 @@ cdef object _raise_empty(tuple nodes):
     raise EmptyRingError("the ring has no nodes; add one with add_node()")
 
 
-cdef Py_ssize_t _check_count(Py_ssize_t wanted, Py_ssize_t live) except -1:
+cdef Py_ssize_t _check_count(Py_ssize_t wanted, Py_ssize_t live, object nodes) except -1:
     if 1 <= wanted <= live:
         return wanted
     if wanted < 1:
         raise TooFewNodes(f"n={wanted} nodes were asked for; ask for at least 1")
     raise TooFewNodes(
-        f"n={wanted} distinct nodes were asked for, but only {live} of the ring's nodes have a "
-        "positive weight; ask for fewer, or add nodes"
+        f"n={wanted} distinct nodes were asked for, but only {live} of the ring's nodes "
+        f"{_only_these(live, nodes)}; ask for fewer, or add nodes"
     )
 
 
@@ -631,6 +632,7 @@ cdef class RingBase:
     """
 
     cdef list _cell
+    cdef public object _int_key  # None, or a function that replaces an int key
     cdef Table _spare
 
     def __cinit__(self, *args, **kwargs):
@@ -684,6 +686,8 @@ cdef class RingBase:
         return self._table()
 
     cdef inline object _owner_name(self, key):
+        if self._int_key is not None and PyIndex_Check(key):
+            key = self._int_key(key)
         cdef Table table = self._table()
         cdef uint64_t value = _hash(&table._hasher, key)
         if table._ring.count == 0:
@@ -724,6 +728,8 @@ cdef class RingBase:
         so it may visit all points if a few nodes have nearly all the weight.
         """
         cdef Table table = self._table()
+        if self._int_key is not None and PyIndex_Check(key):
+            key = self._int_key(key)
         if PyIndex_Check(n):
             return table._walk(key, n)
         cdef tuple recent = <tuple>rl_cell_take(table._recent)

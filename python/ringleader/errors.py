@@ -6,6 +6,8 @@ Each derives from `RingleaderError` and from the matching built-in exception, so
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 
 class RingleaderError(Exception):
     """Base of all errors below."""
@@ -76,6 +78,15 @@ class EmptyRingError(RingleaderError, LookupError):
 
 class TooFewNodes(RingleaderError, ValueError):
     """The ring has fewer distinct nodes than requested."""
+
+
+def _only_these(live: int, nodes: Sequence[object]) -> str:
+    """Ends the sentence "only `live` nodes ...". A weight can be too small for a point or slot."""
+    if live < len(nodes):
+        idle = sum(getattr(node, "weight", 0) > 0 for node in nodes) - live
+        if idle > 0:
+            return f"can own keys ({idle} more with a positive weight got no point or slot)"
+    return "have a positive weight"
 
 
 class PolicyError(RingleaderError, ValueError):

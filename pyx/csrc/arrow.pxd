@@ -17,10 +17,14 @@ cdef extern from "arrow.h" nogil:
     enum: RL_ARROW_REFUSED
     enum: RL_ARROW_COLUMNS
     enum: RL_ARROW_DAMAGED
+    ctypedef struct rl_arrow_layout:
+        int is_signed
     ctypedef struct rl_arrow_type:
+        rl_arrow_layout values
         int is_table
     ctypedef struct rl_arrow:
         rl_keys keys
+        rl_arrow_type type
         int can_fail
     int rl_arrow_type_init(
         rl_arrow_type *type, const ArrowSchema *schema, const ArrowSchema **culprit

@@ -34,6 +34,7 @@ cdef extern from "keys.h" nogil:
         const uint8_t *data
         ptrdiff_t stride
         size_t width
+        int is_signed
     void rl_cells_init_ints(
         rl_cells *cells, const void *data, size_t count, ptrdiff_t stride, size_t width,
         int is_signed, int is_swapped,

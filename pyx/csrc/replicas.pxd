@@ -11,6 +11,8 @@ cdef extern from "replicas.h" nogil:
         uint32_t zone
     ctypedef struct rl_quota:
         uint8_t tiers[3]
+    ctypedef struct rl_even:
+        pass
     ctypedef struct rl_rule:
         size_t node_count
         size_t group_count
@@ -19,6 +21,7 @@ cdef extern from "replicas.h" nogil:
         int spreads_zones
         const rl_place *places
         rl_quota *quotas
+        const rl_even *evens
     int rl_rule_init(rl_rule *rule, const uint32_t *wanted, uint8_t *seen) noexcept
     size_t rl_rule_select(
         const rl_rule *rule, const uint32_t *candidates, size_t count, uint32_t *row

@@ -201,10 +201,14 @@ def test_refusals_of_columns(bounded: ModuleType) -> None:
 
 
 class Cell:
-    """A locator that is nothing but a table."""
+    """A locator that is nothing but a table and its nodes."""
 
     def __init__(self) -> None:
         self.table: Any = None
+
+    @property
+    def nodes(self) -> Any:
+        return () if self.table is None else self.table.nodes
 
 
 def loads_of(module: ModuleType) -> Any:

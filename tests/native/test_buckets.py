@@ -123,7 +123,7 @@ def test_positions_are_distinct_and_hashes_known(twins: tuple[ModuleType, Module
         with pytest.raises(ValueError, match="same position"):
             module.State(0, 0, 0, none, same)
         with pytest.raises(ValueError, match="unknown hash kind"):
-            module.State(9, 0, 0, none, np.zeros(1, np.uint32))
+            module.State(99, 0, 0, none, np.zeros(1, np.uint32))
     native = twins[0].State(0, 0, 0, none, np.zeros(1, np.uint32))
     with pytest.raises(TypeError, match="already initialised"):
         native.__init__(0, 0, 0, none, np.zeros(1, np.uint32))

@@ -462,7 +462,7 @@ def test_column_refuses_a_wrong_width(hashing: ModuleType) -> None:
 @pytest.mark.parametrize(
     ("kind", "seed", "seed_hi", "error", "message"),
     [
-        (8, 0, 0, SettingError, "^kind 8 is not a known hash function$"),
+        (10, 0, 0, SettingError, "^kind 10 is not a known hash function$"),
         (-1, 0, 0, SettingError, "^kind is an int outside"),
         (0.0, 0, 0, SettingTypeError, "^kind is float"),
         (0, 2**64, 0, SettingError, r"^seed is an int outside 0 \.\.\. 2\*\*64-1$"),

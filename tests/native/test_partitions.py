@@ -359,7 +359,7 @@ def test_refused_states(partitions: ModuleType) -> None:
         with pytest.raises(ValueError, match=match):
             partitions.State(*arguments)
 
-    refused(0, 9, "unknown hash kind 9")
+    refused(0, 99, "unknown hash kind 99")
     refused(3, u32([[0, 2], [1, 0]]), "cell 0, 1 holds no position")
     refused(3, u32([[0, 1], [1, NO_POSITION]]), "cell 1, 1 holds no position")
     refused(3, u32([[0, 1, 0]]), "not describe one table")

@@ -187,9 +187,9 @@ def test_tables_that_lead_astray_are_refused() -> None:
             with pytest.raises(ValueError, match=r"groups|length|weight|target|node"):
                 module.State(0, 0, 0, *tables)
         with pytest.raises(ValueError, match="unknown hash kind"):
-            module.State(9, 0, 0, SALTS[:1], one, u32([0]), u32([0, 1]), 0)
+            module.State(99, 0, 0, SALTS[:1], one, u32([0]), u32([0, 1]), 0)
         with pytest.raises(ValueError, match="unknown hash kind"):
-            module.hashes(9, 0, 0, [])
+            module.hashes(99, 0, 0, [])
 
 
 # --- pymemcache ---------------------------------------------------------------------------------

@@ -97,7 +97,7 @@ def ring_of(twin: Twin, counts: list[int], seed: int = 0) -> Any:
 
 
 @pytest.mark.parametrize("by_dc", [False, True])
-@pytest.mark.parametrize("spread", [0, 1, 2])
+@pytest.mark.parametrize("spread", range(5))
 @pytest.mark.parametrize("seed", range(12))
 def test_twins_on_rings(simd: str, seed: int, spread: int, by_dc: bool) -> None:
     """Walked, in rows, and by keys that hit a token and its neighbours."""
@@ -177,7 +177,7 @@ def test_equal_tokens(simd: str) -> None:
 
 
 @pytest.mark.parametrize("by_dc", [False, True])
-@pytest.mark.parametrize("spread", [0, 1, 2])
+@pytest.mark.parametrize("spread", range(5))
 @pytest.mark.parametrize("seed", range(6))
 def test_twins_on_placers(simd: str, seed: int, spread: int, by_dc: bool) -> None:
     rng = random.Random(f"{seed} {spread} {by_dc}")
@@ -201,7 +201,7 @@ def test_twins_on_placers(simd: str, seed: int, spread: int, by_dc: bool) -> Non
         assert [made[name].names(placers[name], key) for key in texts] == names
 
 
-@given(st.integers(0, 2**32), st.booleans(), st.sampled_from([0, 1, 2]))
+@given(st.integers(0, 2**32), st.booleans(), st.sampled_from(range(5)))
 def test_select_is_the_definition(seed: int, by_dc: bool, spread: int) -> None:
     rng = random.Random(seed)
     node_count = rng.randint(1, 12)
@@ -234,7 +234,7 @@ def test_by_rank(twin: Twin) -> None:
     [
         ([0, 0], [0], [0, 0], [1], 0),
         ([0, 0], [0, 0], [0], [1], 0),
-        ([0, 0], [0, 0], [0, 0], [1], 3),
+        ([0, 0], [0, 0], [0, 0], [1], 5),
         ([0, 0], [0, 0], [0, 0], [1], -1),
         ([0, 0], [0, 0], [0, 0], [0], 0),
         ([0, 0], [0, 0], [0, 0], [], 0),

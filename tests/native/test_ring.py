@@ -218,8 +218,8 @@ def test_refuses_more_replicas_than_live_nodes(ring: ModuleType) -> None:
 
 
 def test_an_unknown_hash_is_refused(ring: ModuleType) -> None:
-    with pytest.raises(ValueError, match="unknown hash kind 9"):
-        ring.Table(9, 0, 0, named("a"), [1])
+    with pytest.raises(ValueError, match="unknown hash kind 99"):
+        ring.Table(99, 0, 0, named("a"), [1])
 
 
 def test_a_bad_key_in_a_column_names_its_position(ring: ModuleType) -> None:

@@ -49,6 +49,7 @@ class Placer:
 
 @disjoint_base
 class PlacerBase:
+    _int_key: Any
     def _publish(self, placer: Placer) -> None: ...
     @property
     def table(self) -> Placer: ...

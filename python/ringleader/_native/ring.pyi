@@ -58,6 +58,7 @@ class Table:
 
 @disjoint_base
 class RingBase:
+    _int_key: Any
     def _build(
         self,
         kind: int,

@@ -96,6 +96,7 @@ class LoadsBase:
     def _open(self, locator: Any, has_table: bool) -> None:
         self._locator = locator
         self._has_table = has_table
+        self._int_key = getattr(locator, "_int_key", None)
         self._lock = forks.Lock()
         self._table: Table | None = None
         self._source_bound: object = None
@@ -161,6 +162,8 @@ class LoadsBase:
         return self._loads[slot] * self._whole < total * self._shares[slot]
 
     def acquire(self, key: Any) -> str:
+        if self._int_key is not None:
+            key = self._int_key(key)
         self._update()
         if self._table is None:
             return self._acquire_slowly(key)
@@ -193,11 +196,13 @@ class LoadsBase:
             raise NodeTypeError(f"a node's name is a str, not {type(name).__name__}")
         with self._lock:
             slot = self._slots.get(name)
-            if slot is None:
-                raise NodeNotFound(f"there is no node {name!r} to release")
-            if not self._loads[slot]:
-                raise MisuseError(f"node {name!r} holds nothing to release")
-            self._loads[slot] -= 1
+            if slot is not None and self._loads[slot]:
+                self._loads[slot] -= 1
+                return
+        # Ask the locator: the slots follow it only in `acquire`.
+        if slot is not None or any(node.name == name for node in self._locator.nodes):
+            raise MisuseError(f"node {name!r} holds nothing to release")
+        raise NodeNotFound(f"there is no node {name!r} to release")
 
     def _counts(self) -> tuple[tuple[str, ...], int, list[int], list[int], int]:
         self._update()

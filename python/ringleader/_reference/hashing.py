@@ -386,6 +386,31 @@ def md5(data: Any) -> bytes:
     return _md5(key_bytes(data))
 
 
+# --- libmemcached and twemproxy, which read signed bytes ------------------------------------------
+
+
+def _jenkins(data: bytes) -> int:
+    """Bob Jenkins's one-at-a-time hash."""
+    h = 0
+    for byte in memoryview(data).cast("b"):
+        h = (h + byte) * (1 + 2**10) & MASK32
+        h ^= h >> 6
+    h = h * (1 + 2**3) & MASK32
+    return (h ^ h >> 11) * (1 + 2**15) & MASK32
+
+
+def _twemproxy(data: bytes, tag: int) -> int:
+    """The low half of FNV-1a 64. `tag` is 0, or the two bytes that enclose the part to hash."""
+    if tag:
+        inside, closed, _ = data.partition(bytes([tag & 255]))[2].partition(bytes([tag >> 8 & 255]))
+        if inside and closed:
+            data = inside
+    h = 0xCBF29CE484222325
+    for byte in memoryview(data).cast("b"):
+        h = (h ^ byte) * 0x100000001B3 & MASK32
+    return h if data else 0
+
+
 # --- CRC ------------------------------------------------------------------------------------------
 
 
@@ -506,6 +531,8 @@ def hash_column(
         lambda data: _crc32(data, 0) << 32,
         lambda data: _cassandra(data) + 2**63,
         lambda data: redis_slot(data) << 50,
+        lambda data: _jenkins(data) << 32,
+        lambda data: _twemproxy(data, seed) << 32,
     ]
     if kind >= len(digests):
         raise SettingError(f"kind {kind} is not a known hash function")

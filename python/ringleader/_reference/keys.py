@@ -61,6 +61,14 @@ def key_bytes(key: Any, position: int = -1) -> bytes:
     )
 
 
+def int_as_text(key: Any, position: int = -1) -> Any:
+    """The decimal text of an int key. Any other key is returned as it is."""
+    if not hasattr(key, "__index__") or isinstance(key, str | bytes):
+        return key
+    key_bytes(key, position)  # refuses a bool, and an int out of range
+    return str(operator.index(key))
+
+
 def _int_bytes(number: int, who: str) -> bytes:
     if not KEY_INT_MIN <= number <= KEY_INT_MAX:
         raise KeyRangeError(
@@ -111,6 +119,26 @@ class Column:
             raise ValueError(f"[{lo}, {hi}) lies outside a column of {self._count} keys")
         return [self._read(index) for index in range(lo, hi)]
 
+    def has_ints(self, lo: int, hi: int) -> bool:
+        """Whether one of the keys [lo, hi) is an integer."""
+        if not 0 <= lo <= hi <= self._count:
+            raise ValueError(f"[{lo}, {hi}) lies outside a column of {self._count} keys")
+        if self.needs_gil:
+            return any(hasattr(key, "__index__") for key in self._keys[lo:hi])
+        return lo < hi and self.is_words
+
+    def ints_as_text(self, lo: int, hi: int) -> Column | None:
+        """The keys [lo, hi), with integers as decimal text. None if there is no integer."""
+        if not self.has_ints(lo, hi):
+            return None
+        if self.is_words:
+            words = self.tolist(lo, hi)
+            keys = [int.from_bytes(word, "little", signed=self._is_signed) for word in words]
+        else:
+            keys = self._keys[lo:hi]
+        first = self._first + lo
+        return Column([int_as_text(key, at) for at, key in enumerate(keys, first)], first)
+
     def raise_error(self, code: int, index: int) -> NoReturn:
         """Raise the exception for the error `code` from decoding the key at `index`."""
         position = self._first + index
@@ -159,6 +187,7 @@ class Column:
         self._count = len(keys)
         kind = keys.dtype.kind
         self.is_words = kind in "iu"
+        self._is_signed = kind == "i"
         self.needs_gil = kind == "O"
         self.can_fail = kind not in "iuS"
         if isinstance(keys, np.ma.MaskedArray):
@@ -236,6 +265,7 @@ class Column:
                 "cast it to integers, strings or binary first"
             )
         self.is_words = pa.types.is_integer(value)
+        self._is_signed = pa.types.is_signed_integer(value)
         self.can_fail = not pa.types.is_integer(kind) or any(
             chunk.buffers()[0] is not None for chunk in chunks
         )

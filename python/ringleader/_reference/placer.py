@@ -14,7 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringleader._reference.keys import Column, key_bytes
-from ringleader.errors import EmptyRingError, SettingTypeError, TooFewNodes
+from ringleader.errors import EmptyRingError, SettingTypeError, TooFewNodes, _only_these
 
 #: The numbers of csrc/placer.h.
 REHASHES_MAX = 1024
@@ -107,7 +107,8 @@ class Placer:
         if wanted > self.live_count:
             raise TooFewNodes(
                 f"n={wanted} distinct nodes were asked for, but only {self.live_count} nodes "
-                "have a positive weight; ask for fewer, or add nodes"
+                f"{_only_these(self.live_count, self.nodes)}; "
+                "ask for fewer, or add nodes"
             )
         return wanted
 
@@ -152,6 +153,7 @@ class PlacerBase:
     """The base class of locators. A change replaces `_placer` in one assignment."""
 
     _placer = Placer(None, ())
+    _int_key: Any = None  # or a function that replaces an int key
 
     def _publish(self, placer: Placer) -> None:
         self._placer = placer
@@ -161,6 +163,8 @@ class PlacerBase:
         return self._placer
 
     def __getitem__(self, key: Any) -> str:
+        if self._int_key is not None:
+            key = self._int_key(key)
         placer = self._placer
         name: str = placer.nodes[placer.owner(key)].name
         return name

@@ -7,6 +7,7 @@ This twin walks all nodes and sorts them.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Any, final
 
@@ -48,7 +49,7 @@ class Rule:
         wanted: Sequence[int],
         spread: int,
     ) -> None:
-        if not (len(dcs) == len(zones) == len(groups)) or not 0 <= spread <= 2:
+        if not (len(dcs) == len(zones) == len(groups)) or not 0 <= spread <= 4:
             raise ValueError("groups, dcs and zones must have one number for each node")
         self.groups = [int(group) for group in groups]
         self.dcs = [int(dc) for dc in dcs]
@@ -75,6 +76,8 @@ class Rule:
 
     def choose(self, order: Iterable[int]) -> list[int]:
         """Choose the replicas from all distinct positions, given in walk order."""
+        if self.spread >= 3:
+            return self._choose_evenly(list(order))
         met: dict[int, list[tuple[int, int, int]]] = {}
         dcs: set[tuple[int, int]] = set()
         zones: set[tuple[int, int]] = set()
@@ -96,6 +99,20 @@ class Rule:
         for group, nodes in met.items():
             taken += [(at, position) for _, at, position in sorted(nodes)[: self.wanted[group]]]
         return [position for _, position in sorted(taken)]
+
+    def _choose_evenly(self, order: list[int]) -> list[int]:
+        taken = set()
+        for group, count in enumerate(self.wanted):
+            rest = [position for position in order if self.groups[position] == group]
+            dcs: Counter[int] = Counter()
+            zones: Counter[int] = Counter()
+            for _ in range(min(count, len(rest))):
+                costs = [(dcs[self.dcs[at]], zones[self.zones[at]]) for at in rest]
+                best = rest.pop(costs.index(min(costs)))
+                taken.add(best)
+                dcs[self.dcs[best]] += self.spread == 4
+                zones[self.zones[best]] += 1
+        return [position for position in order if position in taken]
 
     def select(self, candidates: NDArray[np.uint32]) -> list[int]:
         """As `choose`, for a prefix. Returns fewer than `total` if it needs more candidates."""

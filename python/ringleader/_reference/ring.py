@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 
 from ringleader._reference import hashing
 from ringleader._reference.keys import Column, key_bytes
-from ringleader.errors import EmptyRingError, SettingTypeError, TooFewNodes
+from ringleader.errors import EmptyRingError, SettingTypeError, TooFewNodes, _only_these
 
 CIRCLE = 1 << 64
 
@@ -52,6 +52,10 @@ def hash_function(kind: int, seed: int, seed_hi: int) -> Callable[[bytes], int]:
         return lambda data: hashing.cassandra_token(data) + (1 << 63)
     if kind == 7:
         return lambda data: hashing.redis_slot(data) << 50
+    if kind == 8:
+        return lambda data: hashing._jenkins(data) << 32
+    if kind == 9:
+        return lambda data: hashing._twemproxy(data, seed) << 32
     raise ValueError(f"unknown hash kind {kind}")
 
 
@@ -154,7 +158,8 @@ class Table:
         if wanted > self.live_count:
             raise TooFewNodes(
                 f"n={wanted} distinct nodes were asked for, but only {self.live_count} of the "
-                "ring's nodes have a positive weight; ask for fewer, or add nodes"
+                f"ring's nodes {_only_these(self.live_count, self.nodes)}; "
+                "ask for fewer, or add nodes"
             )
         return wanted
 
@@ -203,6 +208,7 @@ class RingBase:
     """The base class of `HashRing`. A change replaces `_table` in one assignment."""
 
     _table = Table(0, 0, 0, (), ())
+    _int_key: Any = None  # or a function that replaces an int key
 
     def _build(
         self,
@@ -241,6 +247,8 @@ class RingBase:
         return self._table
 
     def __getitem__(self, key: Any) -> str:
+        if self._int_key is not None:
+            key = self._int_key(key)
         data = key_bytes(key)
         table = self._table
         name: str = table.nodes[table.owner(data)].name
@@ -254,6 +262,8 @@ class RingBase:
         raise NotImplementedError
 
     def get_nodes(self, key: Any, n: Any) -> list[str]:
+        if self._int_key is not None:
+            key = self._int_key(key)
         table = self._table
         if not hasattr(n, "__index__"):
             names: list[str] = self._replicas(table, n).names(table, key)
