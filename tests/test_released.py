@@ -10,6 +10,7 @@ import importlib
 import json
 import os
 import pickle
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -36,7 +37,7 @@ def test_pickles_open(name: str) -> None:
     thing = pickle.loads(base64.b64decode(then["pickle"]))
     assert type(thing).__name__ == name
     if then["owners"] is None:
-        assert repr(thing) == then["text"]
+        assert repr(thing) == re.sub(r"mappingproxy\((.*?)\)", r"\1", then["text"])
     else:
         owners = [thing.get_node(f"key-{number}") for number in range(len(then["owners"]))]
         assert owners == then["owners"]

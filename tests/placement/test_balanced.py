@@ -618,7 +618,7 @@ def test_every_prefix_and_every_flipped_bit_is_refused() -> None:
         saved([(b"a", 1, [8]), (b"b", 1, [8])]),
         saved([(b"a", 1, [8])], policy=b"\3\0"),
         saved([(b"a", 1, [8])], policy=b"\0\1"),
-        saved([(b"a", 1, [8])], policy=b"\1\3\1"),
+        saved([(b"a", 1, [8])], policy=b"\1\5\1"),
         saved([(b"a", 1, [8])], policy=b"\1\0\0"),
         saved([(b"a", 1, [8])], policy=b"\2\0\0"),
         saved([(b"a", 1, [8])], policy=b"\2\0\2\1\0x\1\1\0x\1"),

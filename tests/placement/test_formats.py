@@ -834,7 +834,7 @@ def nodes_bytes(*weights: float) -> bytes:
 @pytest.mark.parametrize(
     ("make", "kind", "body"),
     [
-        (KetamaRing, 3, struct.pack("<HH", 1, 2) + nodes_bytes(1) + struct.pack("<I", 0)),
+        (KetamaRing, 3, struct.pack("<HH", 1, 4) + nodes_bytes(1) + struct.pack("<I", 0)),
         (KetamaRing, 3, struct.pack("<HH", 2, 0) + nodes_bytes(1) + struct.pack("<I", 0)),
         (KetamaRing, 3, struct.pack("<HH", 0, 0) + nodes_bytes(1) + struct.pack("<I", 0)),
         (KetamaRing, 3, struct.pack("<HH", 1, 0) + nodes_bytes(1) + struct.pack("<I", 1)),

@@ -19,6 +19,8 @@ from hypothesis import strategies as st
 from ringleader import HashRing, Node, Replicas, errors, placement
 from ringleader.placement import Locator
 
+pytestmark = pytest.mark.filterwarnings("ignore::ringleader.placement.IntKeyWarning")
+
 NAMES = [f"10.0.0.{number}:11211" for number in range(1, 10)]
 NODES = [
     Node(name, dc=("eu", "us", "ap")[at % 3], zone=f"z{at % 2}") for at, name in enumerate(NAMES)
@@ -500,3 +502,57 @@ def test_all_public_names_are_there() -> None:
     assert set(placement.__all__) <= set(dir(placement))
     with pytest.raises(AttributeError):
         placement.NoSuchThing  # noqa: B018
+
+
+# --- properties of a node -----------------------------------------------------------------------
+
+
+def test_an_address_or_tag_moves_nothing(locator: Any) -> None:
+    before = locator.copy()
+    locator.update_node(NAMES[2], weight=1, address="new:1", tags={"disk": "ssd"})
+    assert locator.node(NAMES[2]) == Node(NAMES[2], 1, "ap", "z0", "new:1", {"disk": "ssd"})
+    assert before.nodes == tuple(NODES)
+    assert np.array_equal(locator.lookup_replicas(keys(), 3), before.lookup_replicas(keys(), 3))
+    assert pickle.loads(pickle.dumps(locator)) == locator
+
+
+def test_a_zone_moves_at_most_one_replica(locator: Any) -> None:
+    policy = Replicas(4, "even-zone")
+    owners, before = locator.lookup(keys()), locator.lookup_replicas(keys(), policy)
+    locator.update_node(NAMES[2], dc="eu")
+    if isinstance(locator, placement.Partitions):
+        locator.rebalance()
+    after = locator.lookup_replicas(keys(), policy).tolist()
+    assert np.array_equal(locator.lookup(keys()), owners)
+    for old, new in zip(before.tolist(), after, strict=True):
+        assert len({(locator.nodes[at].dc, locator.nodes[at].zone) for at in new}) == 4
+        assert old == new or 2 in old + new
+        assert len(set(new) - set(old)) <= 1
+
+
+def test_update_node_is_set_weight_or_nothing(locator: Any) -> None:
+    twin = locator.copy()
+    with pytest.raises(errors.WeightError):
+        locator.update_node(NAMES[2], weight=-1, address="new:1")
+    with pytest.raises(errors.NodeNotFound):
+        locator.update_node("nobody", zone="z")
+    if isinstance(locator, placement.JumpHash):
+        with pytest.raises(errors.WeightError):
+            locator.update_node(NAMES[2], weight=0)
+    else:
+        locator.update_node(NAMES[2], weight=0)
+        twin.set_weight(NAMES[2], 0)
+    assert locator == twin
+
+
+def test_tables_with_a_history_keep_it() -> None:
+    slots = placement.RedisSlots(slots={"a": [0], "b": [(1, 16383)]})
+    slots.update_node("a", weight=1, zone="z")
+    assert slots.slot_counts.tolist() == [1, 16383]
+    table = placement.Partitions(8, 3, NAMES)
+    cells = table.cells
+    for at, name in enumerate(NAMES):
+        table.update_node(name, address=f"host{9 - at}:1")
+        assert not table.has_changes
+        table.rebalance()
+        assert np.array_equal(table.cells, cells)

@@ -299,7 +299,7 @@ def test_json() -> None:
         ({"max_bytes_per_s": math.nan}, errors.SettingError, "positive"),
         ({"max_bytes_per_s": "1MB"}, errors.SettingTypeError, "must be a number"),
         ({"bytes_per_share": -1}, errors.SettingError, "not in 0"),
-        ({"bytes_per_share": 1e9}, errors.SettingTypeError, "must be an int"),
+        ({"bytes_per_share": "1e9"}, errors.SettingTypeError, "must be an int"),
         ({"bytes_per_share": 2**90}, errors.SettingError, "not in 0"),
         ({"bytes_per_share": {"a": 1, "x": 2}}, errors.SettingError, "'x', which is not a node"),
         ({"bytes_per_share": {"a": 1}}, errors.SettingError, "does not name 'b'"),

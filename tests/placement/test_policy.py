@@ -600,7 +600,7 @@ def test_policies_are_written_and_read() -> None:
         Replicas.parse(3)  # type: ignore[arg-type]
     with pytest.raises(AttributeError):
         Replicas(3).total = 4  # type: ignore[misc]
-    assert topology.SPREADS == ("node", "zone", "dc")
+    assert topology.SPREADS == ("node", "zone", "dc", "even-zone", "even-dc")
 
 
 def test_long_columns_of_a_number_of_replicas() -> None:

@@ -18,6 +18,8 @@ from ringleader import Node, Replicas, errors, kernels
 from ringleader._reference.hashing import crc32c, murmur3_x86_32
 from ringleader.placement import Locator, Rendezvous
 
+pytestmark = pytest.mark.filterwarnings("ignore::ringleader.placement.IntKeyWarning")
+
 NAMES = [f"node-{i}" for i in range(10)]
 KEYS = np.arange(500 if kernels.PURE else 20_000, dtype=np.uint64)
 WEIGHTED = {name: 1 + i % 3 for i, name in enumerate(NAMES)}
@@ -354,7 +356,7 @@ def test_damaged_bytes_are_refused(make: Callable[..., Rendezvous]) -> None:
     with pytest.raises(errors.FormatError, match="trailing bytes"):
         Rendezvous.from_bytes(sealed(data[:-4] + b"\0" * 8))
     with pytest.raises(errors.VersionError, match="upgrade"):
-        Rendezvous.from_bytes(sealed(data[:16] + b"\2" + data[17:]))
+        Rendezvous.from_bytes(sealed(data[:16] + b"\3" + data[17:]))
     with pytest.raises(errors.FormatTypeError):
         Rendezvous.from_bytes("RLRG")  # type: ignore[arg-type]
 

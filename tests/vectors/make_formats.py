@@ -145,7 +145,9 @@ def _over_one_connection(path: str, wanted: list[bytes]) -> list[int]:
 KETAMA_WEIGHTED = 16
 
 
-def ask_libmemcached(path: str, servers: dict[str, int], wanted: list[bytes]) -> list[int]:
+def ask_libmemcached(
+    path: str, servers: dict[str, int], wanted: list[bytes], behavior: int = KETAMA_WEIGHTED
+) -> list[int]:
     library = ctypes.CDLL(path)
     pointer, text, number = ctypes.c_void_p, ctypes.c_char_p, ctypes.c_uint32
     library.memcached_create.restype = pointer
@@ -160,7 +162,7 @@ def ask_libmemcached(path: str, servers: dict[str, int], wanted: list[bytes]) ->
     library.memcached_generate_hash.restype = number
     library.memcached_free.argtypes = [pointer]
     client = library.memcached_create(None)
-    assert library.memcached_behavior_set(client, KETAMA_WEIGHTED, 1) == 0
+    assert library.memcached_behavior_set(client, behavior, 1) == 0
     for name, weight in servers.items():
         if name.startswith("/"):
             assert add_socket(client, name.encode(), weight) == 0

@@ -191,7 +191,7 @@ def better(
     for quorum in (read, write):
         if isinstance(quorum, Quorum):
             raise SettingTypeError("name the quorums: a Quorum object fits only one placement")
-    sites = _Sites(names, "zone" if asked.spread == "zone" else "node", node, dc, zone, zones)
+    sites = _Sites(names, "zone" if asked.across == "zone" else "node", node, dc, zone, zones)
     # Raises if the caller's policy or quorums are invalid.
     found = [assess(sites.model(counts), read, write, given=True)]
     groups = sites.alike({str(quorum).partition(":")[2].strip() for quorum in (read, write)})

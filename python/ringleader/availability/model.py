@@ -86,7 +86,7 @@ def as_replicas(policy: object) -> Replicas:
 def _counts(policy: Replicas) -> dict[str, int]:
     if policy.by_dc is not None:
         made = dict(policy.by_dc)
-    elif policy.spread == "dc":
+    elif policy.across == "dc":
         made = {f"dc{number}": 1 for number in range(1, policy.total + 1)}
     else:
         made = {"": policy.total}
@@ -272,7 +272,7 @@ class Model:
             up = as_probability(_for(dc, name), f"dc of {name!r}")
             zone_up = as_probability(_for(zone, name), f"zone of {name!r}")
             nodes = _node_chances(_for(node, name), name, count)
-            placed = _dealt(_for(zones, name), name, nodes, replicas.spread)
+            placed = _dealt(_for(zones, name), name, nodes, replicas.across)
             sites[name] = Site(up, tuple(Zone(zone_up, members) for members in placed))
         self._init(sites)
 

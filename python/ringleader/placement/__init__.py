@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from ringleader.placement.bounded import BoundedLoads, assign_bounded
     from ringleader.placement.bounded_keys import BoundedKeys
     from ringleader.placement.envoy import EnvoyRing
+    from ringleader.placement.foreign import IntKeyWarning
     from ringleader.placement.jump import JumpHash
     from ringleader.placement.ketama import KetamaRing
     from ringleader.placement.maglev import Maglev
@@ -37,6 +38,7 @@ _HOMES = {
     "BoundedLoads": "bounded",
     "Drop": "plan",
     "EnvoyRing": "envoy",
+    "IntKeyWarning": "foreign",
     "JumpHash": "jump",
     "KetamaRing": "ketama",
     "KeyMovement": "movement",
@@ -68,6 +70,7 @@ __all__ = [
     "Drop",
     "EnvoyRing",
     "HashRing",
+    "IntKeyWarning",
     "JumpHash",
     "KetamaRing",
     "KeyMovement",

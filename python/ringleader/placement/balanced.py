@@ -43,7 +43,7 @@ def circles(nodes: Sequence[Node], policy: Replicas | None) -> list[tuple[str, .
     """A key for each node. Nodes with equal keys share a circle."""
     if policy is None:
         return [()] * len(nodes)
-    spread_zones = policy.spread == "zone"
+    spread_zones = policy.across == "zone"
     live: dict[str, set[tuple[str, str]]] = {}
     for node in nodes:
         if node.weight > 0:

@@ -45,6 +45,7 @@ from ringleader.placement.located import Located
 from ringleader.placement.locator import Locator
 from ringleader.placement.node import Node
 from ringleader.placement.points import PointRing
+from ringleader.placement.values import decimal_as_float
 
 _SHARE_BITS = 62
 _ABSENT = 2**32 - 1
@@ -57,6 +58,7 @@ def checked_bound(c: object) -> Fraction:
         SettingError: it is not above 1, not finite, or above `limits.BOUND_MAX`.
         SettingTypeError: it is not a number.
     """
+    c = decimal_as_float(c)
     if isinstance(c, bool) or not isinstance(c, Real):
         raise SettingTypeError(f"c must be a number, not {type(c).__name__}")
     if not 1 < cast(float, c) <= BOUND_MAX:  # false for NaN, too
@@ -121,6 +123,23 @@ def weights_of(nodes: Sequence[Node]) -> list[float]:
     return weights
 
 
+def bounded_nodes(table: Any, c: Fraction) -> Sequence[Node]:
+    """A table's nodes, with the weights that capacities follow.
+
+    No key reaches a node without a point or slot. If the others would lack room for all keys, such
+    nodes count as drained.
+    """
+    nodes: Sequence[Node] = table.nodes
+    if table.live_count == len(nodes) or table.live_count >= sum(n.weight > 0 for n in nodes):
+        return nodes
+    is_ring = isinstance(table, kernels.ring.Table)
+    live = set(np.flatnonzero(table.counts()).tolist() if is_ring else kernels.replicas.live(table))
+    shares, whole = shares_of(weights_of(nodes), c)
+    if sum(shares[at] for at in live) >= whole:
+        return nodes
+    return [node if at in live else node.with_weight(0) for at, node in enumerate(nodes)]
+
+
 # --- a whole column -----------------------------------------------------------------------------
 
 
@@ -181,19 +200,21 @@ def assign_bounded(
         def place(column: Any, result: NDArray[np.uint64], lo: int, hi: int) -> None:
             kernels.bounded.hash_keys(table, column, result, lo, hi)
 
-        hashes = compute(keys, place, np.uint64, None, None, threads)
+        hashes = compute(keys, locator._keyed(place), np.uint64, None, None, threads)
         result = _checked_out(out, len(hashes))
-        nodes: Sequence[Any] = table.nodes
+        nodes = bounded_nodes(table, bound)
         room = _room(nodes, len(hashes), bound)
         kernels.bounded.assign(table, hashes, room, result)
         return result
     if isinstance(keys, Iterator):
         keys = list(keys)
     column = as_column(keys)
+    if getattr(locator, "int_keys", None) == "text":
+        column = column.ints_as_text(0, len(column)) or column
     # Built-in locators accept a `Column`. Others get the caller's container.
     given: Any = column if isinstance(locator, Located) else keys
     hashes = hashing.xxh3_64_column(cast("KeyColumn", column), threads=threads)
-    nodes = locator.nodes
+    nodes = bounded_nodes(locator.table, bound) if isinstance(locator, Located) else locator.nodes
     room = _room(nodes, len(hashes), bound)
     owners = np.ascontiguousarray(locator.lookup(given, threads=threads), dtype=np.uint32)
     positions = {node.name: position for position, node in enumerate(nodes)}
@@ -217,6 +238,8 @@ def _room(nodes: Sequence[Node], count: int, c: Fraction) -> NDArray[np.uint64]:
 def walk(locator: Locator, key: Key, live: int) -> Iterator[str]:
     """Yield all nodes in the order of the key's walk, looking up a few at a time."""
     yield locator.get_node(key)
+    if isinstance(locator, Located):
+        live = min(live, locator.table.live_count)
     seen, wanted = 1, 4
     while seen < live:
         names = locator.get_nodes(key, min(wanted, live))
@@ -307,7 +330,7 @@ class BoundedLoads(kernels.bounded.LoadsBase):
 
     def _follow(self, source: Any) -> None:
         """Switch to the nodes of `source`."""
-        nodes = source.nodes if isinstance(self._ring, Located) else source
+        nodes = bounded_nodes(source, self._c) if isinstance(self._ring, Located) else source
         shares, whole = shares_of(weights_of(nodes), self._c)
         before, old_names, _, present, loads = self._bound
         names = [node.name for node in nodes]

@@ -30,10 +30,16 @@ from typing import Any
 from ringleader import forks
 from ringleader.errors import EmptyRingError, KeyNotHeld
 from ringleader.keys import Key, key_bytes
-from ringleader.placement.bounded import check_locator, checked_bound, shares_of, walk, weights_of
+from ringleader.placement.bounded import (
+    bounded_nodes,
+    check_locator,
+    checked_bound,
+    shares_of,
+    walk,
+    weights_of,
+)
 from ringleader.placement.located import Located
 from ringleader.placement.locator import Locator
-from ringleader.placement.node import Node
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,6 +116,7 @@ class BoundedKeys:
         self._c = checked_bound(c)
         check_locator(locator)
         self._locator = locator
+        self._int_key = getattr(locator, "_int_key", None)
         self._lock = forks.Lock()
         self._seen: object = None  # the locator's state at the last `_sync`
         self._live = 0
@@ -131,7 +138,7 @@ class BoundedKeys:
             KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key; nothing changed.
             EmptyRingError: no node has a positive weight.
         """
-        data = key_bytes(key)
+        data = self._bytes(key)
         with self._lock:
             self._sync()
             held = self._held.get(data)
@@ -151,7 +158,7 @@ class BoundedKeys:
             KeyNotHeld: it is not held.
             KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key.
         """
-        data = key_bytes(key)
+        data = self._bytes(key)
         with self._lock:
             self._sync_if_possible()
             held = self._held.pop(data, None)
@@ -199,13 +206,13 @@ class BoundedKeys:
         Raises:
             KeyNotHeld: it is not held.
         """
-        held = self._held.get(key_bytes(key))
+        held = self._held.get(self._bytes(key))
         if held is None:
             raise KeyNotHeld(f"{key!r} is not held")
         return held.place.name
 
     def __contains__(self, key: Key) -> bool:
-        return key_bytes(key) in self._held
+        return self._bytes(key) in self._held
 
     def __len__(self) -> int:
         return len(self._held)
@@ -240,6 +247,9 @@ class BoundedKeys:
         return f"<{type(self).__name__} of {len(self)} keys, c={float(self._c):g}>"
 
     # --- capacity -------------------------------------------------------------------------------
+
+    def _bytes(self, key: Key) -> bytes:
+        return key_bytes(key if self._int_key is None else self._int_key(key))
 
     def _walk(self, key: Key) -> Iterator[_Place]:
         return (self._places[name] for name in walk(self._locator, key, self._live))
@@ -353,7 +363,7 @@ class BoundedKeys:
         seen = locator.table if isinstance(locator, Located) else locator.nodes
         if seen is self._seen or (isinstance(seen, tuple) and seen == self._seen):
             return
-        nodes: tuple[Node, ...] = seen if isinstance(seen, tuple) else seen.nodes
+        nodes = seen if isinstance(seen, tuple) else bounded_nodes(seen, self._c)
         weights = weights_of(nodes)
         shares, self._whole = shares_of(weights, self._c)
         self._seen = seen

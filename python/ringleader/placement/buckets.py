@@ -25,6 +25,7 @@ from ringleader.placement.located import (
     heading,
     joined,
     position_of,
+    swapped,
 )
 from ringleader.placement.node import Node, as_node, sorted_nodes
 
@@ -250,20 +251,22 @@ class BucketLocator(SampledLocator):
             LimitError: there are no more buckets.
         """
         with self._changing:
-            now = self._now
-            position = found_position(now.nodes, name)
-            node = now.nodes[position].with_weight(weight)
-            self._check_weight(node)
-            if node == now.nodes[position]:
-                return
-            of = now.of.copy()
-            if node.weight:
-                of[position], count, removed = self._taken(now)
-            else:
-                count, removed = self._freed(now, position)
-                of[position] = NO_BUCKET
-            nodes = (*now.nodes[:position], node, *now.nodes[position + 1 :])
-            self._adopt(Buckets(nodes, of, count, removed))
+            self._swap(self.node(name).with_weight(weight))
+
+    def _swap(self, node: Node) -> None:
+        self._check_weight(node)
+        now = self._now
+        position = found_position(now.nodes, node.name)
+        old = now.nodes[position]
+        if node == old:
+            return
+        of, count, removed = now.of.copy(), now.bucket_count, now.removed
+        if node.weight > old.weight:
+            of[position], count, removed = self._taken(now)
+        elif node.weight < old.weight:
+            count, removed = self._freed(now, position)
+            of[position] = NO_BUCKET
+        self._adopt(Buckets(swapped(now.nodes, node), of, count, removed))
 
     def _with(self, now: Buckets, added: Node) -> Buckets:
         nodes = joined(now.nodes, [added])

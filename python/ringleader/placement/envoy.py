@@ -63,10 +63,11 @@ class EnvoyRing(ListedRing):
             order decides which hosts get one more point when numbers of points are rounded.
         minimum_ring_size, maximum_ring_size: as in `ring_hash_lb_config`.
         hash_function: hash function of the points: "xx_hash" or "murmur_hash_2".
+        int_keys: "text" hashes an int key as its decimal text, as Envoy does. "bytes" hashes
+            8 bytes, like the other locators. So does the default, with one `IntKeyWarning`.
 
     A key is the value that a hash policy reads from the request, such as a header or a cookie. If
-    several policies apply, Envoy combines their hashes; this class does not. Pass numbers as
-    `str(number)`: an int key is hashed as 8 bytes, not as its decimal text.
+    several policies apply, Envoy combines their hashes; this class does not.
 
     Weights are whole numbers. Each change may change the scale, and so the number of points of all
     hosts. Keys then also move between other hosts: with Envoy's default sizes, if a sixth host is
@@ -91,6 +92,7 @@ class EnvoyRing(ListedRing):
         minimum_ring_size: int = 1024,
         maximum_ring_size: int = RING_SIZE_MAX,
         hash_function: str = "xx_hash",
+        int_keys: str | None = None,
     ) -> None:
         least = checked_int("minimum_ring_size", minimum_ring_size)
         most = checked_int("maximum_ring_size", maximum_ring_size)
@@ -103,7 +105,7 @@ class EnvoyRing(ListedRing):
             raise SettingError(
                 f"hash_function {hash_function!r} is not one of {', '.join(FUNCTIONS)}"
             )
-        self._start(in_order(nodes), least, most, hash_function)
+        self._start(in_order(nodes), least, most, hash_function, int_keys=int_keys)
 
     @property
     def minimum_ring_size(self) -> int:

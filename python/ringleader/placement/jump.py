@@ -505,6 +505,16 @@ class JumpHash(PlacerLocator):
         buckets = self._buckets
         _as_bucket(buckets[_found(buckets, name)].with_weight(weight))
 
+    def _swap(self, node: Node) -> None:
+        _as_bucket(node)
+        buckets = self._buckets
+        if isinstance(buckets, _Numbered):
+            raise NodeError(
+                "numbered buckets have no properties; JumpHash(jump.names) with the same hash and "
+                "seed has the same mapping, and its nodes do"
+            )
+        self._rebuild(_Named(node if old.name == node.name else old for old in buckets))
+
     def replace(self, name: str, node: str | Node) -> None:
         """Give the bucket of node `name`, with all its keys, to another node.
 

@@ -13,19 +13,31 @@
 f32 and f64 round to IEEE 754 single and double precision. Because of this rounding, each of 61 or
 122 equal servers (and of some other numbers) has 39 digests instead of 40. libmemcached hashes
 `host` for a server at port 11211, and `host:port` for other ports. A Unix socket has port 0.
+
+Two flavors differ from libmemcached's weighted ring above:
+
+    libmemcached-plain  hash(key) is Jenkins's one-at-a-time. Unless a weight is above 1, a server
+                        has the 100 points hash("<name>-<i>").
+    twemproxy           hash(key) is the low half of FNV-1a 64, and 0 for the empty key. A Unix
+                        socket's name is "<path>:".
+
+Both hashes extend the sign of each byte, as these programs do on x86. On ARM Linux, where `char` is
+unsigned, they place keys that are not ASCII differently.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader import limits
+from ringleader import kernels, limits
 from ringleader.errors import DuplicateNode, FormatError, SettingError, WeightError
 from ringleader.hashing import md5_column
+from ringleader.keys import Column
 from ringleader.placement import saved
 from ringleader.placement.listed import ListedRing, in_order, whole_weight
 from ringleader.placement.node import Node
@@ -34,7 +46,10 @@ from ringleader.placement.ranges import Space
 Self = TypeVar("Self", bound="KetamaRing")
 
 #: Saved rings contain the numbers.
-FLAVORS = {"libketama": 0, "libmemcached": 1}
+FLAVORS = {"libketama": 0, "libmemcached": 1, "libmemcached-plain": 2, "twemproxy": 3}
+#: Flavors that do not hash keys by MD5: the name of their hash, and its number in csrc/hash.h.
+_HASHES = {"libmemcached-plain": ("one-at-a-time", 8), "twemproxy": ("fnv1a_64", 9)}
+PLAIN_POINTS = 100
 DIGESTS = 40
 WEIGHT_MAX = 2**32 - 1
 #: Default port, which libmemcached omits from a server's name.
@@ -58,6 +73,10 @@ def memcached_name(name: str) -> str:
     return host if int(port) == MEMCACHED_PORT else f"{host}:{int(port)}"
 
 
+def _twemproxy_name(name: str) -> str:
+    return f"{name}:" if name.startswith("/") else name.removesuffix(f":{MEMCACHED_PORT}")
+
+
 class KetamaRing(ListedRing):
     """The servers that memcached clients with ketama choose.
 
@@ -67,9 +86,15 @@ class KetamaRing(ListedRing):
             servers have about three such pairs among their 160,000 points.
         flavor: "libketama" hashes names as given ("10.0.1.1:11211"). "libmemcached" is libmemcached
             (and pylibmc) with MEMCACHED_BEHAVIOR_KETAMA_WEIGHTED, which omits port 11211.
+            "libmemcached-plain" is MEMCACHED_BEHAVIOR_KETAMA (pylibmc's `ketama`) with the default
+            hash. "twemproxy" is its `distribution: ketama` with `hash: fnv1a_64`, the defaults;
+            name a server by its alias if it has one, else "host:port" or its socket's path. An
+            alias that ends in ":11211" needs this ending twice.
+        hash_tag: twemproxy's `hash_tag`, two ASCII characters such as "{}".
+        int_keys: "text" hashes an int key as its decimal text, as clients do. "bytes" hashes
+            8 bytes, like the other locators. So does the default, with one `IntKeyWarning`.
 
-    Pass numbers as `str(number)`: an int key is hashed as 8 bytes, but memcached clients send its
-    decimal text. libketama itself reads a key only up to its first zero byte.
+    libketama itself reads a key only up to its first zero byte.
 
     Weights are whole numbers. If one weight changes, `total` changes, and so does the number of
     points of all other servers. Keys then also move between servers whose weights did not change:
@@ -82,7 +107,7 @@ class KetamaRing(ListedRing):
     Raises:
         DuplicateNode, NodeError, NodeTypeError: as `HashRing`; also if two names are one server.
         WeightError: a weight is not whole, or the sum of all weights exceeds 32 bits.
-        SettingError: the flavor is unknown.
+        SettingError: `flavor`, `hash_tag` or `int_keys` is invalid.
         LimitError: more points or nodes than `ringleader.limits` allows.
     """
 
@@ -94,29 +119,52 @@ class KetamaRing(ListedRing):
         nodes: Iterable[str | Node] | Mapping[str, float] = (),
         *,
         flavor: str = "libketama",
+        hash_tag: str = "",
+        int_keys: str | None = None,
     ) -> None:
         if not isinstance(flavor, str) or flavor not in FLAVORS:
             raise SettingError(f"flavor {flavor!r} is not one of {', '.join(FLAVORS)}")
-        self._start(in_order(nodes), flavor)
+        if hash_tag != "":
+            if flavor != "twemproxy":
+                raise SettingError('hash_tag requires flavor="twemproxy"')
+            if not isinstance(hash_tag, str) or not re.fullmatch("[ -~]{2}", hash_tag):
+                raise SettingError(f"hash_tag={hash_tag!r} is not two ASCII characters")
+        self._start(in_order(nodes), flavor, hash_tag, int_keys=int_keys)
 
     @property
     def flavor(self) -> str:
-        """The client whose ring this is: "libketama" or "libmemcached"."""
+        """The client whose ring this is."""
         flavor: str = self._settings[0]
         return flavor
 
     @property
+    def hash_tag(self) -> str:
+        """The two characters around the part of a key that twemproxy hashes; empty for none."""
+        tag: str = self._settings[1]
+        return tag
+
+    @property
     def space(self) -> Space:
-        """The hash space that the ring divides into ranges: 32 bits of MD5."""
-        return Space("hash", "ketama", bits=32)
+        """The hash space that the ring divides into ranges: 32 bits."""
+        name = _HASHES[self.flavor][0] if self.flavor in _HASHES else "ketama"
+        return Space("hash", name + self.hash_tag, bits=32)
+
+    def _hasher(self) -> tuple[int, int]:
+        if self.flavor not in _HASHES:
+            return super()._hasher()
+        return _HASHES[self.flavor][1], int.from_bytes(self.hash_tag.encode(), "little")
+
+    def _is_plain(self, live: Sequence[Node]) -> bool:
+        return self.flavor == "libmemcached-plain" and all(node.weight == 1 for node in live)
 
     def _describe(self) -> str:
-        return f", flavor={self.flavor!r}"
+        return f", flavor={self.flavor!r}" + (self.hash_tag and f", hash_tag={self.hash_tag!r}")
 
     def _hashed_names(self, live: Sequence[Node]) -> list[str]:
         if self.flavor == "libketama":
             return [node.name for node in live]
-        names = [memcached_name(node.name) for node in live]
+        hashed = _twemproxy_name if self.flavor == "twemproxy" else memcached_name
+        names = [hashed(node.name) for node in live]
         if len(set(names)) < len(names):
             twice = next(name for name in names if names.count(name) > 1)
             raise DuplicateNode(
@@ -126,6 +174,8 @@ class KetamaRing(ListedRing):
 
     def _counts(self, live: Sequence[Node]) -> list[int]:
         self._hashed_names(live)
+        if self._is_plain(live):
+            return [PLAIN_POINTS] * len(live)
         weights = [whole_weight(node, WEIGHT_MAX, self.flavor) for node in live]
         total = sum(weights)
         if total > WEIGHT_MAX:
@@ -144,6 +194,11 @@ class KetamaRing(ListedRing):
 
     def _points(self, live: Sequence[Node], counts: Sequence[int]) -> list[NDArray[np.uint64]]:
         names = self._hashed_names(live)
+        if self._is_plain(live):
+            column = Column([f"{name}-{i}" for name in names for i in range(PLAIN_POINTS)])
+            points = np.empty(len(column), np.uint64)
+            kernels.hashing.hash_column(column, *self._hasher(), 0, points, 0, len(column))
+            return list(points.reshape(-1, PLAIN_POINTS))
         texts = (
             f"{name}-{i}"
             for name, count in zip(names, counts, strict=True)
@@ -154,6 +209,8 @@ class KetamaRing(ListedRing):
 
     def _write(self, body: saved.Writer) -> None:
         body.put("H", FLAVORS[self.flavor])
+        if self.flavor == "twemproxy":
+            body.text(self.hash_tag)
 
     @classmethod
     def from_bytes(
@@ -175,6 +232,7 @@ class KetamaRing(ListedRing):
             names = {number: name for name, number in FLAVORS.items()}
             if number not in names:
                 raise FormatError(f"flavor {number} of the saved ketama ring is unknown")
-            return {"flavor": names[number]}
+            tag = reader.text() if names[number] == "twemproxy" else ""
+            return {"flavor": names[number], "hash_tag": tag}
 
         return cls._from_bytes(data, points_max, settings)

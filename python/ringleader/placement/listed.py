@@ -15,15 +15,12 @@ from numpy.typing import NDArray
 
 from ringleader import forks, limits
 from ringleader.errors import FormatError, LimitError, WeightError
-from ringleader.placement import saved
+from ringleader.placement import foreign, saved
 from ringleader.placement.located import checked_int, checked_names, found_position, heading, joined
 from ringleader.placement.node import Node, as_node, sorted_nodes
 from ringleader.placement.points import PointRing
 
 Self = TypeVar("Self", bound="ListedRing")
-
-#: Version of the saved body. The settings of each format follow it.
-LISTED_VERSION = 1
 
 
 def in_order(nodes: Iterable[str | Node] | Mapping[str, float]) -> list[Node]:
@@ -64,7 +61,8 @@ class ListedRing(PointRing):
     _servers: tuple[str, ...]
     _settings: tuple[Any, ...]
 
-    def _start(self, listed: Sequence[Node], *settings: Any) -> None:
+    def _start(self, listed: Sequence[Node], *settings: Any, int_keys: str | None) -> None:
+        self._int_key = foreign.IntKeys(int_keys)
         self._changing = forks.Lock()
         self._settings = settings
         self._settle(listed)
@@ -79,6 +77,10 @@ class ListedRing(PointRing):
         """The points of each server, in the top bits."""
         raise NotImplementedError
 
+    def _hasher(self) -> tuple[int, int]:
+        """The kind and the seed of the hash of keys."""
+        return self._hash_kind, 0
+
     def _write(self, body: saved.Writer) -> None:
         """Write the settings."""
 
@@ -92,10 +94,11 @@ class ListedRing(PointRing):
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, ListedRing) or type(self) is not type(other):
             return NotImplemented
-        return (self._settings, self.nodes, self._servers) == (
+        return (self._settings, self.nodes, self._servers, self.int_keys) == (
             other._settings,
             other.nodes,
             other._servers,
+            other.int_keys,
         )
 
     def _describe(self) -> str:
@@ -103,7 +106,8 @@ class ListedRing(PointRing):
 
     def __repr__(self) -> str:
         table = self.table
-        return f"<{heading(self, table.names)}, {table.point_count} points{self._describe()}>"
+        settings = self._describe() + foreign.described(self.int_keys)
+        return f"<{heading(self, table.names)}, {table.point_count} points{settings}>"
 
     # --- changes --------------------------------------------------------------------------------
 
@@ -132,7 +136,7 @@ class ListedRing(PointRing):
         owners = positions[firsts]
         kept = np.bincount(owners, minlength=len(members)).astype(np.uint32)
         grouped = tokens[np.argsort(owners, kind="stable")]
-        self._build(self._hash_kind, 0, 0, members, kept, grouped)
+        self._build(*self._hasher(), 0, members, kept, grouped)
         self._servers = tuple(node.name for node in listed)
 
     def add_node(self, node: str | Node, weight: float = 1.0) -> None:
@@ -194,15 +198,17 @@ class ListedRing(PointRing):
             WeightError, NodeTypeError, LimitError: as for the class.
         """
         with self._changing:
-            changed = self.nodes[found_position(self.nodes, name)].with_weight(weight)
-            listed = self._listed()
-            self._settle([changed if node.name == changed.name else node for node in listed])
+            self._swap(self.node(name).with_weight(weight))
+
+    def _swap(self, node: Node) -> None:
+        self._settle([node if old.name == node.name else old for old in self._listed()])
 
     # --- copies and bytes -----------------------------------------------------------------------
 
     def copy(self: Self) -> Self:
         """Copy the ring. Later changes of one do not affect the other. O(1)."""
         twin = type(self).__new__(type(self))
+        twin._int_key = self._int_key
         twin._changing = forks.Lock()
         with self._changing:
             twin._settings, twin._servers = self._settings, self._servers
@@ -212,7 +218,7 @@ class ListedRing(PointRing):
     def to_bytes(self) -> bytes:
         """Save settings, nodes and their order, with a checksum (docs/formats/saved.md)."""
         body = saved.Writer()
-        body.put("H", LISTED_VERSION)
+        foreign.write_version(body, self.int_keys)
         self._write(body)
         with self._changing:
             nodes, servers = self.nodes, self._servers
@@ -230,8 +236,7 @@ class ListedRing(PointRing):
         make: Any = cls
 
         def body(reader: saved.Reader) -> tuple[dict[str, Any], list[Node], int]:
-            reader.version(LISTED_VERSION)
-            arguments = settings(reader)
+            arguments = {"int_keys": foreign.read_version(reader), **settings(reader)}
             empty: Self = make(**arguments)
             nodes = reader.nodes()
             order = reader.array(np.uint32, len(nodes))

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import operator
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar, overload
 
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader import kernels, limits
+from ringleader import forks, kernels, limits
 from ringleader.errors import (
     DuplicateNode,
     LimitError,
@@ -68,6 +69,8 @@ class Located:
     """Nodes sorted by name, and lookups of columns. Subclasses define `table`."""
 
     if TYPE_CHECKING:
+        _changing: forks.Lock
+        _int_key: Any  # `foreign.IntKeys` in other systems' formats, else None
 
         @property
         def table(self) -> Table: ...
@@ -109,6 +112,66 @@ class Located:
         nodes = self.nodes
         return nodes[found_position(nodes, name)]
 
+    def update_node(
+        self,
+        name: str,
+        *,
+        weight: float | None = None,
+        dc: str | None = None,
+        zone: str | None = None,
+        address: str | None = None,
+        tags: Mapping[str, str] | None = None,
+    ) -> None:
+        """Change the given properties of a node in one step. `tags` replaces all tags.
+
+            >>> from ringleader import HashRing
+            >>> ring = HashRing(["a", "b"])
+            >>> ring.update_node("a", address="10.0.0.7:80")
+
+        An address or a tag moves no keys. A weight moves those that `set_weight` moves. A zone or
+        datacenter changes no owner, and only the replicas that a policy now chooses differently.
+        So a balanced ring keeps its points. To balance its policy's replicas again, at the price
+        of more moves, set the weight to 0 before the change, and back after it.
+
+        `Partitions` takes address and tags at once, and stages the rest. If they put two nodes on
+        one server, the next rebalance separates their replicas.
+
+        Raises:
+            NodeNotFound: no node has this name.
+            NodeError, NodeTypeError, WeightError, LimitError: as `Node` and `set_weight`; also for
+                the numbered buckets of `JumpHash`. Nothing changed.
+        """
+        given = {"weight": weight, "dc": dc, "zone": zone, "address": address, "tags": tags}
+        changes = {field: value for field, value in given.items() if value is not None}
+        with self._changing:
+            self._update(name, changes)
+
+    def _update(self, name: str, changes: dict[str, Any]) -> None:
+        old = self.node(name)
+        new = replace(old, **changes)
+        if new.weight != old.weight:
+            self._swap(new)
+        elif new != old:
+            self._relabel(new)
+
+    def _swap(self, node: Node) -> None:
+        """Replace the node of this name, and give it its share. The caller holds the lock."""
+        raise NotImplementedError
+
+    def _relabel(self, node: Node) -> None:
+        """The same for an unchanged weight. No key gets another owner."""
+        self._swap(node)
+
+    @property
+    def int_keys(self) -> str | None:
+        """In other systems' formats: "text" or "bytes" if one was chosen. Otherwise None."""
+        return None if self._int_key is None else self._int_key.choice
+
+    def _keyed(self, kernel: Kernel) -> Kernel:
+        """`kernel`, with int keys hashed as `int_keys` says."""
+        ints = getattr(self, "_int_key", None)  # a subclass may have only `table`
+        return kernel if ints is None else ints.around(kernel)
+
     def lookup(
         self,
         keys: KeyColumn,
@@ -149,11 +212,11 @@ class Located:
         table.check_wanted(1)
         if nulls != "refuse":
             return with_nulls(partial(self._lookup_in, table, threads), keys, nulls, out)
-        return compute(keys, table.lookup, np.uint32, None, out, threads)
+        return compute(keys, self._keyed(table.lookup), np.uint32, None, out, threads)
 
     def _lookup_in(self, table: Table, threads: int, keys: KeyColumn) -> NDArray[np.uint32]:
         table.check_wanted(1)
-        return compute(keys, table.lookup, np.uint32, None, None, threads)
+        return compute(keys, self._keyed(table.lookup), np.uint32, None, None, threads)
 
     def lookup_names(
         self,
@@ -233,9 +296,9 @@ class Located:
         if isinstance(n, Replicas):
             placing = self._replicas(table, n)
             kernel = partial(placing.lookup, table)
-            return compute(keys, kernel, np.uint32, n.total, out, threads)
+            return compute(keys, self._keyed(kernel), np.uint32, n.total, out, threads)
         n = table.check_wanted(n)
-        return compute(keys, self._walks(table, n, keys), np.uint32, n, out, threads)
+        return compute(keys, self._keyed(self._walks(table, n, keys)), np.uint32, n, out, threads)
 
     def handoffs(self, key: Key, n: int | Replicas, limit: int | None = None) -> list[str]:
         """The names of the nodes that replace the key's replicas if these fail, in order.
@@ -265,7 +328,7 @@ class Located:
         else:
             n = table.check_wanted(n)
         found = np.empty((1, table.live_count), dtype=np.uint32)
-        table.lookup_replicas(Column([key]), found, 0, 1)
+        self._keyed(table.lookup_replicas)(Column([key]), found, 0, 1)
         order = [table.nodes[position] for position in found[0].tolist()]
         if isinstance(n, Replicas):
             return [node.name for node in n.handoffs(order, limit)]
@@ -335,11 +398,15 @@ class Located:
 
     def _keep(self, table: Any, key: Any, policy: Replicas) -> Placing:
         placing = self._placing(table, policy)
-        policies: dict[Any, Placing] = table.policies
+        self._remember(table, key, placing)
+        return placing
+
+    def _remember(self, table: Any, key: Any, value: Any) -> None:
+        """Keep a value that has `nbytes` with the table, in place of the oldest if need be."""
+        policies: dict[Any, Any] = table.policies
         while len(policies) >= limits.POLICIES_KEPT_MAX:
             policies.pop(next(iter(list(policies)), None), None)
-        policies[key] = placing
-        return placing
+        policies[key] = value
 
     def _walks(self, table: Any, n: int, keys: KeyColumn) -> Kernel:
         """The kernel that finds the first `n` distinct nodes for such a column."""
@@ -417,6 +484,8 @@ class PlacerLocator(Located, kernels.placer.PlacerBase):
             EmptyRingError: no node has a positive weight.
         """
         placer: kernels.placer.Placer = self.table
+        if self._int_key is not None:
+            key = self._int_key(key)
         if isinstance(n, Replicas):
             return self._replicas(placer, n).names(placer, key)
         names = placer.names
@@ -493,6 +562,12 @@ def joined(nodes: Iterable[Any], added: Iterable[Node]) -> tuple[Node, ...]:
         position = position_of(there, coming[0].name)[0]
         return (*there[:position], coming[0], *there[position:])
     return tuple(sorted((*there, *coming), key=lambda node: node.name))
+
+
+def swapped(nodes: tuple[Node, ...], node: Node) -> tuple[Node, ...]:
+    """Nodes sorted by name, with `node` in place of the one that has its name."""
+    at = found_position(nodes, node.name)
+    return (*nodes[:at], node, *nodes[at + 1 :])
 
 
 def checked_names(names: object) -> list[Any]:

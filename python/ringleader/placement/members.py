@@ -15,6 +15,7 @@ from ringleader.placement.located import (
     found_position,
     heading,
     joined,
+    swapped,
 )
 from ringleader.placement.node import Node, as_node, sorted_nodes
 
@@ -139,10 +140,13 @@ class MemberPlacer(PlacerLocator):
             WeightError, NodeTypeError, LimitError: as `Node`.
         """
         with self._changing:
-            nodes = self.nodes
-            position = found_position(nodes, name)
-            node = nodes[position].with_weight(weight)
-            self._rebuild((*nodes[:position], node, *nodes[position + 1 :]))
+            self._swap(self.node(name).with_weight(weight))
+
+    def _swap(self, node: Node) -> None:
+        self._rebuild(swapped(self.nodes, node))
+
+    def _relabel(self, node: Node) -> None:
+        self._publish(kernels.placer.Placer(self.table.state, swapped(self.nodes, node)))
 
     def _add(self, added: Iterable[Node]) -> None:
         with self._changing:

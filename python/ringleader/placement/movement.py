@@ -249,6 +249,11 @@ def diff(
     a, b = _still(a), _still(b)
     old, new = _ranges_of(a, policy), _ranges_of(b, policy)
     _check_spaces(old.space, new.space)
+    if (getattr(a, "int_keys", None) == "text") != (getattr(b, "int_keys", None) == "text"):
+        raise SpaceError(
+            'only one of the two locators has int_keys="text", so int keys move between ranges; '
+            "moved(a, b, keys) of ringleader.placement counts the keys that move"
+        )
     if isinstance(down, str):
         raise NodeTypeError(f"down is one name; pass a list of them, such as [{down!r}]")
     names = frozenset(down)
@@ -516,9 +521,9 @@ class Movement:
         *,
         max_concurrent_per_node: int = 1,
         max_bytes_per_s: float | None = None,
-        bytes_per_share: int | Mapping[str, int] | None = None,
+        bytes_per_share: float | Mapping[str, float] | None = None,
         link_bytes_per_s: Mapping[tuple[str, str], float] | None = None,
-        max_bytes_per_transfer: int | None = None,
+        max_bytes_per_transfer: float | None = None,
     ) -> Plan:
         """Split the movement into steps that never reduce the number of replicas.
 

@@ -46,13 +46,14 @@ class NginxRing(ListedRing):
         nodes: names, `Node` objects, or a mapping of names to weights, in the order of the upstream
             block. Write each name as in its `server` line ("10.0.0.1:8080", "app.internal",
             "unix:/run/app.sock"). If servers have equal points, the first in the list owns them.
+        int_keys: "text" hashes an int key as its decimal text, as nginx does. "bytes" hashes
+            8 bytes, like the other locators. So does the default, with one `IntKeyWarning`.
 
     If a server is down, nginx tries the servers of `get_nodes(key, n)` in this order. After 20
     points it uses round robin instead. It also uses round robin for an empty key; here, an empty
     key belongs to the owner of hash 0.
 
-    Keys are the text of the `hash` directive. Pass numbers as `str(number)`: an int key is hashed
-    as 8 bytes, but nginx hashes its decimal text.
+    Keys are the text of the `hash` directive.
 
     Weights are whole numbers. If a server is added, removed or reweighted, keys move only to or
     from this server.
@@ -68,8 +69,10 @@ class NginxRing(ListedRing):
     _saved_kind = 4
     _hash_kind = 5
 
-    def __init__(self, nodes: Iterable[str | Node] | Mapping[str, float] = ()) -> None:
-        self._start(in_order(nodes))
+    def __init__(
+        self, nodes: Iterable[str | Node] | Mapping[str, float] = (), *, int_keys: str | None = None
+    ) -> None:
+        self._start(in_order(nodes), int_keys=int_keys)
 
     @property
     def space(self) -> Space:

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from numbers import Real
-from types import MappingProxyType
 from typing import Any
 
 from ringleader import limits
 from ringleader.errors import DuplicateNode, LimitError, NodeError, NodeTypeError, WeightError
+from ringleader.placement.values import decimal_as_float, read_only
 
 #: Text fields, and their longest length in bytes.
 _TEXTS = (
@@ -21,13 +21,14 @@ _TEXTS = (
     ("address", limits.NODE_FIELD_BYTES_MAX),
 )
 #: Tags of all nodes without tags. They share one object to save memory.
-_NO_TAGS: Mapping[str, str] = MappingProxyType({})
+_NO_TAGS: Mapping[str, str] = read_only({})
 
 
 def checked_weight(weight: object, name: str) -> float:
     """Convert `weight` to a float. If it is invalid, the error names the node."""
     if type(weight) is float and 0.0 < weight < math.inf:
         return weight
+    weight = decimal_as_float(weight)
     if isinstance(weight, bool) or not isinstance(weight, Real):
         raise NodeTypeError(
             f"the weight of node {name!r} must be a number, not {type(weight).__name__}"
@@ -119,9 +120,9 @@ class Node:
             )
             for tag, value in self.tags.items()
         }
-        object.__setattr__(self, "tags", MappingProxyType(tags))
+        object.__setattr__(self, "tags", read_only(tags))
 
-    def __reduce__(self) -> tuple[Any, ...]:  # a mapping proxy cannot be pickled
+    def __reduce__(self) -> tuple[Any, ...]:  # the constructor makes the tags read-only again
         fields = (self.name, self.weight, self.dc, self.zone, self.address, dict(self.tags))
         return (type(self), fields)
 

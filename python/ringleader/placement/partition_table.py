@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 from numpy.typing import NDArray
 
 from ringleader import kernels, limits
-from ringleader.errors import EmptyRingError, LimitError, TooFewNodes
+from ringleader.errors import DuplicateNode, EmptyRingError, LimitError, TooFewNodes
 from ringleader.placement import partition_plan
+from ringleader.placement.located import found_position, position_of
 from ringleader.placement.node import Node
 from ringleader.placement.owners import NO_NODE as NO_NODE
 from ringleader.placement.partition_plan import Topology
@@ -397,3 +398,30 @@ def _moves(before: Built | None, after: Built) -> Moves:
         old[replicas, partitions],
         new[replicas, partitions],
     )
+
+
+# --- staging ------------------------------------------------------------------------------------
+
+
+def with_node(staged: Staged, node: Node) -> Staged:
+    position, found = position_of(staged.nodes, node.name)
+    if found:
+        raise DuplicateNode(
+            f"there is a node {node.name!r} already; set_weight() and replace_node() change it"
+        )
+    if len(staged.nodes) >= limits.PARTITION_NODES_MAX:
+        raise LimitError(f"there are already {len(staged.nodes)} nodes, the maximum")
+    nodes = (*staged.nodes[:position], node, *staged.nodes[position:])
+    return replace(staged, nodes=nodes)
+
+
+def without_node(staged: Staged, name: str) -> Staged:
+    position = found_position(staged.nodes, name)
+    return replace(staged, nodes=staged.nodes[:position] + staged.nodes[position + 1 :])
+
+
+def with_weight(staged: Staged, name: str, weight: float) -> Staged:
+    position = found_position(staged.nodes, name)
+    node = staged.nodes[position].with_weight(weight)
+    nodes = (*staged.nodes[:position], node, *staged.nodes[position + 1 :])
+    return replace(staged, nodes=nodes)

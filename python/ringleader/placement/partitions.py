@@ -38,7 +38,6 @@ from numpy.typing import NDArray
 
 from ringleader import forks, kernels, limits
 from ringleader.errors import (
-    DuplicateNode,
     EmptyRingError,
     FormatError,
     LimitError,
@@ -57,7 +56,7 @@ from ringleader.placement.located import (
     checked_names,
     found_position,
     heading,
-    position_of,
+    swapped,
 )
 from ringleader.placement.node import Node, as_node, sorted_nodes
 from ringleader.placement.partition_plan import Topology
@@ -73,10 +72,14 @@ from ringleader.placement.partition_table import (
     full_rows,
     next_table,
     report_of,
+    with_node,
+    with_weight,
+    without_node,
 )
 from ringleader.placement.ranges import Ranges, Space
 from ringleader.placement.stats import RingStats
 from ringleader.placement.topology import Replicas
+from ringleader.placement.values import decimal_as_float
 
 __all__ = ["NO_NODE", "Moves", "PartitionStats", "Partitions", "Rebalance"]
 
@@ -448,7 +451,7 @@ class Partitions(PlacerLocator):
             NodeError, NodeTypeError, WeightError, LimitError: as `Node`.
         """
         with self._changing:
-            self._staged = _with_node(self._staged, as_node(node, weight))
+            self._staged = with_node(self._staged, as_node(node, weight))
 
     def add_nodes(self, nodes: Iterable[str | Node] | Mapping[str, float]) -> None:
         """Stage several nodes. If an error is raised, none is staged.
@@ -461,7 +464,7 @@ class Partitions(PlacerLocator):
         with self._changing:
             staged = self._staged
             for node in added:
-                staged = _with_node(staged, node)
+                staged = with_node(staged, node)
             self._staged = staged
 
     def remove_node(self, name: str) -> None:
@@ -472,7 +475,7 @@ class Partitions(PlacerLocator):
             NodeNotFound: there is no node of this name.
         """
         with self._changing:
-            self._staged = _without_node(self._staged, name)
+            self._staged = without_node(self._staged, name)
 
     def remove_nodes(self, names: Iterable[str]) -> None:
         """Stage several removals. If an error is raised, none is staged.
@@ -485,7 +488,7 @@ class Partitions(PlacerLocator):
         with self._changing:
             staged = self._staged
             for name in names:
-                staged = _without_node(staged, name)
+                staged = without_node(staged, name)
             self._staged = staged
 
     def set_weight(self, name: str, weight: float) -> None:
@@ -496,7 +499,7 @@ class Partitions(PlacerLocator):
             WeightError, NodeTypeError: as `Node`.
         """
         with self._changing:
-            self._staged = _with_weight(self._staged, name, weight)
+            self._staged = with_weight(self._staged, name, weight)
 
     def replace_node(self, node: Node) -> None:
         """Stage new properties (weight, dc, zone, address, tags) for the node of this name.
@@ -511,6 +514,16 @@ class Partitions(PlacerLocator):
             nodes = self._staged.nodes
             at = found_position(nodes, node.name)
             self._staged = replace(self._staged, nodes=(*nodes[:at], node, *nodes[at + 1 :]))
+
+    def _update(self, name: str, changes: dict[str, Any]) -> None:
+        nodes, built = self._staged.nodes, self._built
+        node = replace(nodes[found_position(nodes, name)], **changes)
+        labels = {field: changes[field] for field in ("address", "tags") if field in changes}
+        if labels and built is not None and name in self:
+            topology = Topology(swapped(built.nodes, replace(self.node(name), **labels)))
+            kept = built.replicas, built.overload, built.cells, built.moved_at, built.version
+            self._adopt(built_of(self._kernel_hash, topology, *kept))
+        self._staged = replace(self._staged, nodes=swapped(nodes, node))
 
     def set_replicas(self, replicas: float) -> None:
         """Stage a new number of replicas. A lower number drops the last rows.
@@ -602,11 +615,11 @@ class Partitions(PlacerLocator):
         with self._changing:
             staged = self._staged
             for name in remove:
-                staged = _without_node(staged, name)
+                staged = without_node(staged, name)
             for name, weight in (weights or {}).items():
-                staged = _with_weight(staged, name, weight)
+                staged = with_weight(staged, name, weight)
             for node in added:
-                staged = _with_node(staged, node)
+                staged = with_node(staged, node)
             return self._rebalance(staged, second, False)
 
     def set_power(self, power: int) -> None:
@@ -747,33 +760,6 @@ class Partitions(PlacerLocator):
         return twin
 
 
-# --- staging ------------------------------------------------------------------------------------
-
-
-def _with_node(staged: Staged, node: Node) -> Staged:
-    position, found = position_of(staged.nodes, node.name)
-    if found:
-        raise DuplicateNode(
-            f"there is a node {node.name!r} already; set_weight() and replace_node() change it"
-        )
-    if len(staged.nodes) >= limits.PARTITION_NODES_MAX:
-        raise LimitError(f"there are already {len(staged.nodes)} nodes, the maximum")
-    nodes = (*staged.nodes[:position], node, *staged.nodes[position:])
-    return replace(staged, nodes=nodes)
-
-
-def _without_node(staged: Staged, name: str) -> Staged:
-    position = found_position(staged.nodes, name)
-    return replace(staged, nodes=staged.nodes[:position] + staged.nodes[position + 1 :])
-
-
-def _with_weight(staged: Staged, name: str, weight: float) -> Staged:
-    position = found_position(staged.nodes, name)
-    node = staged.nodes[position].with_weight(weight)
-    nodes = (*staged.nodes[:position], node, *staged.nodes[position + 1 :])
-    return replace(staged, nodes=nodes)
-
-
 # --- checks -------------------------------------------------------------------------------------
 
 
@@ -785,6 +771,7 @@ def _checked_power(power: object) -> int:
 
 
 def _checked_real(name: str, value: object) -> float:
+    value = decimal_as_float(value)
     if isinstance(value, bool) or not isinstance(value, Real):
         raise SettingTypeError(f"{name} must be a number, not {type(value).__name__}")
     try:

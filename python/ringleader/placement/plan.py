@@ -32,6 +32,7 @@ from ringleader.errors import SettingError, SettingTypeError
 from ringleader.forks import cached_property
 from ringleader.placement.located import checked_int
 from ringleader.placement.movement import CIRCLE, Movement, exact_sums, joined, lengths_of
+from ringleader.placement.values import decimal_as_float
 
 FORMAT = "ringleader movement plan"
 VERSION = 1
@@ -228,6 +229,7 @@ def _told(starts: NDArray[np.uint64], ends: NDArray[np.uint64]) -> list[list[str
 
 
 def _rate(name: str, value: object) -> float:
+    value = decimal_as_float(value)
     if isinstance(value, bool) or not isinstance(value, int | float | np.integer | np.floating):
         raise SettingTypeError(f"{name} must be a number, not {type(value).__name__}")
     rate = float(value)
@@ -237,6 +239,11 @@ def _rate(name: str, value: object) -> float:
 
 
 def _bytes(name: str, value: object, least: int) -> int:
+    value = decimal_as_float(value)
+    if isinstance(value, float | np.floating):
+        if not 0 <= value < math.inf:
+            raise SettingError(f"{name}={value} must be finite and not negative")
+        value = round(value)  # 1.1 * 1e12 is not whole
     amount = checked_int(name, value)
     if not least <= amount <= limits.PLAN_BYTES_MAX:
         raise SettingError(f"{name}={amount} is not in {least} ... {limits.PLAN_BYTES_MAX}")
@@ -302,9 +309,9 @@ def make_plan(
     *,
     max_concurrent_per_node: int = 1,
     max_bytes_per_s: float | None = None,
-    bytes_per_share: int | Mapping[str, int] | None = None,
+    bytes_per_share: float | Mapping[str, float] | None = None,
     link_bytes_per_s: Mapping[tuple[str, str], float] | None = None,
-    max_bytes_per_transfer: int | None = None,
+    max_bytes_per_transfer: float | None = None,
 ) -> Plan:
     """Split a movement into steps.
 
@@ -331,6 +338,10 @@ def make_plan(
         )
     rate = None if max_bytes_per_s is None else _rate("max_bytes_per_s", max_bytes_per_s)
     densities = _densities(movement, bytes_per_share)
+    if isinstance(bytes_per_share, Mapping):
+        bytes_per_share = {name: _bytes(name, size, 0) for name, size in bytes_per_share.items()}
+    elif densities:
+        bytes_per_share = densities[0]
     links = _links(movement, link_bytes_per_s)
     piece_max = None
     if max_bytes_per_transfer is not None:

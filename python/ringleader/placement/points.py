@@ -66,7 +66,9 @@ class PointRing(Located, kernels.ring.RingBase):
                 column = Column(keys)
             except KeyTypeError:  # an empty array may have any type
                 return super().lookup(keys, out)
-            if len(column) <= BLOCK_KEYS:
+            if len(column) <= BLOCK_KEYS and (
+                self._int_key is None or not column.has_ints(0, len(column))
+            ):
                 owners = self.table.owners_of(column)
                 if out is None:
                     return owners
@@ -101,7 +103,9 @@ class PointRing(Located, kernels.ring.RingBase):
             EmptyRingError: no node has a positive weight.
             TooFewNodes, PolicyError, SettingTypeError: as `lookup_replicas`.
         """
-        table = self.table
+        return self._ranges(self.table, n)
+
+    def _ranges(self, table: kernels.ring.Table, n: int | Replicas) -> Ranges:
         if isinstance(n, Replicas):
             table.check_wanted(1)
             owners = self._rows(table, n)

@@ -25,11 +25,10 @@ from ringleader.errors import (
     LimitError,
     SettingError,
     SettingTypeError,
-    VersionError,
     WeightError,
 )
 from ringleader.hashing import resolve_hash
-from ringleader.placement import saved
+from ringleader.placement import foreign, saved
 from ringleader.placement.located import (
     SampledLocator,
     checked_int,
@@ -38,12 +37,12 @@ from ringleader.placement.located import (
     heading,
     joined,
     position_of,
+    swapped,
 )
 from ringleader.placement.node import Node, as_node, sorted_nodes
 
 Self = TypeVar("Self", bound="Rendezvous")
 
-VERSION = 1
 KIND = 8
 #: Saved files contain the numbers.
 FLAVORS = {"ringleader": 0, "pymemcache": 1}
@@ -101,6 +100,9 @@ class Rendezvous(SampledLocator):
             choose it for the number of nodes that you will have. Default: the smallest number with
             at most `fanout` nodes per group on average.
         flavor: "pymemcache" gives the same owners as pymemcache's `RendezvousHash`; see below.
+        int_keys: "text" hashes an int key as its decimal text, as pymemcache does. "bytes" hashes
+            8 bytes, like the other locators. So does the default, with one `IntKeyWarning`.
+            Only for the flavor "pymemcache".
 
     Expected shares are exactly proportional to the weights. The mapping depends only on the nodes
     and the settings. If a node is added, removed or reweighted, keys move only to or from it.
@@ -114,7 +116,7 @@ class Rendezvous(SampledLocator):
 
     **pymemcache**: name the nodes "host:port", and use the same seed (0 ... 2**32-1). Weights are 1
     or 0; hash and skeleton cannot be set. The owner has the highest murmur3-x86-32 of
-    "<node>-<key>", or the larger name if two are equal. Pass numbers as `str(number)`. pymemcache
+    "<node>-<key>", or the larger name if two are equal. pymemcache
     uses only the low 8 bits of each character, so pass keys that are not ASCII as
     `bytes(ord(c) & 255 for c in key)`.
 
@@ -143,6 +145,7 @@ class Rendezvous(SampledLocator):
         fanout: int = 16,
         clusters: int | None = None,
         flavor: str = "ringleader",
+        int_keys: str | None = None,
     ) -> None:
         if not isinstance(flavor, str):
             raise SettingTypeError(f"flavor must be a str, not {type(flavor).__name__}")
@@ -161,9 +164,13 @@ class Rendezvous(SampledLocator):
         shape = (0, 1)
         if skeleton:
             shape = _checked_shape(fanout, clusters, len(members))
-        self._begin(Settings(flavor, hash, operator.index(seed), *shape), members)
+        self._begin(Settings(flavor, hash, operator.index(seed), *shape), members, int_keys)
 
-    def _begin(self, settings: Settings, members: tuple[Node, ...]) -> None:
+    def _begin(self, settings: Settings, members: tuple[Node, ...], int_keys: str | None) -> None:
+        if settings.flavor == "pymemcache":
+            self._int_key = foreign.IntKeys(int_keys)
+        elif int_keys is not None:
+            raise SettingError('int_keys requires flavor="pymemcache"')
         self._settings = settings
         self._changing = forks.Lock()
         for node in members:
@@ -251,12 +258,17 @@ class Rendezvous(SampledLocator):
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, Rendezvous):
             return NotImplemented
-        return self._settings == other._settings and self.nodes == other.nodes
+        return (
+            self._settings == other._settings
+            and self.nodes == other.nodes
+            and self.int_keys == other.int_keys
+        )
 
     def __repr__(self) -> str:
         text = f"<{heading(self, self.names)}, "
         if self.flavor != "ringleader":
-            return f"{text}flavor={self.flavor!r}, seed={self.seed}>"
+            text += f"flavor={self.flavor!r}, seed={self.seed}"
+            return f"{text}{foreign.described(self.int_keys)}>"
         if self.skeleton:
             text += f"skeleton of {self.clusters} clusters, fanout={self.fanout}, "
         seed = self.seed if self.hash != "siphash13" else "(secret)"
@@ -325,17 +337,18 @@ class Rendezvous(SampledLocator):
             WeightError, NodeTypeError: as `Node`.
         """
         with self._changing:
-            nodes = self.nodes
-            at = found_position(nodes, name)
-            node = nodes[at].with_weight(weight)
-            self._check_weight(node)
-            self._adopt((*nodes[:at], node, *nodes[at + 1 :]), self._salts)
+            self._swap(self.node(name).with_weight(weight))
+
+    def _swap(self, node: Node) -> None:
+        self._check_weight(node)
+        self._adopt(swapped(self.nodes, node), self._salts)
 
     # --- copies and bytes -----------------------------------------------------------------------
 
     def copy(self: Self) -> Self:
         """Make a copy. Later changes of one do not affect the other. O(1)."""
         twin = type(self).__new__(type(self))
+        twin._int_key = self._int_key
         twin._settings = self._settings
         twin._changing = forks.Lock()
         with self._changing:
@@ -353,7 +366,8 @@ class Rendezvous(SampledLocator):
         """Save the settings and the nodes, with a checksum (docs/formats/saved.md)."""
         settings = self._settings
         body = saved.Writer()
-        body.put("HH", VERSION, FLAVORS[settings.flavor])
+        foreign.write_version(body, self.int_keys)
+        body.put("H", FLAVORS[settings.flavor])
         body.hash(settings.hash, settings.seed)
         body.put("II", settings.fanout, settings.clusters)
         body.nodes(self.nodes)
@@ -373,15 +387,11 @@ class Rendezvous(SampledLocator):
         return made
 
     def _read(self, reader: saved.Reader) -> None:
-        version, number = reader.take("HH")
-        if version > VERSION:
-            raise VersionError(
-                f"the saved rendezvous hash has version {version}; this ringleader knows "
-                f"{VERSION}: upgrade ringleader"
-            )
+        int_keys = foreign.read_version(reader)
+        (number,) = reader.take("H")
         flavors = [flavor for flavor, known in FLAVORS.items() if known == number]
-        if version != VERSION or not flavors:
-            raise FormatError(f"version {version}, flavor {number} of a rendezvous hash is unknown")
+        if not flavors:
+            raise FormatError(f"flavor {number} of a rendezvous hash is unknown")
         hash, seed = reader.hash()
         fanout, clusters = reader.take("II")
         nodes = reader.nodes()
@@ -389,7 +399,7 @@ class Rendezvous(SampledLocator):
             _checked_shape(fanout, clusters, len(nodes))
         if flavors[0] == "pymemcache" and (hash, fanout) != ("murmur3", 0):
             raise FormatError("the saved pymemcache hash has another hash function, or a skeleton")
-        self._begin(Settings(flavors[0], hash, seed, fanout, clusters), nodes)
+        self._begin(Settings(flavors[0], hash, seed, fanout, clusters), nodes, int_keys)
 
 
 def _checked_shape(fanout: int, clusters: int | None, node_count: int) -> tuple[int, int]:

@@ -41,6 +41,7 @@ from ringleader.placement.located import (
     heading,
     joined,
     position_of,
+    swapped,
 )
 from ringleader.placement.node import Node, as_node, sorted_nodes
 from ringleader.placement.points import PointRing
@@ -355,17 +356,25 @@ class HashRing(PointRing):
             WeightError, NodeTypeError, LimitError: as `Node`.
         """
         with self._changing:
-            table = self.table
-            position = found_position(table.nodes, name)
-            node = table.nodes[position].with_weight(weight)  # type: ignore[attr-defined]
-            count = points_of(node, self.vnodes)
-            _checked_points(table.point_count - int(table.counts()[position]) + count)
-            if self._placement == "hashed":
-                self._set(position, node, count)
-                return
-            nodes = (*table.nodes[:position], node, *table.nodes[position + 1 :])
-            points = self._balanced(table.tokens(), table.owners(), nodes, position)
-            self._put(nodes, points)
+            self._swap(self.node(name).with_weight(weight))
+
+    def _swap(self, node: Node) -> None:
+        table = self.table
+        position = found_position(table.nodes, node.name)
+        count = points_of(node, self.vnodes)
+        _checked_points(table.point_count - int(table.counts()[position]) + count)
+        if self._placement == "hashed":
+            self._set(position, node, count)
+            return
+        nodes = swapped(self.nodes, node)
+        self._put(nodes, self._balanced(table.tokens(), table.owners(), nodes, position))
+
+    def _relabel(self, node: Node) -> None:
+        if self._placement == "hashed":
+            self._swap(node)
+            return
+        points = balanced.by_node(self.tokens, self.token_owners, len(self))
+        self._put(swapped(self.nodes, node), points)
 
     def _balanced(
         self,

@@ -7,7 +7,7 @@ hash = "xxh3"
 seed = 0
 placement = "hashed"    # or "balanced"
 replicas = "3"          # for a balanced ring: the policy to balance, for example "eu=2,us=2"
-spread = "zone"         # spread of this policy: "node", "zone" or "dc"
+spread = "zone"         # spread of this policy: "node", "zone", "dc", "even-zone" or "even-dc"
 
 [[node]]
 name = "eu-1"

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from fractions import Fraction
+from functools import partial
 from typing import Any, ClassVar, TypeVar
 
 import numpy as np
@@ -33,8 +34,8 @@ from ringleader.errors import (
     SlotError,
     SlotTypeError,
 )
-from ringleader.keys import KeyColumn
-from ringleader.placement import saved
+from ringleader.keys import Key, KeyColumn, compute
+from ringleader.placement import foreign, saved
 from ringleader.placement.located import (
     PlacerLocator,
     check_owners_only,
@@ -43,6 +44,7 @@ from ringleader.placement.located import (
     heading,
     joined,
     position_of,
+    swapped,
 )
 from ringleader.placement.node import Node, as_node, sorted_nodes
 from ringleader.placement.ranges import Ranges, Space
@@ -53,7 +55,6 @@ from ringleader.placement.topology import Replicas
 Self = TypeVar("Self", bound="RedisSlots")
 
 KIND = 12
-VERSION = 1
 SLOTS = 16384
 #: Position of a slot in the 64 bits of a hash (csrc/hash.h).
 SHIFT = 50
@@ -63,6 +64,8 @@ SlotRanges = Iterable["int | tuple[int, int]"]
 Owners = NDArray[np.uint16]
 #: Marks an unassigned slot while a table is built. Positions are below 16384.
 NOBODY = 2**16 - 1
+#: For `slot` and `slots`, which need no table.
+_UNCHOSEN = foreign.IntKeys(None)
 
 
 class RedisSlots(PlacerLocator):
@@ -74,9 +77,8 @@ class RedisSlots(PlacerLocator):
         slots: each node's inclusive ranges or single slots, as in
             `{"a": [(0, 5460)], "b": [(5461, 16383)]}`. Each slot must occur once. Default: one
             range per node, by weight, in the order of names.
-
-    Pass numbers as `str(number)`: an int key is hashed as 8 bytes, but Redis clients send its
-    decimal text.
+        int_keys: "text" hashes an int key as its decimal text, as clients do. "bytes" hashes
+            8 bytes, like the other locators. So does the default, with one `IntKeyWarning`.
 
     `add_node`, `remove_node`, `set_weight` and `rebalance` bring every node within one slot of its
     share by weight, with the fewest moves. `assign` moves only the given slots. A node of weight 0
@@ -100,14 +102,14 @@ class RedisSlots(PlacerLocator):
 
     __hash__: ClassVar[None]  # type: ignore[assignment]
 
-    slot = staticmethod(hashing.redis_slot)
-
     def __init__(
         self,
         nodes: Iterable[str | Node] | Mapping[str, float] = (),
         *,
         slots: Mapping[str, SlotRanges] | None = None,
+        int_keys: str | None = None,
     ) -> None:
+        self._choose(foreign.IntKeys(int_keys))
         if slots is not None and not isinstance(slots, Mapping):
             raise SlotTypeError(
                 f"slots must be a mapping of names to ranges, not {type(slots).__name__}"
@@ -138,7 +140,11 @@ class RedisSlots(PlacerLocator):
 
     @classmethod
     def from_cluster(
-        cls: type[Self], reply: Any, weights: Mapping[str, float] | None = None
+        cls: type[Self],
+        reply: Any,
+        weights: Mapping[str, float] | None = None,
+        *,
+        int_keys: str | None = None,
     ) -> Self:
         """The table of a running cluster.
 
@@ -147,12 +153,15 @@ class RedisSlots(PlacerLocator):
                 gives it (`client.cluster_shards()`, `cluster_slots()`, `cluster_nodes()`) or as it
                 comes from the wire (lists; for `NODES` the text).
             weights: weights by node name. Default: 1.
+            int_keys: as for the class.
 
         Returns:
-            A table whose nodes are the masters that have slots, named "host:port".
+            A table whose nodes are the masters that have slots, named "host:port". If a master's
+            endpoint is "?", empty or NULL, its IP address is the host. Masters that would still
+            have the same name are named "id:port".
 
         Raises:
-            SlotTypeError: the reply has another form.
+            SlotTypeError: the reply has another form, or does not tell its masters apart.
             SlotError: a slot is unassigned (the cluster is incomplete), or assigned twice.
             NodeNotFound: `weights` names a node that has no slots.
         """
@@ -170,16 +179,36 @@ class RedisSlots(PlacerLocator):
         for name in weights:
             if name not in slots:
                 raise NodeNotFound(f"a weight is given for {name!r}, which has no slots")
-        return cls({name: weights.get(name, 1.0) for name in slots}, slots=slots)
+        return cls({name: weights.get(name, 1.0) for name in slots}, slots=slots, int_keys=int_keys)
 
     # --- slots of keys --------------------------------------------------------------------------
 
+    def _choose(self, ints: foreign.IntKeys) -> None:
+        self._int_key = ints
+        if ints.choice is not None:  # the static methods follow the table that they are called on
+            for name in ("slot", "slots"):
+                setattr(self, name, partial(getattr(type(self), name), int_keys=ints.choice))
+
+    @staticmethod
+    def slot(data: Key, *, int_keys: str | None = None) -> int:
+        """The slot of a key. Called on a table, `int_keys` defaults to the table's."""
+        if int_keys is None and type(data) is str:
+            return hashing.redis_slot(data)
+        ints = _UNCHOSEN if int_keys is None else foreign.IntKeys(int_keys)
+        return hashing.redis_slot(ints(data))
+
     @staticmethod
     def slots(
-        keys: KeyColumn, *, out: NDArray[np.uint16] | None = None, threads: int = 1
+        keys: KeyColumn,
+        *,
+        out: NDArray[np.uint16] | None = None,
+        threads: int = 1,
+        int_keys: str | None = None,
     ) -> NDArray[np.uint16]:
         """The slot of every key, uint16, shape (n,): see `ringleader.hashing`."""
-        return hashing.redis_slot_column(keys, out=out, threads=threads)
+        ints = _UNCHOSEN if int_keys is None else foreign.IntKeys(int_keys)
+        kernel = ints.around(kernels.hashing.redis_slot_column)
+        return compute(keys, kernel, np.uint16, out=out, threads=threads)
 
     # --- properties -----------------------------------------------------------------------------
 
@@ -257,10 +286,12 @@ class RedisSlots(PlacerLocator):
         if not isinstance(other, RedisSlots):
             return NotImplemented
         (nodes, owners), (others, theirs) = self._state(), other._state()
-        return nodes == others and np.array_equal(owners, theirs)
+        return (
+            nodes == others and np.array_equal(owners, theirs) and self.int_keys == other.int_keys
+        )
 
     def __repr__(self) -> str:
-        return f"<{heading(self, self.table.names)}>"
+        return f"<{heading(self, self.table.names)}{foreign.described(self.int_keys)}>"
 
     # --- changes --------------------------------------------------------------------------------
 
@@ -333,11 +364,13 @@ class RedisSlots(PlacerLocator):
             WeightError, NodeTypeError, LimitError: as `Node`.
         """
         with self._changing:
-            nodes = self.nodes
-            position = found_position(nodes, name)
-            changed = nodes[position].with_weight(weight)
-            members = (*nodes[:position], changed, *nodes[position + 1 :])
-            self._reshard(members, self._owners.astype(np.int64))
+            self._swap(self.node(name).with_weight(weight))
+
+    def _swap(self, node: Node) -> None:
+        self._reshard(swapped(self.nodes, node), self._owners.astype(np.int64))
+
+    def _relabel(self, node: Node) -> None:
+        self._settle(swapped(self.nodes, node), self._owners)
 
     def rebalance(self) -> int:
         """Bring every node within one slot of its share with the fewest moves, and return their
@@ -372,6 +405,7 @@ class RedisSlots(PlacerLocator):
     def copy(self: Self) -> Self:
         """Make a copy. Later changes of one do not affect the other. O(1)."""
         twin = type(self).__new__(type(self))
+        twin._choose(self._int_key)
         twin._changing = forks.Lock()
         with self._changing:
             twin._owners = self._owners
@@ -389,7 +423,7 @@ class RedisSlots(PlacerLocator):
         nodes, owners = self._state()
         ends = np.array(_run_ends(owners), np.uint16)
         body = saved.Writer()
-        body.put("H", VERSION)
+        foreign.write_version(body, self.int_keys)
         body.nodes(nodes)
         body.put("H", len(ends))
         body.array(ends)
@@ -405,9 +439,10 @@ class RedisSlots(PlacerLocator):
             VersionError: they were written by a newer version.
             FormatTypeError: `data` is not bytes.
         """
+        table = cls.__new__(cls)
 
         def body(reader: saved.Reader) -> tuple[tuple[Node, ...], Owners]:
-            reader.version(VERSION)
+            table._choose(foreign.IntKeys(foreign.read_version(reader)))
             nodes = reader.nodes()
             _check_count(nodes)
             (count,) = reader.take("H")
@@ -426,7 +461,6 @@ class RedisSlots(PlacerLocator):
             return nodes, owners
 
         nodes, owners = saved.unframe(data, KIND, body)
-        table = cls.__new__(cls)
         table._changing = forks.Lock()
         table._settle(nodes, owners)
         return table

@@ -113,12 +113,18 @@ def dues_of(nodes: Sequence[Node], units: Sequence[int], policy: Replicas) -> li
     members: dict[tuple[str, str], list[int]] = {}
     for at, node in enumerate(nodes):
         if units[at]:
-            place = (node.dc, node.zone if policy.spread == "zone" else "")
+            place = (node.dc, node.zone if policy.across == "zone" else "")
             members.setdefault(place, []).append(at)
     several = len(members) >= count
     low = 0 if several else CIRCLE
     high = CIRCLE if several else (count - len(members) + 1) * CIRCLE
-    bounds = [(low, min(high, len(own) * CIRCLE)) for own in members.values()]
+    if policy.is_even:
+        turns = sorted(turn for own in members.values() for turn in range(len(own)))
+        low = max(turns[:count], default=0) * CIRCLE
+        high = low + CIRCLE
+    bounds = [
+        (min(low, len(own) * CIRCLE), min(high, len(own) * CIRCLE)) for own in members.values()
+    ]
     sums = [sum(dues[at] for at in own) for own in members.values()]
     if all(lo <= part <= hi for part, (lo, hi) in zip(sums, bounds, strict=True)):
         return dues
@@ -217,10 +223,17 @@ def _losers(
     if policy.spread != "node":
         mine = nodes[position]
         places: list[bool] = [
-            node.dc == mine.dc and (policy.spread == "dc" or node.zone == mine.zone)
+            node.dc == mine.dc and (policy.across == "dc" or node.zone == mine.zone)
             for node in nodes
         ]
         alike = np.array(places, dtype=bool)[rows]
+        if policy.is_even:  # a place with more replicas than this node's can lose one, too
+            ids: dict[tuple[str, str], int] = {}
+            keys = [(node.dc, node.zone if policy.across == "zone" else "") for node in nodes]
+            held = np.array([ids.setdefault(key, len(ids)) for key in keys])[rows]
+            own = alike.sum(axis=1)
+            for at in range(rows.shape[1]):
+                alike[:, at] |= (held == held[:, at, np.newaxis]).sum(axis=1) > own
         any_alike = alike.any(axis=1)
         # The last replica in its place loses: the walk meets the others earlier.
         last = rows.shape[1] - 1 - np.argmax(alike[:, ::-1], axis=1)

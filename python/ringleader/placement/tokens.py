@@ -10,9 +10,10 @@ A node without tokens of its own gets token("<name>-<i>"), as many as a hash rin
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
-from typing import ClassVar, TypeVar
+from typing import Any, ClassVar, NamedTuple, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -36,11 +37,13 @@ from ringleader.placement.located import (
     heading,
     joined,
     position_of,
+    swapped,
 )
 from ringleader.placement.node import Node, as_node, sorted_nodes
 from ringleader.placement.points import PointRing
 from ringleader.placement.ranges import Space
 from ringleader.placement.ring import points_of
+from ringleader.placement.topology import Replicas
 
 Self = TypeVar("Self", bound="TokenRing")
 
@@ -55,6 +58,30 @@ COMPONENT_BYTES_MAX = 65_535
 Tokens = NDArray[np.int64]
 
 
+class _Rows(NamedTuple):
+    """The replicas of each range, by the token at its end."""
+
+    ends: Tokens
+    owners: NDArray[np.uint32]
+
+    @property
+    def nbytes(self) -> int:
+        return self.ends.nbytes + self.owners.nbytes
+
+
+def _checked_token(token: object, whose: str = "") -> int:
+    if isinstance(token, str):
+        if not re.fullmatch(r"[-+]?[0-9]{1,40}", token.strip()):
+            raise TokenTypeError(f"the token {token[:50]!r}{whose} is not the text of an int")
+        token = int(token.strip())
+    if isinstance(token, bool) or not hasattr(token, "__index__"):
+        raise TokenTypeError(f"a token{whose} is {type(token).__name__}, but a token is an int")
+    number: int = token.__index__()
+    if not TOKEN_MIN <= number <= TOKEN_MAX:
+        raise TokenError(f"the token {number}{whose} is not in -2**63 ... 2**63 - 1")
+    return number
+
+
 def checked_tokens(name: str, tokens: object) -> Tokens:
     """The tokens of a node, ascending.
 
@@ -66,16 +93,7 @@ def checked_tokens(name: str, tokens: object) -> Tokens:
         raise TokenTypeError(
             f"the tokens of node {name!r} must be a list of ints, not {type(tokens).__name__}"
         )
-    numbers: list[int] = []
-    for token in tokens:
-        if isinstance(token, bool) or not hasattr(token, "__index__"):
-            raise TokenTypeError(
-                f"a token of node {name!r} is {type(token).__name__}, but a token is an int"
-            )
-        number = token.__index__()
-        if not TOKEN_MIN <= number <= TOKEN_MAX:
-            raise TokenError(f"the token {number} of node {name!r} is not in -2**63 ... 2**63 - 1")
-        numbers.append(number)
+    numbers = [_checked_token(token, f" of node {name!r}") for token in tokens]
     if not numbers:
         raise TokenError(
             f"node {name!r} has an empty list of tokens; leave it out to have them generated, or "
@@ -100,8 +118,8 @@ class TokenRing(PointRing):
     Args:
         nodes: names, `Node` objects, or a mapping of names to weights, in any order; may be left
             out where `tokens` names all of them.
-        tokens: each node's tokens, as in `nodetool ring` or `system.peers`. Other nodes get
-            generated tokens.
+        tokens: each node's tokens, as in `nodetool ring` or `system.peers`: ints, or their text.
+            Other nodes get generated tokens.
         vnodes: generated tokens of a node of weight 1.
 
     Keys are partition keys as Cassandra serializes them. `str` and `bytes` need no conversion. Pass
@@ -130,7 +148,7 @@ class TokenRing(PointRing):
         self,
         nodes: Iterable[str | Node] | Mapping[str, float] = (),
         *,
-        tokens: Mapping[str, Iterable[int]] | None = None,
+        tokens: Mapping[str, Iterable[int | str]] | None = None,
         vnodes: int = 16,
     ) -> None:
         vnodes = checked_int("vnodes", vnodes)
@@ -222,6 +240,45 @@ class TokenRing(PointRing):
                 )
         return b"".join(len(part).to_bytes(2, "big") + part + b"\0" for part in parts)
 
+    # --- nodes of tokens ------------------------------------------------------------------------
+
+    def get_nodes_by_token(self, token: int | str, n: int | Replicas = 1) -> list[str]:
+        """`get_nodes` for the keys that have this token.
+
+            >>> TokenRing(tokens={"a": ["-5"], "b": ["7"]}).get_nodes_by_token(0, 2)
+            ['b', 'a']
+
+        O(log points). The first call for `n` after a change takes O(points * replicas).
+
+        Raises:
+            TokenError, TokenTypeError: the token is out of range, or not an int or its text.
+            TooFewNodes, PolicyError, SettingTypeError, EmptyRingError: as `ranges`.
+        """
+        table = self.table
+        return [table.names[at] for at in self._at(table, _checked_token(token), n).tolist()]
+
+    def lookup_tokens(
+        self, tokens: Iterable[int | str], n: int | Replicas = 1
+    ) -> NDArray[np.uint32]:
+        """`get_nodes_by_token` for many tokens: positions, shape (len(tokens), replicas)."""
+        given: Any = np.asanyarray(tokens) if hasattr(tokens, "__array__") else tokens
+        if isinstance(given, (str, bytes)) or not np.iterable(given):
+            raise TokenTypeError(f"tokens must be a list of ints, not {type(tokens).__name__}")
+        if type(given) is not np.ndarray or given.dtype.kind != "i" or given.ndim != 1:
+            items = given.tolist() if isinstance(given, np.ndarray) else given
+            given = np.array([_checked_token(token) for token in items], np.int64)
+        return self._at(self.table, given, n)
+
+    def _at(self, table: Any, tokens: Any, n: int | Replicas) -> NDArray[np.uint32]:
+        key = ("tokens", n if isinstance(n, Replicas) else table.check_wanted(n))
+        rows = table.policies.get(key)
+        if rows is None:
+            ranges = self._ranges(table, n)
+            rows = _Rows((ranges.ends ^ FLIP).view(np.int64), ranges.owners)
+            self._remember(table, key, rows)
+        found: NDArray[np.uint32] = rows.owners[rows.ends.searchsorted(tokens) % len(rows.ends)]
+        return found
+
     # --- properties -----------------------------------------------------------------------------
 
     @property
@@ -274,7 +331,7 @@ class TokenRing(PointRing):
     # --- changes --------------------------------------------------------------------------------
 
     def add_node(
-        self, node: str | Node, weight: float = 1.0, *, tokens: Iterable[int] | None = None
+        self, node: str | Node, weight: float = 1.0, *, tokens: Iterable[int | str] | None = None
     ) -> None:
         """Add a node.  Only keys that now belong to it move.
 
@@ -351,10 +408,10 @@ class TokenRing(PointRing):
         This rebuilds the ring.
         """
         with self._changing:
-            nodes = self.nodes
-            position = found_position(nodes, name)
-            changed = nodes[position].with_weight(weight)
-            self._settle([*nodes[:position], changed, *nodes[position + 1 :]], self._given)
+            self._swap(self.node(name).with_weight(weight))
+
+    def _swap(self, node: Node) -> None:
+        self._settle(swapped(self.nodes, node), self._given)
 
     # --- copies and bytes -----------------------------------------------------------------------
 

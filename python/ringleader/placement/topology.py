@@ -11,23 +11,28 @@ visited node gets a tier:
 The replicas are the first nodes by (tier, order of visit), listed in the order of visit. If a
 policy names datacenters, this is done in each of them separately. The result is the same as that
 of Cassandra's NetworkTopologyStrategy, in the same order.
+
+The even spreads have no tiers. Each next replica is the first visited node among those whose
+datacenter ("even-dc" only), and then whose zone, has the fewest replicas so far.
 """
 
 from __future__ import annotations
 
 import operator
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from types import MappingProxyType
 
 import numpy as np
 from numpy.typing import NDArray
 
 from ringleader import kernels, limits
-from ringleader.errors import PolicyError, PolicyTypeError
+from ringleader.errors import PolicyError, PolicyTypeError, _only_these
 from ringleader.placement.node import Node
+from ringleader.placement.values import read_only
 
-SPREADS = ("node", "zone", "dc")
+#: Saved rings and the kernels use the positions.
+SPREADS = ("node", "zone", "dc", "even-zone", "even-dc")
 
 
 @dataclass(frozen=True, init=False)
@@ -36,13 +41,15 @@ class Replicas:
 
         Replicas(3)                                             # three distinct nodes
         Replicas(3, spread="zone")                              # in three zones, if there are three
+        Replicas(5, spread="even-zone")                         # 2, 2 and 1 in three zones
         Replicas({"eu": 2, "us": 2, "ap": 1}, spread="zone")    # in these datacenters
 
     Args:
         count: number of all replicas, or a mapping of datacenters to numbers.
         spread: "node": any distinct nodes. "zone": no zone has two replicas until every zone has
             one; if `count` names datacenters, this holds in each of them. "dc": the same for
-            datacenters, then for zones.
+            datacenters, then for zones. "even-zone" and "even-dc" go on like this: none has three
+            until all have two, and so on, as far as they have nodes. Prefer these for new data.
 
     Attributes:
         total: number of all replicas.
@@ -65,16 +72,17 @@ class Replicas:
             raise PolicyError(f"spread={spread!r} is not one of {', '.join(SPREADS)}")
         by_dc: Mapping[str, int] | None = None
         if isinstance(count, Mapping):
-            if spread == "dc":
+            if spread in ("dc", "even-dc"):
                 raise PolicyError(
-                    'spread="dc" requires a total number of replicas, not numbers by datacenter'
+                    f'spread="{spread}" requires a total number of replicas, '
+                    "not numbers by datacenter"
                 )
             if not count:
                 raise PolicyError("the policy names no datacenter; give at least one")
             for dc in count:
                 if not isinstance(dc, str):
                     raise PolicyTypeError(f"a datacenter must be a str, not {type(dc).__name__}")
-            by_dc = MappingProxyType(
+            by_dc = read_only(
                 {dc: _checked_count(value, f" in {dc!r}") for dc, value in count.items()}
             )
             total = sum(by_dc.values())
@@ -87,6 +95,16 @@ class Replicas:
         object.__setattr__(self, "spread", spread)
         counts = None if by_dc is None else frozenset(by_dc.items())
         object.__setattr__(self, "_hash", hash((total, counts, spread)))
+
+    @property
+    def across(self) -> str:
+        """What the replicas are spread over, evenly or not: "node", "zone" or "dc"."""
+        return self.spread.removeprefix("even-")
+
+    @property
+    def is_even(self) -> bool:
+        """Whether the spread is "even-zone" or "even-dc"."""
+        return self.spread != self.across
 
     def __hash__(self) -> int:
         hashed: int = self._hash  # type: ignore[attr-defined]
@@ -144,7 +162,7 @@ class Replicas:
             there = sum(counts.values())
             if there < self.total:
                 raise PolicyError(
-                    f"{self!r} needs {_nodes(self.total)}, but {_there(there, len(nodes))}; "
+                    f"{self!r} needs {_nodes(self.total)}, but {_there(there, nodes)}; "
                     f"add {self.total - there} more, or request fewer replicas"
                 )
             return
@@ -153,8 +171,8 @@ class Replicas:
             if dc not in counts:
                 lacking.append(f"{count} in {dc!r}, a datacenter without nodes")
             elif counts[dc] < count:
-                total = sum(node.dc == dc for node in nodes)
-                lacking.append(f"{count} in {dc!r}, where {_there(counts[dc], total)}")
+                own = [node for node in nodes if node.dc == dc]
+                lacking.append(f"{count} in {dc!r}, where {_there(counts[dc], own)}")
         if lacking:
             known = ", ".join(repr(dc) for dc in sorted(counts)[:8]) or "none"
             more = ", ..." if len(counts) > 8 else ""
@@ -165,6 +183,8 @@ class Replicas:
 
     def choose(self, order: Iterable[Node]) -> list[Node]:
         """Choose the replicas among nodes visited in this order. Fewer if nodes are missing."""
+        if self.is_even:
+            return self._choose_evenly(list(order))
         met: dict[str | None, list[tuple[int, int, Node]]] = {}
         dcs: set[str] = set()
         zones: set[tuple[str, str]] = set()
@@ -185,6 +205,20 @@ class Replicas:
             nodes.sort(key=lambda each: each[:2])
             chosen += [(at, node) for _, at, node in nodes[:count]]
         return [node for _, node in sorted(chosen, key=lambda each: each[0])]
+
+    def _choose_evenly(self, order: list[Node]) -> list[Node]:
+        pools: dict[str, list[tuple[int, int]]] = {}
+        in_zone: Counter[tuple[str, str]] = Counter()
+        by_dc = self.by_dc is not None or self.across == "dc"
+        for at, node in enumerate(order):
+            in_zone[node.dc, node.zone] += 1
+            pools.setdefault(node.dc if by_dc else "", []).append((in_zone[node.dc, node.zone], at))
+        ranked = {dc: list(enumerate(sorted(pool))) for dc, pool in pools.items()}
+        if self.by_dc is None:
+            chosen = sorted(each for pool in ranked.values() for each in pool)[: self.total]
+        else:
+            chosen = [each for dc, pool in ranked.items() for each in pool[: self.by_dc.get(dc, 0)]]
+        return [order[at] for at in sorted(at for _, (_, at) in chosen)]
 
     def handoffs(self, order: Iterable[Node], limit: int | None = None) -> list[Node]:
         """The nodes that replace the replicas if these fail, in order.
@@ -246,10 +280,13 @@ def _nodes(count: int) -> str:
     return "1 node" if count == 1 else f"{count} nodes"
 
 
-def _there(live: int, total: int) -> str:
+def _there(live: int, nodes: Sequence[Node]) -> str:
     """Text: how many nodes can have replicas, and why not more."""
+    total = len(nodes)
     if live == total:
         return f"there {'is' if total == 1 else 'are'} only {total}"
+    if live < sum(node.weight > 0 for node in nodes):
+        return f"only {live} of the {_nodes(total)} {_only_these(live, nodes)}"
     have = "has" if live == 1 else "have"
     return f"only {live} of the {_nodes(total)} {have} a positive weight"
 

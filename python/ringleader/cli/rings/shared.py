@@ -25,7 +25,9 @@ def policy_options(command: Any) -> Any:
     spread = click.option(
         "--spread",
         type=click.Choice(SPREADS),
-        help="Put replicas on different nodes, zones or datacenters.  [default: node]",
+        help="Put replicas on different nodes, zones or datacenters.  With more replicas than "
+        "zones, even-zone gives 2, 2, 1 where zone can give 3, 1, 1; even-dc likewise.  "
+        "[default: node]",
     )
     policy = click.option(
         "--policy", metavar="REPLICAS", help="Number of replicas: 3, or eu=2,us=2,ap=1."

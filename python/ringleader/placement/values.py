@@ -1,0 +1,42 @@
+"""Values in nodes, policies and settings: read-only dicts, and decimal numbers."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from decimal import Decimal
+from typing import Any, NoReturn, TypeVar
+
+Value = TypeVar("Value")
+
+
+class _ReadOnly(dict[str, Any]):
+    """Unlike a mapping proxy, it passes `dataclasses.asdict` and `json`. Copies are plain dicts."""
+
+    __slots__ = ()
+
+    def __new__(cls, *items: Any) -> Any:  # `asdict` copies by calling the type
+        return dict(*items)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return dict, (dict(self),)
+
+    def _refuse(self, *args: Any, **kwargs: Any) -> NoReturn:
+        raise TypeError("this mapping is read-only; update_node() changes a node's tags")
+
+    __setitem__ = __delitem__ = __ior__ = _refuse
+    clear = pop = popitem = setdefault = update = _refuse
+
+
+def read_only(items: Mapping[str, Value]) -> Mapping[str, Value]:
+    """A copy that cannot be changed."""
+    made = dict.__new__(_ReadOnly)
+    dict.update(made, items)
+    return made
+
+
+def decimal_as_float(value: object) -> object:
+    """Convert a `Decimal`, as databases give it, to a float. Other values stay as they are."""
+    if isinstance(value, Decimal):
+        return math.nan if value.is_nan() else float(value)
+    return value

@@ -1,0 +1,152 @@
+"""What other systems give us: integer keys, tokens, replies, and kinds of ketama."""
+
+from __future__ import annotations
+
+import json
+import pickle
+import sys
+from functools import partial
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pytest
+
+from ringleader import Node, Replicas, errors, placement
+from ringleader.placement import IntKeyWarning, KetamaRing, RedisSlots, TokenRing
+
+VECTORS = Path(__file__).parent.parent / "vectors"
+sys.path.insert(0, str(VECTORS))
+import make_ketama  # noqa: E402
+
+NAMES = list("abcde")
+INTS = [0, -1, 2**63 - 1, -(2**63), *range(5, 40)]
+TEXTS = [str(key) for key in INTS]
+PYMEMCACHE = partial(placement.Rendezvous, flavor="pymemcache")
+formats = pytest.mark.parametrize(
+    "make", [KetamaRing, placement.NginxRing, placement.EnvoyRing, RedisSlots, PYMEMCACHE]
+)
+WAYS = [
+    lambda ring, keys: [ring[key] for key in keys],
+    lambda ring, keys: [ring.get_node(key) for key in keys],
+    lambda ring, keys: [ring.get_nodes(key, 2) for key in keys],
+    lambda ring, keys: [ring.get_nodes(key, Replicas(2)) for key in keys],
+    lambda ring, keys: [ring.handoffs(key, 2) for key in keys],
+    lambda ring, keys: ring.lookup(["x", *keys]).tolist(),
+    lambda ring, keys: ring.lookup(iter(keys)).tolist(),
+    lambda ring, keys: ring.lookup(np.array(keys)).tolist(),
+    lambda ring, keys: ring.lookup_replicas(pa.array(keys), 2).tolist(),
+    lambda ring, keys: ring.lookup_replicas(keys, Replicas(2)).tolist(),
+    lambda ring, keys: ring.lookup_names([None, *keys], nulls="keep").tolist(),
+    lambda ring, keys: ring.lookup_replicas(pa.array([None, *keys]), 2, nulls="skip").tolist(),
+    lambda ring, keys: ring.assign_bounded(keys, 1.01).tolist(),
+    lambda ring, keys: placement.moved(ring, ring, keys).before.tolist(),
+    lambda ring, keys: list(map(placement.BoundedLoads(ring).acquire, keys)),
+    lambda ring, keys: list(map(placement.BoundedKeys(ring).acquire, keys)),
+]
+
+
+@formats
+def test_ints_as_text_or_bytes(make: Any) -> None:
+    text, raw = make(NAMES, int_keys="text"), make(NAMES, int_keys="bytes")
+    packed = [key.to_bytes(8, "little", signed=True) for key in INTS]
+    assert raw.lookup(INTS).tolist() == raw.lookup(packed).tolist()
+    for way in WAYS:
+        unchosen = make(NAMES)
+        assert way(text, INTS) == way(unchosen, TEXTS) != way(raw, INTS)
+        with pytest.warns(IntKeyWarning) as caught:
+            assert way(unchosen, INTS) == way(unchosen, INTS) == way(raw, INTS)
+        assert [warning.filename for warning in caught] == [__file__]
+
+
+@formats
+def test_the_choice_is_kept(make: Any) -> None:
+    for choice, start in (None, b"\1\0"), ("bytes", b"\2\0\0"), ("text", b"\2\0\1"):
+        ring = make(NAMES, int_keys=choice)
+        assert ring.to_bytes()[16:].startswith(start)
+        for twin in ring.copy(), pickle.loads(pickle.dumps(ring)):
+            assert (twin, twin.int_keys) == (ring, choice)
+    assert ring != make(NAMES)
+    with pytest.raises(errors.SettingError, match="int_keys='decimal'"):
+        make(NAMES, int_keys="decimal")
+
+
+def test_slots_of_ints() -> None:
+    table = RedisSlots(NAMES, int_keys="text").copy()
+    assert table.slot(123456789) == RedisSlots.slot(123456789, int_keys="text") == 12739
+    assert table.slots(INTS).tolist() == RedisSlots.slots(TEXTS).tolist()
+    with pytest.raises(errors.SpaceError, match="int_keys"):
+        table.diff(RedisSlots(NAMES))
+
+
+@pytest.mark.parametrize("twin", ["_native", "_reference"])
+def test_columns_as_text(twin: str) -> None:
+    column = import_module(f"ringleader.{twin}.keys").Column
+    for dtype in "i1", "u1", "i4", "i8", "u8":
+        cells = np.array([1, np.iinfo(dtype).min, np.iinfo(dtype).max, 0] * 300, dtype)
+        arrow = pa.array(cells)
+        for keys in cells, list(cells), cells.astype(object), arrow, arrow.dictionary_encode():
+            assert column(keys).ints_as_text(1, 1100).tolist() == [b"%d" % n for n in cells[1:1100]]
+    assert column(["a", 1]).ints_as_text(0, 1) is None
+    for keys in [1, 2, True], [1, 2, 1.0], pa.array([1, 2, None]):
+        with pytest.raises(errors.KeyTypeError, match="position 2"):
+            column(keys).ints_as_text(1, 3).tolist()
+
+
+@pytest.mark.parametrize("vector", json.loads((VECTORS / "ketama.json").read_text()))
+def test_ketama_as_the_real_programs(vector: dict[str, Any]) -> None:
+    ring = pickle.loads(pickle.dumps(KetamaRing(vector["servers"], **vector["settings"])))
+    keys = (make_ketama.keys(1, make_ketama.COUNT) + make_ketama.TAGGED)[: vector["count"]]
+    owners = [ring.servers.index(ring.names[at]) for at in ring.lookup(keys)]
+    assert make_ketama.answers(vector["servers"], owners, 1).items() <= vector.items()
+    assert [ring.servers.index(ring[key]) for key in keys[:100]] == vector["sample"]
+
+
+@pytest.mark.parametrize(("kind", "seed"), [(8, 0), (9, 0), (9, 0x7D7B), (9, 0x2424)])
+def test_twins_of_their_hashes(kind: int, seed: int) -> None:
+    for keys in make_ketama.keys(2, 99) + make_ketama.TAGGED, np.array(INTS):
+        found = np.empty((2, len(keys)), np.uint64)
+        for twin, out in zip(["_native", "_reference"], found, strict=True):
+            column = import_module(f"ringleader.{twin}.keys").Column(keys)
+            hashing = import_module(f"ringleader.{twin}.hashing")
+            hashing.hash_column(column, kind, seed, 0, out, 0, len(keys))
+        assert found[0].tolist() == found[1].tolist()
+
+
+def test_tokens_as_text() -> None:
+    ring = TokenRing(tokens={"a": ["-5"], "b": [" 7\n"]})
+    assert ring == TokenRing(tokens={"a": [-5], "b": [7]})
+    assert ring.lookup_tokens([-(2**63), "-5", -4, 7, 8]).ravel().tolist() == [0, 0, 1, 1, 0]
+    for wrong in ["1e3"], ["1_0"], ["9" * 5000], [None], "5", 5, np.ones(1), np.array([2**63]):
+        with pytest.raises((errors.TokenError, errors.TokenTypeError)):
+            ring.lookup_tokens(wrong)
+
+
+@pytest.mark.parametrize("n", [1, 3, Replicas(3, "zone")])
+def test_replicas_by_token(n: Any) -> None:
+    ring = TokenRing(Node(name, zone="xy"[name < "c"]) for name in NAMES)
+    for name in "ab":
+        rows = ring.lookup_tokens(ring.token_column(TEXTS), n)
+        assert rows.tolist() == ring.lookup_replicas(TEXTS, n).tolist()
+        assert ring.get_nodes_by_token(str(ring.token("k")), n) == ring.get_nodes("k", n)
+        ring.remove_node(name)
+
+
+@pytest.mark.parametrize("host", [b"?", "", None])
+def test_masters_without_an_endpoint(host: Any) -> None:
+    parts = [(0, 9, "x"), (10, 99, "y"), (100, 16383, "x")]
+    master = {"role": "master", "endpoint": host, "port": 1}
+    failed = master | {"ip": "gone", "health": "fail"}
+    for reply in (
+        [[a, b, [host, 1, who]] for a, b, who in parts],
+        [[a, b, [host, 1, who * 40, [b"ip", who]]] for a, b, who in parts],
+        [{"slots": [a, b], "nodes": [failed, master | {"ip": who}]} for a, b, who in parts],
+        [{"slots": [a, b], "nodes": [master | {"id": who}]} for a, b, who in parts],
+        "\n".join(f"{who} :1@2 master - 0 0 1 connected {a}-{b}" for a, b, who in parts),
+    ):
+        ranges = RedisSlots.from_cluster(reply).slot_ranges()
+        assert ranges == {"x:1": [(0, 9), (100, 16383)], "y:1": [(10, 99)]}
+    with pytest.raises(errors.SlotTypeError, match="pass the reply to CLUSTER SHARDS"):
+        RedisSlots.from_cluster({(a, b): {"primary": (host, 1)} for a, b, _ in parts})
