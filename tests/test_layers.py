@@ -22,6 +22,7 @@ PACKAGE = ROOT / "python" / "ringleader"
 MAY_IMPORT: dict[str, set[str]] = {
     "errors": set(),
     "limits": set(),
+    "_text": set(),
     "_native": {"errors", "keys"},  # the stubs name the key types
     "forks": {"limits"},
     "_reference": {"errors", "limits", "forks"},
@@ -29,13 +30,14 @@ MAY_IMPORT: dict[str, set[str]] = {
     "containers": {"errors"},
     "keys": {"errors", "limits", "kernels", "containers"},
     "hashing": {"errors", "limits", "kernels", "keys"},
-    "placement": {"errors", "limits", "forks", "kernels", "containers", "keys", "hashing"},
+    "placement": {"_text", "errors", "limits", "forks", "kernels", "containers", "keys", "hashing"},
     "consensus": {"errors", "limits", "kernels"},
     "storage": {"errors", "limits", "kernels", "hashing", "consensus"},
     "sim": {"errors", "limits", "kernels", "hashing", "consensus", "storage"},
     "locks": {"errors", "limits"},
     "cell": {"errors", "limits", "locks", "consensus"},
     "node": {
+        "_text",
         "cell",
         "errors",
         "limits",
@@ -51,6 +53,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "cellsim": {"errors", "limits", "consensus", "sim", "shardsim", "node", "cell", "locks"},
     "availability": {"errors", "limits", "placement"},
     "cli": {
+        "_text",
         "containers",
         "errors",
         "limits",
@@ -119,6 +122,7 @@ OUTSIDE: dict[str, set[str]] = {
     "node.standby": {"msgspec"},
     "node.serve": {"uvloop"},
     "node": set(),
+    "cli.files": {"numpy", "pyarrow", "openpyxl"},
     "cli": {"numpy", "click", "rich", "pyarrow", "matplotlib", "hiredis", "redis", "uvloop"},
 }
 #: Modules that import each other, if only in functions or for type checkers.  None may be added.

@@ -88,6 +88,14 @@ FILE_LINE_BYTES_MAX: Final = 2**26
 #: Rows per written row group or record batch. Fewer if they exceed FILE_GROUP_BYTES_MAX.
 FILE_GROUP_ROWS: Final = 2**18
 FILE_GROUP_BYTES_MAX: Final = 2**26
+#: The start of a file, by which its format, encoding and separator are recognised.
+FILE_HEAD_BYTES: Final = 2**16
+#: Rows of JSON or of a sheet that are Python objects at a time.
+FILE_BATCH_RECORDS: Final = 2**13
+#: What Excel opens.
+SHEET_ROWS_MAX: Final = 2**20
+SHEET_COLUMNS_MAX: Final = 2**14
+SHEET_CELL_CHARACTERS_MAX: Final = 2**15 - 1
 
 # --- the replicated log ---------------------------------------------------------------------
 #: The sum of two terms or indices fits in 64 bits. In a column of terms, bit 63 marks a control

@@ -20,8 +20,12 @@ from click.testing import Result
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringleader import HashRing
-from ringleader.cli import sinks, sources
+from ringleader import HashRing, limits
+from ringleader.cli.files.cells import cell_bytes
+from ringleader.cli.files.paths import Input
+from ringleader.cli.files.reading import Reading
+from ringleader.cli.files.sinks import Writing, open_sink
+from ringleader.cli.files.source import read_batches
 from ringleader.cli.rings.assign import parse_nodes
 from ringleader.errors import NodeError, WeightError
 from ringleader.placement import Node
@@ -74,7 +78,7 @@ def write_column(path: str, keys: pa.Array | list[Any], name: str = "id") -> Non
         pq.write_table(table, path)
     elif path.endswith(".csv"):
         with open(path, "w", newline="", encoding="utf-8") as stream:
-            writer = csv.writer(stream)
+            writer = csv.writer(stream, quoting=csv.QUOTE_NONNUMERIC)
             writer.writerow(table.column_names)
             writer.writerows(zip(*(column.to_pylist() for column in table.columns), strict=True))
     else:
@@ -217,22 +221,17 @@ def test_both_csv_writers_write_what_a_reader_reads(
     for arrow in (True, False):
         out = io.BytesIO()
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(sources, "BLOCK_BYTES", block)
+            patch.setattr(limits, "FILE_BLOCK_BYTES", block)
             if not arrow:
-                patch.setattr(sources, "find_spec", lambda name: None)
-            with (
-                sources.open_source(
-                    "-", None, key_type, stdin=io.BytesIO(text), strict=False
-                ) as source,
-                sinks.open_sink(
-                    "-", source, ["n 1", "n,2"], names, stdout=out, force=False
-                ) as sink,
-            ):
+                patch.setattr("ringleader.cli.files.lines.find_spec", lambda name: None)
+            how = Reading(key_type=key_type, encoding="utf-8" if key_type == "text" else None)
+            batches = list(read_batches([Input("-", {})], how, io.BytesIO(text)))
+            with open_sink(Writing("-", ["n 1", "n,2"], names), batches[0], out) as sink:
                 done = 0
-                for piece in source.batches():
-                    part = positions[done : done + len(piece)]
-                    sink.write(piece, np.column_stack([part, part[::-1]]))
-                    done += len(piece)
+                for batch in batches:
+                    part = positions[done : done + len(batch.keys)]
+                    sink.write(batch, np.column_stack([part, part[::-1]]))
+                    done += len(batch.keys)
         written.append(out.getvalue())
         assert done == len(keys)
     assert written[0] == written[1]
@@ -421,7 +420,7 @@ def test_a_node_without_a_name(text: str) -> None:
         (["-", "--nodes", "a", "--seed", "-1"], "seed"),
         (["-", "--nodes", "a", "--hash", "md4"], "md4"),
         (["-", "--nodes", "a", "--threads", "0"], "0 is not in the range"),
-        (["-", "--nodes", "a", "--column", "id"], "text files have no columns"),
+        (["-", "--nodes", "a", "--column", "id", "--format", "lines"], "lines have no columns"),
         (["-", "--nodes", "a", "-o", "o.xml"], "'.xml': use .csv, .parquet, .arrow"),
         (["-", "--nodes", "a", "-o", "there.csv"], "there.csv exists; use --force"),
         (["-", "--nodes", "a", "-o", "folder.csv", "--force"], "folder.csv: is a directory"),
@@ -433,8 +432,8 @@ def test_a_node_without_a_name(text: str) -> None:
         (["none.parquet", "--nodes", "a", "-o", "o.csv"], "none.parquet: "),
         (["none.arrow", "--nodes", "a", "-o", "o.csv"], "none.arrow: No such file"),
         (["none.xlsx", "--nodes", "a"], "none.xlsx: No such file"),
-        (["odd.xlsx", "--nodes", "a"], "'.xlsx': use .txt, .csv, .parquet, .arrow"),
-        (["folder.csv", "--nodes", "a", "-o", "o.csv"], "folder.csv: Is a directory"),
+        (["odd.xml", "--nodes", "a"], "'.xml': use --format lines|csv"),
+        (["folder.csv", "--nodes", "a", "-o", "o.csv"], "folder.csv: there are no files"),
         (["there.csv", "--nodes", "a", "--column", "x"], "no column 'x'; the columns are 'p', 'q'"),
         (["there.csv", "--nodes", "a"], "one of the 2 columns"),
         (["there.csv", "--nodes", "a", "--column", "q", "--node-column", "q"], None),
@@ -443,7 +442,7 @@ def test_a_node_without_a_name(text: str) -> None:
         (["t.arrow", "--nodes", "a", "--column", "x"], "the columns are 'other', 'id'"),
         (
             ["t.parquet", "--nodes", "a", "--column", "id", "--key-type", "int"],
-            "leave out --key-type",
+            "row 1: 'a' is not an integer",
         ),
         (["float.parquet", "--nodes", "a", "--column", "id"], "float64 has no defined key bytes"),
         (
@@ -454,7 +453,7 @@ def test_a_node_without_a_name(text: str) -> None:
 )
 def test_refusals(run: Run, refused: Refused, args: list[str], words: str | None) -> None:
     Path("there.csv").write_text("p,q\n1,2\n")
-    Path("odd.xlsx").touch()
+    Path("odd.xml").touch()
     Path("r.toml").write_text('[[node]]\nname = "a"\n')
     Path("folder.csv").mkdir()
     for suffix in ("parquet", "arrow"):
@@ -492,7 +491,7 @@ def test_a_null_names_its_row(
     refused: Refused, monkeypatch: pytest.MonkeyPatch, origin: str, target: str
 ) -> None:
     """In the whole file, not in the piece that was being read."""
-    monkeypatch.setattr(sources, "BATCH_KEYS", 100)
+    monkeypatch.setattr(limits, "FILE_BATCH_KEYS", 100)
     keys: list[str | None] = [f"k{i}" for i in range(1000)]
     keys[776] = None
     write_column(f"k.{origin}", keys)
@@ -536,7 +535,7 @@ def test_what_is_no_integer_names_its_line(
     words: str,
     arrow: bool,
 ) -> None:
-    monkeypatch.setattr(sources, "BLOCK_BYTES", 4)  # the line stands in a later block
+    monkeypatch.setattr(limits, "FILE_BLOCK_BYTES", 4)  # the line stands in a later block
     if not arrow:
         without("pyarrow")
     text = f"1\n2\n3\n{cell}\n5\n".encode(errors="surrogateescape")
@@ -549,7 +548,7 @@ def test_what_is_no_integer_names_its_line(
 def test_what_is_no_integer_in_csv_names_its_row(refused: Refused) -> None:
     write_column("k.csv", ["1", "2", "three"])
     args = ["assign", "k.csv", "--column", "id", "--key-type", "int", "--nodes", NODES]
-    assert "k.csv: column 'id', row 3: 'three'" in refused(*args, "-o", "o.csv")
+    assert "k.csv: column 'id', row 3 (line 4): 'three'" in refused(*args, "-o", "o.csv")
 
 
 @pytest.mark.parametrize(
@@ -562,7 +561,7 @@ def test_what_is_no_integer_in_csv_names_its_row(refused: Refused) -> None:
         ("k.arrow", b"", "k.arrow: the file is empty"),
         ("k.csv", b"", "k.csv: the file is empty"),
         ("k.csv", b"\n\n", "k.csv: the file is empty"),
-        ("k.csv", b"id,x\na,1\nb\n", "k.csv: CSV parse error"),
+        ("k.csv", b"id,x\na,1\nb\n", "k.csv: line 3 has 1 cell,"),
         ("k.csv", b"id,\xff\na,1\n", "k.csv: the header cannot be read"),
         ("k.csv", b"id,id\na,1\n", "2 columns are named 'id'"),
     ],
@@ -588,8 +587,8 @@ def test_a_file_damaged_further_on(refused: Refused) -> None:
 
 
 def test_a_line_that_never_ends(refused: Refused, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sources, "BLOCK_BYTES", 16)
-    monkeypatch.setattr(sources, "LINE_BYTES_MAX", 64)
+    monkeypatch.setattr(limits, "FILE_BLOCK_BYTES", 16)
+    monkeypatch.setattr(limits, "FILE_LINE_BYTES_MAX", 64)
     Path("k.txt").write_bytes(b"ok\n" + b"x" * 100)
     assert "k.txt: a line is longer" in refused("assign", "k.txt", "--nodes", "a", "-o", "o.csv")
 
@@ -601,7 +600,7 @@ def test_a_directory_that_cannot_be_written(
     def refuse(*args: Any) -> int:  # root may write anywhere
         raise PermissionError(13, "Permission denied", "some temporary name")
 
-    monkeypatch.setattr(sinks.os, "open", refuse)
+    monkeypatch.setattr(os, "open", refuse)
     told = refused("assign", "-", "--nodes", "a", "-o", "o.csv", input=b"k\n")
     assert "o.csv: Permission denied" in told
 
@@ -614,7 +613,7 @@ def test_a_full_disk_leaves_what_was_there(
         raise OSError(28, "No space left on device")
 
     Path(f"o.{target}").write_text("precious")
-    monkeypatch.setattr(sinks.os, "fsync", fail)
+    monkeypatch.setattr(os, "fsync", fail)
     args = ["assign", "-", "--nodes", "a", "-o", f"o.{target}", "--force"]
     assert f"o.{target}: No space left" in refused(*args, input=b"k\n")
 
@@ -718,7 +717,7 @@ def test_memory_does_not_grow_with_the_file(start: Start, tmp_path: Path, origin
         table = pa.table({"id": keys})
         if origin == "txt":
             lines = pa.compute.binary_join_element_wise(keys, "", "\n").cast(pa.large_binary())
-            path.write_bytes(sinks.cell_bytes(lines))
+            path.write_bytes(cell_bytes(lines))
         elif origin == "csv":
             pyarrow.csv.write_csv(table, path)
         else:

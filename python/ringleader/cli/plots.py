@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 
 from ringleader.cli.extras import needed
-from ringleader.cli.sinks import replacing
+from ringleader.cli.files.atomic import replacing
 from ringleader.cli.tables import Load, by_datacenter, loads_of
 from ringleader.errors import EmptyRingError, FormatError, OutputExists
 from ringleader.placement import HashRing

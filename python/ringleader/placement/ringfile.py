@@ -32,6 +32,7 @@ from os import PathLike
 from pathlib import Path
 from typing import Any
 
+from ringleader._text import decoded
 from ringleader.errors import FormatError, RingleaderError, VersionError
 from ringleader.placement.locator import Locator
 from ringleader.placement.node import Node
@@ -86,7 +87,7 @@ def load_locator(path: str | PathLike[str]) -> Locator:
     try:
         if data.startswith(MAGIC):
             return locator_from_bytes(data)
-        return _from_toml(tomllib.loads(data.decode("utf-8-sig")))
+        return _from_toml(tomllib.loads(decoded(data)))
     except (UnicodeDecodeError, tomllib.TOMLDecodeError, RecursionError) as error:
         raise FormatError(f"{path}: not a ring file: {error}") from error
     except VersionError as error:

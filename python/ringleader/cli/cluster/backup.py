@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from ringleader._text import decoded
 from ringleader.cli.extras import needed
 from ringleader.errors import SettingError
 from ringleader.limits import CELL_GROUP
@@ -195,7 +196,7 @@ def _client_config(file: str) -> ClusterConfig:
     from ringleader.node.cluster.parse import load_config, parse_config
 
     public = load_config(file, secrets=False)
-    given = tomllib.loads(Path(file).read_text("utf-8-sig"))
+    given = tomllib.loads(decoded(Path(file).read_bytes()))
     return replace(parse_config(given | {"tls": {}}, path=public.path), tls=public.tls)
 
 

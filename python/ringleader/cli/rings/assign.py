@@ -4,19 +4,24 @@ from __future__ import annotations
 
 import math
 import os
+import stat
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable, Iterator
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
-from typing import Protocol
+from itertools import chain
+from typing import IO, Any, Protocol
 
 import click
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader.cli.sinks import Sink, check_output, is_typed, open_sink
-from ringleader.cli.sources import KEY_TYPES, Source, open_source
+from ringleader.cli.files.paths import Input, inputs_of
+from ringleader.cli.files.reading import KEY_TYPES, NULLS, Reading
+from ringleader.cli.files.sinks import Sink, Writing, check_output, open_sink
+from ringleader.cli.files.source import Batch, read_batches
+from ringleader.cli.files.streams import FORMATS
 from ringleader.errors import SettingError, WeightError
 from ringleader.hashing import HASHES
 from ringleader.limits import THREADS_MAX
@@ -32,6 +37,37 @@ def _integer(ctx: click.Context, param: click.Parameter, value: str | None) -> i
         return None if value is None else int(value, 0)
     except ValueError:
         raise click.BadParameter(f"{value!r} is not an integer.") from None
+
+
+def _separator(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
+    if value in ("tab", r"\t"):
+        return "\t"
+    if value is not None and (len(value) != 1 or not value.isascii() or value in '"\r\n'):
+        raise click.BadParameter("give 'tab', or one ASCII character that is no quote or line end.")
+    return value
+
+
+def _encoding(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
+    try:
+        b"text".decode("utf-8" if value is None else value, "ignore")
+    except (LookupError, ValueError):
+        raise click.BadParameter(f"{value!r} is unknown; try windows-1252 or latin-1.") from None
+    return value
+
+
+def _identity(path: str, standard: IO[Any]) -> tuple[int, int] | None:
+    """Which regular file this is, under whatever name; "-" is `standard`."""
+    with suppress(OSError, ValueError):
+        found = os.fstat(standard.fileno()) if path == "-" else os.stat(path)
+        if stat.S_ISREG(found.st_mode):
+            return found.st_dev, found.st_ino
+    return None
+
+
+def _check_apart(inputs: list[Input], output: str) -> None:
+    written = _identity(output, sys.stdout)
+    if written and any(_identity(each.path, sys.stdin) == written for each in inputs):
+        raise SettingError(f"{output}: the output file is also the input file")
 
 
 def parse_nodes(text: str) -> list[Node]:
@@ -92,14 +128,14 @@ class Progress(Protocol):
 
 def place(
     ring: Locator,
-    source: Source,
+    batches: Iterable[Batch],
     sink: Sink,
     *,
     replicas: int | None,
     threads: int,
     progress: Progress,
 ) -> NDArray[np.int64]:
-    """Write every key of `source` with its node(s) to `sink`.
+    """Write every row with its node(s) to `sink`.
 
     Returns:
         The number of keys of each node, by position: in column 0 as first node, in column 1 as
@@ -108,16 +144,17 @@ def place(
     width = replicas or 1
     counts = np.zeros((len(ring), width), np.int64)
     done = 0
-    for keys in source.batches():
+    for batch in batches:
+        keys = batch.keys
         if replicas is None:
             positions = ring.lookup(keys, threads=threads)[:, np.newaxis]
         else:
             positions = ring.lookup_replicas(keys, replicas, threads=threads)
-        sink.write(keys, positions)
+        sink.write(batch, positions)
         for column in range(width):
             counts[:, column] += np.bincount(positions[:, column], minlength=len(ring))
         done += len(keys)
-        progress(done, source.fraction())
+        progress(done, batch.fraction)
     return counts
 
 
@@ -177,17 +214,53 @@ def _report(ring: Locator, counts: NDArray[np.int64], seconds: float, *, stderr:
 
 
 @click.command()
-@click.argument("keys")
+@click.argument("keys", nargs=-1, required=True)
 @click.option("--nodes", metavar="A,B=2,...", help="Names of the nodes, with optional weights.")
 @click.option("--ring", "ring_file", metavar="FILE", help="Ring file: TOML, or a saved ring.")
 @click.option(
-    "--column", metavar="NAME", help="Column with the keys, if there are several columns."
+    "--column", metavar="NAME", help="Column with the keys, or a nested field such as user.id."
 )
+@click.option("--keep-columns", is_flag=True, help="Write all columns to OUT, not only the keys.")
 @click.option(
     "--key-type",
     type=click.Choice(KEY_TYPES),
-    help="Type of the keys in text and CSV files: text (the default), bytes, or 64-bit integers. "
-    "Text and bytes have the same hash.",
+    help="Hash the keys of any file as text, bytes or 64-bit integers: 7 and '7' go to different "
+    "nodes. Decimals and whole floats need it. Text and bytes have the same hash, except that a "
+    "UUID has 16 bytes.  [default: integers in Parquet, Arrow and JSON as such, else text]",
+)
+@click.option(
+    "--nulls",
+    type=click.Choice(NULLS),
+    default="refuse",
+    show_default=True,
+    help="Rows with a null or an empty cell as key. 'keep' writes them without a node.",
+)
+@click.option(
+    "--format", type=click.Choice(FORMATS), help="Format of KEYS.  [default: by content and suffix]"
+)
+@click.option(
+    "--separator",
+    metavar="CHAR",
+    callback=_separator,
+    help="Delimiter of the cells in KEYS.  [default: , ; tab or |, by the header]",
+)
+@click.option(
+    "--encoding",
+    metavar="NAME",
+    callback=_encoding,
+    help="Encoding of text that has no byte order mark, such as windows-1252 or latin-1.  "
+    "[default: utf-8]",
+)
+@click.option("--sheet", metavar="NAME", help="Sheet of an .xlsx file that has several.")
+@click.option(
+    "--skip-lines",
+    type=click.IntRange(0, 10**9),
+    default=0,
+    metavar="N",
+    help="Skip a title: the first N lines of each text file or sheet.",
+)
+@click.option(
+    "--no-header", is_flag=True, help="The first row is data; columns are named 1, 2, ..."
 )
 @click.option(
     "--replicas",
@@ -198,7 +271,12 @@ def _report(ring: Locator, counts: NDArray[np.int64], seconds: float, *, stderr:
 @click.option(
     "-o", "--output", metavar="OUT", help="Output file.  Without it, only print the table."
 )
-@click.option("--force", is_flag=True, help="Replace OUT if it exists.")
+@click.option("--force", is_flag=True, help="Replace OUT if it exists; keep its mode and owner.")
+@click.option(
+    "--guard-formulas",
+    is_flag=True,
+    help="For CSV that goes to a spreadsheet: write ' before text that begins with =, +, - or @.",
+)
 @click.option(
     "--node-column",
     metavar="NAME",
@@ -221,57 +299,60 @@ def _report(ring: Locator, counts: NDArray[np.int64], seconds: float, *, stderr:
     help="Number of threads for lookups.",
 )
 def assign(
-    keys: str,
+    keys: tuple[str, ...],
     nodes: str | None,
     ring_file: str | None,
-    column: str | None,
-    key_type: str | None,
     replicas: int | None,
     output: str | None,
     force: bool,
+    guard_formulas: bool,
     node_column: str,
     vnodes: int | None,
     hash: str | None,
     seed: int | None,
     threads: int,
+    **options: Any,
 ) -> None:
     """Write the node of every key in KEYS to OUT, and show the number of keys of each node.
 
-    KEYS is a file of any size: .txt (one key per line), .csv (with a header), .parquet or .arrow;
-    '-' reads lines from standard input.  OUT is .csv, .parquet or .arrow; '-' writes CSV to
-    standard output.  OUT appears only when it is complete.  An existing file is replaced only with
-    --force.
+    KEYS are files of any size, globs or folders: .txt (one key per line), .csv, .tsv, .jsonl,
+    .xlsx, .parquet, .arrow or .feather, also compressed by gzip, zstd, bzip2 or xz.  '-' is
+    standard input: lines, or a table with --column.  A folder named day=1 gives a column.
+
+    OUT is .csv, .tsv, .xlsx, .parquet, .arrow or .feather, and appears only when it is complete.
+    '-' writes CSV to standard output.
 
     In a text file, a newline (or CR LF) ends a key, and nothing else is stripped.  An empty line is
-    the empty key.  Null keys are an error.
+    the empty key.  In CSV, the empty key is written "".
 
     \b
       ringleader assign users.parquet --column id --nodes a,b,c=2 -o placed.parquet
+      ringleader assign logs/ --column user.id --keep-columns --nodes a,b -o all.csv
       cat keys.txt | ringleader assign - --ring ring.toml --replicas 3 -o - | head
     """
     ring = ring_of(nodes, ring_file, vnodes, hash, seed)
     # Check that there are enough nodes before anything is read.
     ring.lookup([]) if replicas is None else ring.lookup_replicas([], replicas)
-    if output is not None:
-        check_output(output, force)
-        if os.path.exists(output) and os.path.exists(keys) and os.path.samefile(keys, output):
-            raise SettingError(f"{output}: the output file is also the input file")
     node_columns = (
         [node_column]
         if replicas is None
         else [f"{node_column}_{number}" for number in range(1, replicas + 1)]
     )
+    nullable = options["keep_columns"] or options["nulls"] == "keep"
+    writing = Writing(output, node_columns, ring.names, force, guard_formulas, nullable)
+    reading = Reading(**options, typed=writing.typed)
+    check_output(writing)
+    inputs = inputs_of(keys, reading.notes)
+    if output is not None:
+        _check_apart(inputs, output)
     begun = time.perf_counter()
-    with (
-        open_source(
-            keys, column, key_type, stdin=sys.stdin.buffer, strict=is_typed(output)
-        ) as source,
-        open_sink(
-            output, source, node_columns, ring.names, stdout=sys.stdout.buffer, force=force
-        ) as sink,
-        progress_bar() as progress,
-    ):
-        counts = place(ring, source, sink, replicas=replicas, threads=threads, progress=progress)
-    if output == "-":
-        sys.stdout.buffer.flush()
+    stdout = sys.stdout.buffer
+    with closing(read_batches(inputs, reading, sys.stdin.buffer)) as batches:
+        first = next(batches)
+        with open_sink(writing, first, stdout) as sink, progress_bar() as progress:
+            rows = chain([first], batches)
+            counts = place(ring, rows, sink, replicas=replicas, threads=threads, progress=progress)
+    stdout.flush()
     _report(ring, counts, time.perf_counter() - begun, stderr=output == "-")
+    for note in reading.notes.values():
+        click.echo(f"Note: {note}", err=True)

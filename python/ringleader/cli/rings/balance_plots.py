@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 
+from ringleader.cli.files.atomic import replacing
 from ringleader.cli.plots import _ALERT, _FAINT, _HUES, _INK, _short
 from ringleader.cli.rings.shared import bins_of, facts
-from ringleader.cli.sinks import replacing
 from ringleader.cli.tables import Load
 
 if TYPE_CHECKING:

@@ -77,8 +77,8 @@ def compare(
         return
     from rich.progress import Progress, TextColumn, TimeElapsedColumn
 
+    from ringleader.cli.files.atomic import replacing
     from ringleader.cli.plots import check_output
-    from ringleader.cli.sinks import replacing
     from ringleader.cli.tables import console
 
     counts, names = _counts(nodes), _chosen(only)

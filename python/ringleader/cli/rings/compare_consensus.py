@@ -74,7 +74,7 @@ def consensus(
     else:
         _print(found)
         if json_path is not None:
-            from ringleader.cli.sinks import replacing
+            from ringleader.cli.files.atomic import replacing
 
             with replacing(json_path) as file:
                 file.write(text.encode())
@@ -111,7 +111,7 @@ def load(path: str) -> Comparison:
         OSError: it cannot be read.
     """
     try:
-        data = json.loads(Path(path).read_text(encoding="utf-8"))
+        data = json.loads(Path(path).read_bytes())
     except ValueError as error:
         raise FormatError(f"{path}: not JSON: {error}") from error
     if not isinstance(data, dict):

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ringleader.cli.sinks import replacing
+from ringleader.cli.files.atomic import replacing
 from ringleader.sim.comparison.algorithms import GEOMETRIES, MAJORITY, geometry
 from ringleader.sim.comparison.measures import WORKLOADS, Comparison, Latency, percentile
 from ringleader.sim.comparison.verdicts import TITLES, number

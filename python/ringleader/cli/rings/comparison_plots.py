@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from ringleader.cli.files.atomic import replacing
 from ringleader.cli.rings.comparison import Measured
-from ringleader.cli.sinks import replacing
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

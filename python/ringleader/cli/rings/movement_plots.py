@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
+from ringleader.cli.files.atomic import replacing
 from ringleader.cli.plots import (
     _FAINT,
     _INK,
@@ -28,7 +29,6 @@ from ringleader.cli.plots import (
     _visible,
 )
 from ringleader.cli.rings.shared import percent
-from ringleader.cli.sinks import replacing
 from ringleader.cli.tables import Load
 from ringleader.placement import Movement, Ranges
 from ringleader.placement.movement import CIRCLE

@@ -120,7 +120,7 @@ def plan(
     else:
         _print(made, old, new)
         if json_path is not None:
-            from ringleader.cli.sinks import replacing
+            from ringleader.cli.files.atomic import replacing
 
             with replacing(json_path) as file:
                 file.write(made.to_json(indent=2).encode() + b"\n")

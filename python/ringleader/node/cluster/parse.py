@@ -41,6 +41,7 @@ from types import MappingProxyType
 from typing import Any
 
 from ringleader import limits
+from ringleader._text import decoded
 from ringleader.errors import ClusterFileError, RingleaderError
 from ringleader.node.cluster.config import LOCKS_PORT, ClusterConfig, Limits, Locks, NodeConfig, Tls
 from ringleader.node.cluster.layout import Layout
@@ -124,9 +125,11 @@ def load_config(path: str | os.PathLike[str], *, secrets: bool = True) -> Cluste
             f"{where}: not a cluster file: larger than {limits.CLUSTER_FILE_BYTES_MAX} bytes"
         )
     try:
-        given = tomllib.loads(content.decode("utf-8-sig"))
+        given = tomllib.loads(decoded(content))
     except UnicodeDecodeError as error:
-        raise ClusterFileError(f"{where}: invalid UTF-8 at byte {error.start}") from None
+        raise ClusterFileError(
+            f"{where}: invalid {error.encoding.upper()} at byte {error.start}"
+        ) from None
     except tomllib.TOMLDecodeError as error:
         raise ClusterFileError(f"{where}: invalid TOML: {error}") from None
     except RecursionError:

@@ -1,0 +1,118 @@
+"""A file that is whole or absent.
+
+It is written under a temporary name beside its place.  The writer holds a lock on it, so the next
+run can tell the file of a killed process from that of a running one.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import secrets
+import signal
+import stat
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import BinaryIO
+
+if sys.platform != "win32":
+    import fcntl
+
+
+@contextmanager
+def replacing(path: str) -> Iterator[BinaryIO]:
+    """A new file that replaces `path` if the block succeeds.  Otherwise, it is deleted.
+
+    It gets the mode of the file that it replaces, and its owner as far as this user may set it.
+    """
+    target = Path(os.path.realpath(path))  # a link stays a link
+    stem = os.fsdecode(os.fsencode(target.name)[:200].decode(errors="ignore").encode())
+    partial = target.with_name(f".{stem}.{secrets.token_hex(4)}.partial")
+    _clear_leftovers(target.parent, stem)
+    with _signals_unwind(), ExitStack() as locked:
+        try:
+            try:
+                descriptor = _create(partial, 0o600 if target.exists() else 0o666, locked)
+            except OSError as error:
+                error.filename = path
+                raise
+            with os.fdopen(descriptor, "wb") as file:
+                yield file
+                file.flush()
+                _inherit(descriptor, target)
+                os.fsync(descriptor)  # make the content durable before the rename
+            os.replace(partial, target)
+        except BaseException as error:
+            with suppress(OSError):
+                partial.unlink()
+            if isinstance(error, OSError) and error.filename in (None, str(partial)):
+                error.filename = path
+            raise
+
+
+def _create(partial: Path, mode: int, locked: ExitStack) -> int:
+    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | getattr(os, "O_BINARY", 0)
+    while True:
+        descriptor = os.open(partial, flags, mode)
+        if sys.platform != "win32":  # there, an open file cannot be deleted
+            with suppress(OSError):  # a file system without locks: nobody clears files there
+                fcntl.flock(descriptor, fcntl.LOCK_EX)
+            locked.callback(os.close, os.dup(descriptor))  # the lock must outlast the rename
+        if partial.exists():
+            return descriptor
+        os.close(descriptor)  # another run cleared it before it was locked
+
+
+def _clear_leftovers(folder: Path, stem: str) -> None:
+    pattern = re.compile(rf"\.{re.escape(stem)}\.[0-9a-f]{{8}}\.partial")
+    with suppress(OSError):
+        for name in filter(pattern.fullmatch, os.listdir(folder)):
+            with suppress(OSError), ExitStack() as opened:
+                if sys.platform != "win32":
+                    descriptor = os.open(folder / name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+                    opened.callback(os.close, descriptor)
+                    fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                (folder / name).unlink()
+
+
+def _inherit(descriptor: int, target: Path) -> None:
+    if sys.platform != "win32" and target.exists():
+        old = target.stat()
+        mode = stat.S_IMODE(old.st_mode)
+        for owner in ((-1, old.st_gid), (old.st_uid, -1)):  # only root may do the second
+            with suppress(OSError):
+                os.fchown(descriptor, *owner)
+        if os.fstat(descriptor).st_gid != old.st_gid:
+            mode = mode & ~0o070 | (mode & 0o007) << 3  # another group must gain no rights
+        with suppress(OSError):  # a file system without modes
+            os.fchmod(descriptor, mode)
+
+
+@contextmanager
+def _signals_unwind() -> Iterator[None]:
+    """SIGTERM and SIGHUP raise SystemExit, unless they are ignored (nohup) or handled."""
+    numbers = [
+        number
+        for number in signal.Signals
+        if number.name in ("SIGTERM", "SIGHUP")
+        and signal.getsignal(number) == signal.SIG_DFL
+        and threading.current_thread() is threading.main_thread()
+    ]
+    leaving = False
+
+    def leave(number: int, frame: object) -> None:
+        nonlocal leaving
+        if not leaving:  # a second signal must not interrupt the cleanup
+            leaving = True
+            sys.exit(128 + number)
+
+    try:
+        for number in numbers:
+            signal.signal(number, leave)
+        yield
+    finally:
+        for number in numbers:
+            signal.signal(number, signal.SIG_DFL)

@@ -1,0 +1,243 @@
+"""Reads CSV (RFC 4180) with any separator.
+
+Blank lines are skipped.  An empty cell is a null; the empty key is written "".
+
+Arrow parses the cells, but this module cuts the text into blocks of whole rows.  Arrow's streaming
+reader accepts a quote that is never closed, counts no lines, and loses the LF of a quoted CR LF on
+the border of two blocks (apache/arrow#51368).
+"""
+
+from __future__ import annotations
+
+import codecs
+import csv
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import partial
+from itertools import chain, islice, pairwise
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from ringleader import limits
+from ringleader.cli.files.cells import checked_text
+from ringleader.cli.files.reading import Piece, Reading, chosen, damage, header_of
+from ringleader.cli.files.streams import ENCODING_HINT, Stream, line_blocks
+from ringleader.errors import FormatError
+
+_LINE = re.compile(rb"[^\r\n]*(?:\r\n?|\n)")
+
+
+@dataclass
+class _Block:
+    """Whole lines, the first of which begins a row and has the number `line`."""
+
+    data: bytes
+    line: int
+    separator: str
+    file: str
+
+    def line_at(self, offset: int) -> int:
+        text = np.frombuffer(self.data, np.uint8, offset)
+        ends = text == ord("\n")
+        if b"\r" in self.data:
+            lone = text == ord("\r")
+            lone[:-1] &= ~ends[1:]
+            ends |= lone
+        return self.line + int(np.count_nonzero(ends))
+
+    def unclosed(self, offset: int) -> FormatError:
+        return FormatError(
+            f"{self.file}: line {self.line_at(offset)}: a quote opens a cell and is not closed "
+            'at its end; a quote inside a quoted cell is written ""'
+        )
+
+    def _quoted_cell(self) -> re.Pattern[bytes]:
+        before = re.escape(self.separator).encode()
+        return re.compile(rb'"(?<![^%b\r\n]")[^"]*(?:""[^"]*)*("?)' % before)
+
+    def quotes(self) -> NDArray[np.intp]:
+        """The offsets of the quotes that open and close, in turn."""
+        if b'"' not in self.data:
+            return np.empty(0, np.intp)
+        borders = b'"\r\n' + self.separator.encode()
+        text = np.frombuffer(self.data, np.uint8)
+        quotes = np.flatnonzero(text == ord('"'))
+        # As a rule, all of them do.  The text ends with a line end, so -1 is a border too.
+        beside = text.take(quotes[::2] - 1).tobytes() + text[1:].take(quotes[1::2]).tobytes()
+        if not beside.translate(None, borders):
+            return quotes
+        found = []  # some quotes are plain characters, as in: 5" disk
+        for cell in self._quoted_cell().finditer(self.data):
+            found.append(cell.start())
+            if cell[1]:
+                if self.data[cell.end()] not in borders and _LINE.match(cell[0]):
+                    raise self.unclosed(cell.start())  # it ran into a quote of a later row
+                found.append(cell.end() - 1)
+        return np.array(found, np.intp)
+
+    def rows(self, blanks: bool = False) -> Iterator[tuple[int, bytes]]:
+        """Each row and its line.  This is slow: it serves the header and messages."""
+        quotes, start, first = self.quotes(), 0, self.line
+        for following, line in enumerate(_LINE.finditer(self.data), self.line + 1):
+            if quotes.searchsorted(line.end()) % 2 == 0:
+                if blanks or self.data[start] not in b"\r\n":
+                    yield first, self.data[start : line.end()]
+                start, first = line.end(), following
+
+    def where(self, column: str, done: int, blanks: bool, index: int) -> str:
+        line, _ = next(islice(self.rows(blanks), index, None))
+        return f"{self.file}: column {column!r}, row {done + index + 1} (line {line})"
+
+    def parsed(self, width: int, wanted: list[int]) -> list[Any]:
+        """The wanted columns, as large_binary arrays.  With one column, a blank line is a null."""
+        import pyarrow as pa
+        from pyarrow import csv as pa_csv
+
+        if not self.data:
+            return [pa.nulls(0, pa.large_binary()) for _ in wanted]
+        names = [str(index) for index in range(width)]
+        # Arrow removes one mark from the start of what it is given.
+        data = codecs.BOM_UTF8 + self.data if self.data.startswith(codecs.BOM_UTF8) else self.data
+        # A thread of Arrow's may free the text.  If Python owned it, that could abort the exit.
+        owned = pa.allocate_buffer(len(data))
+        memoryview(owned).cast("B")[:] = data
+        with damage(self.file):
+            try:
+                table = pa_csv.read_csv(
+                    pa.BufferReader(owned),
+                    pa_csv.ReadOptions(
+                        column_names=names, block_size=len(data) + 1, use_threads=False
+                    ),
+                    pa_csv.ParseOptions(
+                        delimiter=self.separator,
+                        newlines_in_values=True,
+                        ignore_empty_lines=width > 1,
+                    ),
+                    pa_csv.ConvertOptions(
+                        include_columns=[names[index] for index in wanted],
+                        column_types=dict.fromkeys(names, pa.large_binary()),
+                        null_values=[""],
+                        strings_can_be_null=True,
+                        quoted_strings_can_be_null=False,
+                    ),
+                )
+            except pa.ArrowInvalid:
+                rows = (row if row.strip() else row.lstrip(b" ") for _, row in self.rows(True))
+                if (cleaned := b"".join(rows)) != self.data:  # lines of spaces are blank, too
+                    self.data = cleaned
+                    return self.parsed(width, wanted)
+                self._check_width(width)
+                raise
+        return [c.chunk(0) if c.num_chunks == 1 else c.combine_chunks() for c in table.columns]
+
+    def _check_width(self, width: int) -> None:
+        quoted = self._quoted_cell()
+        for line, row in self.rows():
+            count = quoted.sub(b"", row).count(self.separator.encode()) + 1
+            if count != width:
+                raise FormatError(
+                    f"{self.file}: line {line} has {count} cell{'s' * (count != 1)}, but the "
+                    f"first row has {width} (with --separator {self.separator!r})"
+                )
+
+
+def read_csv(stream: Stream, how: Reading) -> Iterator[Piece]:
+    import pyarrow as pa
+
+    pa.enable_signal_handlers(False)  # a block takes milliseconds, and signals are ours to handle
+    file = stream.name
+    texts = (
+        text if text.endswith((b"\n", b"\r")) else text + b"\n"
+        for text in line_blocks(stream.text(how), file, cr=True)
+    )
+    head, line, declared = _start(texts, how, file)
+    separator = how.separator or declared or _separator(head, stream.suffix, how)
+    blocks = _blocks(chain([head], texts), line, separator, file)
+    first = next(blocks)
+    _, header = next(first.rows())
+    try:
+        cells = next(csv.reader([header.decode()], delimiter=separator))
+    except (UnicodeDecodeError, csv.Error) as error:
+        raise FormatError(f"{file}: the header cannot be read: {error}; {ENCODING_HINT}") from None
+    names = header_of(cells, how, file)
+    key = chosen(names, how, file, "" if how.column in names else _hint(head, line, how))
+    if not how.no_header:
+        first = _Block(first.data[len(header) :], first.line_at(len(header)), separator, file)
+    wanted = list(range(len(names))) if how.keep_columns else [key]
+    blanks = len(names) == 1 and how.nulls == "keep"
+    done = 0
+    for block in chain([first], blocks):
+        arrays = block.parsed(len(names), wanted)
+        if len(names) == 1 and arrays[0].null_count and not blanks:
+            arrays = [arrays[0].drop_null()]
+            how.note_blanks(file)
+        keys = arrays[wanted.index(key)]
+        columns = []
+        if how.keep_columns:
+            for name, array in zip(names, arrays, strict=True):
+                if how.key_type != "bytes":
+                    array = checked_text(array, partial(block.where, name, done, blanks))
+                columns.append((name, array))
+        where = partial(block.where, names[key], done, blanks)
+        yield Piece(names[key], keys, where, columns, written="text")
+        done += len(keys)
+
+
+def _start(texts: Iterator[bytes], how: Reading, file: str) -> tuple[bytes, int, str | None]:
+    """Text that begins with the first row, that row's line, and what Excel's `sep=` line says."""
+    number, declared = 0, None
+    for text in texts:
+        for line in _LINE.finditer(text):
+            number += 1
+            said = re.fullmatch(rb'"?sep=([\t !#-~])"?\1*[\r\n]+', line[0], re.I)
+            if said and declared is None:
+                declared = said[1].decode()
+            elif number > how.skip_lines and line[0].strip(b"\r\n"):
+                return text[line.start() :], number, declared
+    raise FormatError(f"{file}: the file is empty; a CSV file needs a header")
+
+
+def _first_row(text: bytes, separator: str) -> list[str]:
+    lines = text[: limits.FILE_HEAD_BYTES].splitlines(keepends=True)
+    return next(csv.reader((line.decode(errors="replace") for line in lines), delimiter=separator))
+
+
+def _separator(head: bytes, suffix: str, how: Reading) -> str:
+    """The one that gives the header the wanted column, or else the most columns."""
+    usual = "\t" if suffix == ".tsv" else ","
+    rows = {each: _first_row(head, each) for each in usual + ",;\t|"}
+    if not how.no_header:
+        return max(rows, key=lambda each: np.inf if how.column in rows[each] else len(rows[each]))
+    if any(len(row) > 1 for each, row in rows.items() if each != usual):
+        how.notes.setdefault("separator", f"without a header, --separator {usual!r} was assumed.")
+    return usual
+
+
+def _hint(head: bytes, first: int, how: Reading) -> str:
+    """What may help if the column is not in the header."""
+    lines = head[: limits.FILE_HEAD_BYTES].splitlines(keepends=True)[1:50]
+    for above, line in enumerate(lines, first):
+        if any(how.column in _first_row(line, each) for each in ",;\t|"):
+            return f"; if the header is line {above + 1}, use --skip-lines {above}"
+    return "; if these are wrong, see --separator, --skip-lines and --no-header"
+
+
+def _blocks(texts: Iterator[bytes], line: int, separator: str, file: str) -> Iterator[_Block]:
+    """Cut blocks of whole lines into blocks of whole rows."""
+    rest = b""
+    for text, following in pairwise(chain(texts, [b""])):
+        data = rest + text
+        block = _Block(data, line, separator, file)
+        quotes, cut = block.quotes(), len(data)
+        while (count := quotes.searchsorted(cut)) % 2:
+            opening = quotes[count - 1]
+            cut = data.rfind(b"\n", 0, opening) + 1
+            cut = max(cut, data.rfind(b"\r", cut, opening) + 1)
+        if len(data) - cut > (limits.FILE_LINE_BYTES_MAX if following else 0):
+            raise block.unclosed(cut)
+        if cut:
+            yield _Block(data[:cut], line, separator, file)
+        rest, line = data[cut:], block.line_at(cut)

@@ -1,0 +1,132 @@
+"""Cells as keys: what `--key-type` does, and what holds without it.
+
+The number 7 and the text "7" are different keys.  With a key type, every cell is first written as
+text and then read as that type, so all formats agree.  Nulls stay nulls here.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+
+import numpy as np
+
+from ringleader.cli.files.cells import (
+    as_bytes,
+    cell_bytes,
+    checked_text,
+    is_number,
+    is_uuid,
+    plain,
+)
+from ringleader.cli.files.reading import Cells, Piece, Reading, Where, listed
+from ringleader.errors import FormatError, KeyRangeError, KeyTypeError
+from ringleader.keys import Column
+
+_INT_RANGE = {"int": (-(2**63), 2**63 - 1), "uint": (0, 2**64 - 1)}
+_INTEGER = re.compile(rb"-?[0-9]+")
+WHOLE_HINT = "whole numbers are keys with --key-type int or --key-type text"
+NOT_WHOLE = "is not a whole number, or so large that it may have lost digits"
+
+
+def keys_of(piece: Piece, how: Reading, file: str) -> Cells:
+    """The keys of a piece, as they are hashed."""
+    key_type = how.key_type or piece.written or ""
+    if isinstance(piece.keys, list):
+        is_integer = key_type in _INT_RANGE
+        return _integers(piece.keys, key_type, piece.where) if is_integer else piece.keys
+    import pyarrow as pa
+
+    column = f"{file}: column {piece.name!r}"
+    keys = piece.keys if piece.written else _typed(piece, how, column)
+    if key_type == "text" and piece.written != "bytes":
+        keys = checked_text(as_bytes(keys), piece.where)
+    elif key_type in _INT_RANGE:
+        keys = _parsed(as_bytes(keys), key_type, piece.where)
+    elif key_type:
+        keys = as_bytes(keys)
+    if how.key_type is None and pa.types.is_integer(keys.type):
+        how.notes.setdefault(
+            "numbers",
+            f"{column} holds numbers. The same ids as text, as in CSV, go to other nodes; "
+            "--key-type text or --key-type int makes all files agree.",
+        )
+    return keys
+
+
+def _typed(piece: Piece, how: Reading, column: str) -> Cells:
+    import pyarrow as pa
+
+    keys = plain(piece.keys)
+    if pa.types.is_null(keys.type):
+        return keys.cast(pa.large_string())
+    if is_uuid(keys.type):
+        if how.key_type is None:
+            how.notes.setdefault(
+                "uuids",
+                f"{column} holds UUIDs, hashed as their text (--key-type text). --key-type bytes "
+                "hashes their 16 bytes, as lookup() does with this column.",
+            )
+        return keys.storage if how.key_type == "bytes" else as_bytes(keys).view(pa.large_string())
+    if pa.types.is_struct(keys.type):
+        fields = listed([f"{piece.name}.{field.name}" for field in keys.type])
+        raise KeyTypeError(f"{column} is a struct: choose a field with --column: {fields}")
+    if pa.types.is_nested(keys.type):
+        raise KeyTypeError(f"{column} is a {keys.type}, but a key is a single value")
+    fractional = is_number(keys.type) and not pa.types.is_integer(keys.type)
+    if fractional and how.key_type is not None:
+        return _whole(keys, piece.where)
+    try:
+        Column(pa.nulls(0, keys.type))
+    except KeyTypeError as error:
+        reason = f"{str(error).partition(';')[0]}; {WHOLE_HINT}" if fractional else error
+        raise KeyTypeError(f"{column}: {reason}") from None
+    return keys
+
+
+def _whole(cells: Cells, where: Where) -> Cells:
+    """Decimals or floats, in a type that is written without a point."""
+    import pyarrow as pa
+
+    if pa.types.is_decimal(cells.type):
+        try:
+            return cells.cast(pa.decimal256(76, 0))
+        except pa.ArrowInvalid:
+            wrong = np.array([bool(value) and value != int(value) for value in cells.to_pylist()])
+    else:
+        values = cells.to_numpy(zero_copy_only=False)
+        missing = np.isnan(values)  # pandas turns integers with gaps into floats with NaN
+        values = np.where(missing, 0, values)
+        exact_max = 2.0 ** (np.finfo(values.dtype).nmant + 1)
+        wrong = (values != np.floor(values)) | (np.abs(values) >= exact_max)
+        if not wrong.any():
+            return pa.array(values.astype(np.int64), mask=missing)
+    index = int(wrong.argmax())
+    raise KeyTypeError(f"{where(index)}: {cells[index]} {NOT_WHOLE}")
+
+
+def _parsed(cells: Cells, key_type: str, where: Where) -> Cells:
+    import pyarrow as pa
+
+    type_ = pa.int64() if key_type == "int" else pa.uint64()
+    written = cell_bytes(cells)
+    if b"x" not in written and b"X" not in written:  # Arrow would read 0x1F, too
+        with suppress(pa.ArrowInvalid):
+            return cells.cast(pa.large_string()).cast(type_)
+    return pa.array(_integers(cells.to_pylist(), key_type, where), type_)
+
+
+def _integers(cells: list[bytes | None], key_type: str, where: Where) -> list[int | None]:
+    low, high = _INT_RANGE[key_type]
+    for index, cell in enumerate(cells):
+        if cell is None:
+            continue
+        if not _INTEGER.fullmatch(cell):
+            shown = cell[:40].decode(errors="backslashreplace")
+            raise FormatError(f"{where(index)}: {shown!r} is not an integer")
+        if len(cell) > 4300 or not low <= int(cell) <= high:  # int() reads no more digits
+            hint = ", or up to 2**64-1 --key-type uint" if key_type == "int" else ""
+            raise KeyRangeError(
+                f"{where(index)} is not between {low} and {high}; use --key-type text{hint}"
+            )
+    return [None if cell is None else int(cell) for cell in cells]

@@ -1,0 +1,76 @@
+"""Reads one key per line.
+
+LF or CR LF ends a line and is not part of the key.  Nothing else is stripped.  An empty line is the
+empty key.  There is no key after the last line end.  Keys read as bytes keep a byte order mark.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from importlib.util import find_spec
+from itertools import chain
+
+import numpy as np
+
+from ringleader.cli.files.reading import Cells, Piece, Reading, counted
+from ringleader.cli.files.streams import ENCODING_HINT, Stream, line_blocks
+from ringleader.errors import FormatError
+
+
+def read_lines(stream: Stream, how: Reading) -> Iterator[Piece]:
+    binary = how.key_type == "bytes"
+    chunks = stream.chunks() if binary and how.encoding is None else stream.text(how)
+    has_arrow = find_spec("pyarrow") is not None
+    done = 0
+    for block in chain(line_blocks(chunks, stream.name), [b""]):
+        if b"\r" in block:
+            if not (done or binary or b"\n" in block) and b"\r" in block[:-1]:
+                raise FormatError(
+                    f"{stream.name}: the lines end with CR alone: use --format csv --no-header"
+                )
+            block = block.replace(b"\r\n", b"\n")
+        if block and not block.endswith(b"\n"):
+            block += b"\n"
+        if not binary and not done and how.format is None:
+            _note_table(block, stream.name, how)
+        if not (binary or how.typed or block.isascii()):
+            _note_encoding(block, done, stream.name, how)
+        keys = _split_arrow(block) if has_arrow else block.split(b"\n")[:-1]
+        numbers = range(done + 1, done + len(keys) + 1)
+        skipped = min(len(keys), max(0, how.skip_lines - done))
+        done += len(keys)
+        where = counted(f"{stream.name}: line", numbers[skipped:])
+        yield Piece("key", keys[skipped:], where, written="text" if how.typed else "bytes")
+
+
+def _note_table(block: bytes, name: str, how: Reading) -> None:
+    lines = block[:4096].split(b"\n")[:-1]
+    if len(lines) > 1 and any(all(mark in line for line in lines) for mark in b",;\t|{"):
+        how.notes.setdefault(
+            "table", f"{name}: each whole line is a key (--format lines); a table needs --column."
+        )
+
+
+def _note_encoding(block: bytes, done: int, name: str, how: Reading) -> None:
+    try:
+        block.decode()
+    except UnicodeDecodeError as error:
+        line = done + block.count(b"\n", 0, error.start) + 1
+        how.notes.setdefault(
+            "encoding",
+            f"{name}: line {line} is not UTF-8, and was hashed as bytes; for text, "
+            f"{ENCODING_HINT}.",
+        )
+
+
+def _split_arrow(block: bytes) -> Cells:
+    """The lines of a block, as an Arrow array: the same bytes without the newlines."""
+    import pyarrow as pa
+
+    data = np.frombuffer(block, np.uint8)
+    inside = data != ord("\n")
+    ends = np.flatnonzero(~inside)
+    offsets = np.zeros(len(ends) + 1, np.int64)
+    np.subtract(ends, np.arange(len(ends)), out=offsets[1:])
+    buffers = [None, pa.py_buffer(offsets), pa.py_buffer(data[inside])]
+    return pa.Array.from_buffers(pa.large_binary(), len(ends), buffers)

@@ -1,0 +1,114 @@
+"""What all readers share: their options, their result, and the choice of the key column."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Any, TypeAlias
+
+from ringleader.errors import ColumnNotFound, FormatError
+
+KEY_TYPES = ("text", "bytes", "int", "uint")
+NULLS = ("refuse", "skip", "keep")
+
+#: A `pyarrow.Array`, or a list of bytes or ints where pyarrow is not installed.
+Cells: TypeAlias = Any
+#: Names the place of a cell for a message, given its index.  Rows and lines count from 1.
+Where: TypeAlias = Callable[[int], str]
+
+
+@dataclass(frozen=True)
+class Reading:
+    """How to read.  Fields without a comment are the options of `ringleader assign`."""
+
+    column: str | None = None
+    key_type: str | None = None
+    nulls: str = "refuse"
+    keep_columns: bool = False
+    format: str | None = None
+    separator: str | None = None
+    encoding: str | None = None
+    sheet: str | None = None
+    skip_lines: int = 0
+    no_header: bool = False
+    #: The output has types: text must be UTF-8, and all files must agree in their types.
+    typed: bool = False
+    #: The key is in the name of a folder, so any column will do to count the rows.
+    keyless: bool = False
+    #: What the user is told at the end: one sentence for each topic.
+    notes: dict[str, str] = field(default_factory=dict)
+
+    def note_blanks(self, file: str) -> None:
+        self.notes.setdefault(
+            "blanks", f"{file}: blank rows were skipped; --nulls keep keeps them."
+        )
+
+
+@dataclass
+class Piece:
+    """Consecutive rows of one file.  A reader yields at least one piece, if only an empty one."""
+
+    name: str
+    keys: Cells
+    where: Where
+    #: With `keep_columns`, all columns of a table and their names.
+    columns: list[tuple[str, Cells]] = field(default_factory=list)
+    #: The keys are unchecked bytes, of this key type unless the user gives one.  None: typed keys.
+    written: str | None = None
+    #: How much of the file is done, where the bytes that were read do not tell.
+    fraction: float | None = None
+
+
+def counted(prefix: str, numbers: Sequence[int]) -> Where:
+    return lambda index: f"{prefix} {numbers[index]}"
+
+
+def listed(names: Sequence[str]) -> str:
+    return ", ".join(repr(name[:80]) for name in names[:20]) + ", ..." * (len(names) > 20)
+
+
+def chosen(names: list[str], how: Reading, file: str, hint: str = "") -> int:
+    """The index of the key column.  `hint` ends the message if there is none."""
+    if how.column is None or how.keyless:
+        if len(names) == 1 or (names and how.keyless):
+            return 0
+        raise ColumnNotFound(
+            f"{file}: choose one of the {len(names)} columns with --column: {listed(names)}{hint}"
+        )
+    if how.column not in names:
+        for name in names:
+            if name.strip().casefold() == how.column.strip().casefold():
+                hint = f"; try --column {name!r}"
+        raise ColumnNotFound(
+            f"{file}: no column {how.column!r}; the columns are {listed(names)}{hint}"
+        )
+    if (count := names.count(how.column)) > 1:
+        raise ColumnNotFound(f"{file}: {count} columns are named {how.column!r}")
+    return names.index(how.column)
+
+
+def header_of(cells: list[str], how: Reading, file: str) -> list[str]:
+    """The names of the columns of a table that has `cells` in its first row."""
+    if how.no_header:
+        return [str(number + 1) for number in range(len(cells))]
+    if how.column is None and re.search(r"[0-9@]", cells[0]):
+        how.notes.setdefault(
+            "header", f"{file}: {cells[0]!r} was taken as the header; for a key, use --no-header."
+        )
+    return cells
+
+
+@contextmanager
+def damage(where: str) -> Iterator[None]:
+    """Turn pyarrow's errors into a `FormatError` that names the file."""
+    import pyarrow as pa
+
+    try:
+        yield
+    except (pa.ArrowException, OSError, UnicodeError) as error:
+        if isinstance(error, OSError) and error.errno is not None:
+            error.filename = error.filename or where
+            raise
+        raise FormatError(f"{where}: " + str(error).partition("\n")[0]) from error

@@ -1,0 +1,108 @@
+"""Rows of Python values as Arrow columns, for formats in which each cell has its own type.
+
+Keys alone are passed on as they are read.  The other columns and their types are known only after
+the last row, so with `keep_columns` the rows wait in a temporary file.
+"""
+
+from __future__ import annotations
+
+import datetime
+import pickle
+import tempfile
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, NamedTuple
+
+from ringleader.cli.files.cells import text_of
+from ringleader.cli.files.keytypes import NOT_WHOLE
+from ringleader.cli.files.reading import Piece, Reading, counted, damage
+from ringleader.errors import KeyTypeError
+
+
+class Records(NamedTuple):
+    """Some rows: their numbers, the text of their keys, and with `keep_columns` their cells."""
+
+    numbers: list[int]
+    keys: list[str | None]
+    cells: list[dict[Any, Any]]
+
+
+def key_text(value: Any, exact_max: float, prefix: str, number: int) -> str | None:
+    """The text of a key.  Floats are exact below `exact_max`; the rest names the cell."""
+    if value is None or isinstance(value, str):
+        return value
+    if type(value) is float:
+        if value != value:  # NaN
+            return None
+        if not value.is_integer() or abs(value) >= exact_max:
+            raise KeyTypeError(f"{prefix} {number}: {value} {NOT_WHOLE}")
+    elif type(value) is not int:
+        hint = "; choose a field, as in --column user.id" if isinstance(value, dict) else ""
+        raise KeyTypeError(
+            f"{prefix} {number}: {text_of(value)[:60]} is neither text nor a number{hint}"
+        )
+    return str(int(value))
+
+
+def pieces_of(
+    batches: Iterable[Records],
+    name: str,
+    prefix: str,
+    how: Reading,
+    title: Callable[[Any], str] = str,
+    known: Iterable[Any] = (),
+) -> Iterator[Piece]:
+    """`known` are the columns that exist even without rows, and `title` gives a column's name."""
+    import pyarrow as pa
+
+    kinds: dict[Any, set[type]] = defaultdict(set)
+    if how.keep_columns:
+        kinds.update((column, set()) for column in known)
+        batches = _surveyed(batches, kinds)
+    for batch in batches:
+        with damage(f"{prefix} {min(batch.numbers, default=1)} or later"):
+            columns = [
+                (title(column), _array([row.get(column) for row in batch.cells], found))
+                for column, found in kinds.items()
+            ]
+            keys = pa.array(batch.keys, pa.large_binary())
+        yield Piece(name, keys, counted(prefix, batch.numbers), columns, written="text")
+
+
+class _Long(int):
+    """The kind of an integer that fits in 64 bits, but not in a float."""
+
+
+def _surveyed(batches: Iterable[Records], kinds: dict[Any, set[type]]) -> Iterator[Records]:
+    """The same batches, after the types of all their cells were added to `kinds`."""
+    with tempfile.TemporaryFile() as spool:
+        for batch in batches:
+            for row in batch.cells:
+                for column, value in row.items():
+                    kind = type(value)
+                    if kind is int and abs(value) > 2**53:
+                        kind = _Long if abs(value) < 2**63 else str
+                    kinds[column].add(kind)
+            pickle.dump(batch, spool)
+        end = spool.tell()
+        spool.seek(0)
+        while spool.tell() < end:
+            yield pickle.load(spool)
+
+
+def _array(values: list[Any], kinds: set[type]) -> Any:
+    """A column of the type that holds all `kinds`, or else of text."""
+    import pyarrow as pa
+
+    kinds = kinds - {type(None)}
+    for held, type_ in (
+        ({int, _Long}, pa.int64()),
+        ({int, float}, pa.float64()),
+        ({bool}, pa.bool_()),
+        ({datetime.date}, pa.date32()),
+        ({datetime.time}, pa.time64("us")),
+        ({datetime.datetime}, pa.timestamp("us")),
+    ):
+        if kinds and kinds.issubset(held):
+            return pa.array(values, type_)
+    return pa.array([None if v is None else text_of(v) for v in values], pa.large_string())

@@ -1,0 +1,200 @@
+"""The rows of all input files as one table, with checked keys.
+
+No row is lost silently: it is passed on, refused with its place, or mentioned in a note.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass, replace
+from typing import BinaryIO
+
+import numpy as np
+from numpy.typing import NDArray
+
+from ringleader.cli.extras import needed
+from ringleader.cli.files.cells import as_bytes, is_number, is_text, is_uuid, plain, unviewed
+from ringleader.cli.files.columnar import read_arrow, read_parquet
+from ringleader.cli.files.delimited import read_csv
+from ringleader.cli.files.json_lines import read_json_lines
+from ringleader.cli.files.keytypes import keys_of
+from ringleader.cli.files.lines import read_lines
+from ringleader.cli.files.paths import Input
+from ringleader.cli.files.reading import Cells, Piece, Reading, damage, listed
+from ringleader.cli.files.streams import Stream
+from ringleader.cli.files.workbook import read_workbook
+from ringleader.errors import ColumnNotFound, FormatError, KeyTypeError, SettingError
+
+_READERS = {
+    "lines": read_lines,
+    "csv": read_csv,
+    "jsonl": read_json_lines,
+    "parquet": read_parquet,
+    "arrow": read_arrow,
+    "xlsx": read_workbook,
+}
+
+
+@dataclass
+class Batch:
+    """Rows for the output."""
+
+    #: The keys to look up.  None of them is null.
+    keys: Cells
+    #: What is written before the nodes, with names.
+    columns: list[tuple[str, Cells]]
+    #: Which rows have no key; None if all have one.
+    missing: NDArray[np.bool_] | None = None
+    #: How much of the input is done, 0 ... 1; None where that is not known.
+    fraction: float | None = None
+
+
+def read_batches(
+    inputs: Sequence[Input], how: Reading, stdin: BinaryIO
+) -> Generator[Batch, None, None]:
+    """At least one batch.  All have the columns of the first, and with `how.typed` its types.
+
+    Raises:
+        OSError: a file cannot be read.
+        RingleaderError: it is damaged, or does not fit the options or the other files.
+    """
+    model: list[tuple[str, Cells]] = []
+    kinds: dict[bool, str] = {}  # whether keys are numbers -> a file that has such keys
+    null_count = 0
+    for index, each in enumerate(inputs):
+        for file, piece in _partitioned(each, how, stdin):
+            batch = _batch(piece, how, file)
+            null_count += len(piece.keys) - len(batch.keys)
+            if len(batch.columns[0][1]) == 0:
+                continue
+            if not isinstance(batch.keys, list):
+                if len(batch.keys):
+                    kinds[is_number(batch.keys.type)] = file
+                if len(kinds) > 1:
+                    raise KeyTypeError(
+                        f"the keys are numbers in {kinds[True]} and text in {kinds[False]}, so "
+                        "equal ids would go to different nodes: use --key-type text or int"
+                    )
+                model = model or [(name, cells[:0]) for name, cells in batch.columns]
+                batch.columns = _like(model, batch.columns, how, file)
+            if piece.fraction is not None:
+                batch.fraction = (index + piece.fraction) / len(inputs)
+            yield batch
+    if not model:  # the last batch has no rows, but it names the columns
+        yield batch
+    if null_count:
+        fate = "skipped" if how.nulls == "skip" else "kept, with no node"
+        how.notes["nulls"] = f"{null_count:,} row{'s' * (null_count != 1)} without a key {fate}."
+
+
+def _pieces(path: str, how: Reading, stdin: BinaryIO) -> Iterator[tuple[str, Piece]]:
+    with ExitStack() as opened:
+        stream = Stream(path, stdin, opened)
+        format = stream.format(how)
+        if format != "lines":
+            with needed("xlsx" if format == "xlsx" else "arrow", f"reading {format} files"):
+                import pyarrow  # noqa: F401
+
+                if format == "xlsx":
+                    import openpyxl  # noqa: F401
+        elif how.column is not None:
+            raise SettingError(f"{stream.name}: leave out --column: lines have no columns")
+        for piece in _READERS[format](stream, how):
+            if piece.fraction is None and format != "xlsx":
+                piece.fraction = stream.fraction()
+            yield stream.name, piece
+
+
+def _partitioned(each: Input, how: Reading, stdin: BinaryIO) -> Iterator[tuple[str, Piece]]:
+    """The pieces of a file, with the columns that only the names of its folders hold."""
+    if how.column in each.partition:
+        try:
+            next(_pieces(each.path, replace(how, nulls="refuse", keep_columns=False), stdin))
+        except ColumnNotFound:
+            how = replace(how, keyless=True)
+    for file, piece in _pieces(each.path, how, stdin):
+        for name, value in each.partition.items():
+            if piece.columns and name not in dict(piece.columns):
+                piece.columns.append((name, _repeated(value, len(piece.keys))))
+            if how.keyless and name == how.column:
+                piece.name, piece.written = name, None
+                piece.keys = _repeated(value, len(piece.keys))
+                piece.where = lambda index: f"{each.path}: its folder's {how.column!r}"
+        yield file, piece
+
+
+def _repeated(value: str | None, count: int) -> Cells:
+    import pyarrow as pa
+
+    return pa.repeat(pa.scalar(value, pa.large_string()), count)
+
+
+def _batch(piece: Piece, how: Reading, file: str) -> Batch:
+    if isinstance(piece.keys, list):
+        keys = keys_of(piece, how, file)
+        return Batch(keys, [(piece.name, keys)])
+    with damage(file):
+        keys = keys_of(piece, how, file)
+        # Dictionaries differ from batch to batch, which an Arrow file does not allow.
+        columns = [(name, plain(cells)) for name, cells in piece.columns]
+        if not columns:
+            stays_uuid = is_uuid(piece.keys.type) and (
+                how.key_type == "bytes" or (how.typed and how.key_type is None)
+            )
+            columns = [(piece.name, piece.keys if stays_uuid else keys)]
+        if not keys.null_count:
+            return Batch(keys, columns)
+        missing = keys.is_null().to_numpy(zero_copy_only=False)
+        if how.nulls == "refuse":
+            raise KeyTypeError(
+                f"{piece.where(int(missing.argmax()))} is {'empty' if piece.written else 'null'}: "
+                "--nulls skip leaves such rows out, --nulls keep writes them without a node"
+            )
+        if how.nulls == "keep":
+            return Batch(_present(keys, missing), columns, missing)
+        return Batch(_present(keys, missing), [(n, _present(c, missing)) for n, c in columns])
+
+
+def _present(cells: Cells, missing: NDArray[np.bool_]) -> Cells:
+    import pyarrow as pa
+
+    try:
+        return unviewed(cells).filter(~missing)
+    except pa.ArrowNotImplementedError:  # views inside lists or structs
+        runs = np.flatnonzero(np.diff(missing, prepend=True, append=True)).reshape(-1, 2)
+        return pa.concat_arrays([cells[:0], *(cells[start:end] for start, end in runs)])
+
+
+def _like(
+    model: list[tuple[str, Cells]], columns: list[tuple[str, Cells]], how: Reading, file: str
+) -> list[tuple[str, Cells]]:
+    """The columns in the order of the first batch, and in its types if the output has types."""
+    import pyarrow as pa
+
+    wanted, names = [name for name, _ in model], [name for name, _ in columns]
+    if how.keep_columns and names != wanted:
+        if sorted(names) != sorted(wanted) or len(set(names)) < len(names):
+            raise FormatError(
+                f"{file}: --keep-columns needs the same columns in all files: this one has "
+                f"{listed(names)}, the first has {listed(wanted)}"
+            )
+        columns = [columns[names.index(name)] for name in wanted]
+    result = []
+    for (name, first), (_, cells) in zip(model, columns, strict=True):
+        if how.typed and cells.type != first.type:
+            clash = (
+                f"{file}: column {name!r} is {cells.type}, but {first.type} in earlier rows "
+                f"({'CSV output' if how.keep_columns else '--key-type text'} takes both)"
+            )
+            with damage(clash):
+                if cells.null_count == len(cells):
+                    cells = pa.nulls(len(cells), first.type)
+                elif is_text(first.type):
+                    cells = as_bytes(cells).cast(first.type)
+                elif pa.types.is_integer(cells.type) and is_number(first.type):
+                    cells = cells.cast(first.type)  # refuses a value that does not fit
+                else:
+                    raise FormatError(clash)
+        result.append((name, cells))
+    return result

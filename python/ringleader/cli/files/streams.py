@@ -1,0 +1,207 @@
+"""An open file or pipe: its compression, format and encoding.
+
+The content decides where it is certain, then the suffix.  Nothing else is guessed.
+"""
+
+from __future__ import annotations
+
+import codecs
+import importlib
+import io
+import os
+import re
+import tempfile
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import IO, Any, BinaryIO
+
+from ringleader import limits
+from ringleader._text import encoding_of
+from ringleader.cli.extras import needed
+from ringleader.cli.files.reading import Reading
+from ringleader.errors import FormatError
+
+FORMATS = ("lines", "csv", "jsonl", "parquet", "arrow", "xlsx")
+_SUFFIXES = {
+    ".csv": "csv",
+    ".tsv": "csv",
+    ".jsonl": "jsonl",
+    ".ndjson": "jsonl",
+    ".json": "jsonl",
+    ".parquet": "parquet",
+    ".arrow": "arrow",
+    ".feather": "arrow",
+    ".xlsx": "xlsx",
+}
+# Each is long enough that no key begins so by chance: "PAR1" alone may name a datacenter.
+_MAGIC = {
+    "parquet": rb"PAR1\x15",
+    "arrow": rb"ARROW1\0\0|\xff{4}...\0.\0\0\0",
+    "xlsx": rb"PK\x03\x04|\xd0\xcf\x11\xe0",
+}
+_COMPRESSIONS = {
+    "gzip": rb"\x1f\x8b\x08",
+    "zstd": rb"\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18",
+    "bz2": rb"BZh[1-9](1AY&SY|\x17rE8P)",
+    "lzma": rb"\xfd7zXZ\0",
+}
+ENCODING_HINT = "name the file's encoding, such as --encoding windows-1252 or latin-1"
+
+
+def _recognised(patterns: dict[str, bytes], head: bytes) -> str | None:
+    return next((name for name, magic in patterns.items() if re.match(magic, head, re.S)), None)
+
+
+class _Peeked(io.RawIOBase):
+    """A stream whose first bytes can be seen before it is read."""
+
+    def __init__(self, stream: Any, name: str, compression: str | None = None) -> None:
+        # read1 returns to Python after each system call, so a signal is seen on a slow pipe.
+        self._read = stream.read if compression else stream.read1
+        self._name, self._compression = name, compression
+        self._unread, self._ended, self.bytes_read = b"", False, 0
+        self._unread = self.head = self.read(limits.FILE_HEAD_BYTES)
+
+    def readable(self) -> bool:
+        return True
+
+    def read(self, size: int = -1, /) -> bytes:
+        assert size >= 0
+        parts = [self._unread[:size]] if self._unread else []
+        self._unread = self._unread[size:]
+        size -= sum(map(len, parts))
+        try:
+            while size and not self._ended:
+                parts.append(part := self._read(size))
+                size -= len(part)
+                self.bytes_read += len(part)
+                self._ended = not part
+        except Exception as error:  # each decompressor has errors of its own
+            what = f"damaged {self._compression} data" if self._compression else "cannot be read"
+            raise FormatError(f"{self._name}: {what}: {error}") from error
+        return b"".join(parts)
+
+
+class Stream:
+    """The content of a file, or of `stdin` for "-".  It is read once, and closed by `opened`."""
+
+    def __init__(self, path: str, stdin: BinaryIO, opened: ExitStack) -> None:
+        self.name = "standard input" if path == "-" else path
+        bare = re.sub(r"\.(gz|zstd?|bz2|xz)$", "", path.lower())
+        self.suffix = ".txt" if path == "-" else Path(bare).suffix
+        self._opened = opened
+        self._file = stdin if path == "-" else opened.enter_context(open(path, "rb"))  # noqa: SIM115
+        self._size = os.path.getsize(path) if path != "-" and os.path.isfile(path) else 0
+        self._raw = self._content = _Peeked(self._file, self.name)
+        if compression := _recognised(_COMPRESSIONS, self._raw.head):
+            if compression == "zstd":
+                with needed("arrow", "reading zstd files"):
+                    import pyarrow as pa
+                inner = pa.CompressedInputStream(pa.PythonFile(self._raw, "r"), "zstd")
+            else:
+                inner = importlib.import_module(compression).open(self._raw)
+            self._content = _Peeked(opened.enter_context(inner), self.name, compression)
+        elif bare != path.lower() and len(self._raw.head) < 10:
+            raise FormatError(f"{path}: too short for a compressed file")
+        self.head = self._content.head
+        #: The path, if the content is there as it is and can be mapped.
+        self.path = path if self._size and not compression else None
+
+    def fraction(self) -> float | None:
+        """How much of the file was read, 0 ... 1; None where its size is not known."""
+        return min(1.0, self._raw.bytes_read / self._size) if self._size else None
+
+    def format(self, how: Reading) -> str:
+        """One of `FORMATS`."""
+        if known := how.format or _recognised(_MAGIC, self.head) or _SUFFIXES.get(self.suffix):
+            return known
+        if how.column is not None or how.separator is not None:
+            text = self.head.decode(how.encoding or encoding_of(self.head), "ignore")
+            return "jsonl" if re.match(r'\s*\{\s*"', text) else "csv"
+        if self.suffix == ".txt":
+            return "lines"
+        raise FormatError(
+            f"{self.name}: unknown file type {self.suffix!r}: use --format {'|'.join(FORMATS)}"
+        )
+
+    def chunks(self) -> Iterator[bytes]:
+        """The bytes as they are."""
+        while chunk := self._content.read(limits.FILE_BLOCK_BYTES):
+            yield chunk
+
+    def seekable(self) -> IO[bytes]:
+        """The content for random access: a temporary copy, if it is piped or compressed."""
+        file: IO[bytes] = self._file
+        if self.path is None:
+            file = self._opened.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
+            file.writelines(self.chunks())
+        file.seek(0)
+        return file
+
+    def text(self, how: Reading) -> Iterator[bytes]:
+        """The text in UTF-8, without a byte order mark.  UTF-8 itself is not checked here."""
+        encoding = self._encoding(how)
+        if codecs.lookup(encoding).name in ("utf-8", "utf-8-sig"):
+            if self.head.startswith(codecs.BOM_UTF8):
+                self._content.read(len(codecs.BOM_UTF8))
+            yield from self.chunks()
+            return
+        decoder, line = codecs.getincrementaldecoder(encoding)(), 1
+        chunk, state = b"", decoder.getstate()
+        try:
+            for chunk in self.chunks():
+                text = decoder.decode(chunk).encode()
+                line, state = line + text.count(b"\n"), decoder.getstate()
+                yield text
+            yield decoder.decode(chunk := b"", final=True).encode()
+        except UnicodeError as error:
+            if isinstance(error, UnicodeDecodeError) and error.start:
+                decoder.setstate(state)
+                decoder.errors = "ignore"
+                line += decoder.decode(chunk[: error.start]).count("\n")
+            raise FormatError(
+                f"{self.name}: line {line} is not valid {encoding}; give another --encoding"
+            ) from None
+
+    def _encoding(self, how: Reading) -> str:
+        head = self.head
+        marked = encoding_of(head)
+        if head.startswith(codecs.BOM_UTF8):
+            return marked
+        # A binary key may begin like a mark, but then the line ends are single bytes.
+        if marked != "utf-8-sig" and (b"\n" not in head or "\n" in head.decode(marked, "ignore")):
+            return marked
+        if how.encoding is None and how.key_type != "bytes":
+            for encoding in ("utf-32-le", "utf-32-be", "utf-16-le", "utf-16-be"):
+                if b"\0" in head and re.search(r"[ -~\r]\n[ -~]", head.decode(encoding, "replace")):
+                    if head.startswith(b"\0"):  # shifted by a byte, one order reads as the other
+                        encoding = encoding.replace("le", "be")
+                    raise FormatError(
+                        f"{self.name}: this looks like {encoding}: use --encoding {encoding}, "
+                        "or --key-type bytes for binary keys"
+                    )
+        return how.encoding or "utf-8"
+
+
+def line_blocks(chunks: Iterable[bytes], name: str, *, cr: bool = False) -> Iterator[bytes]:
+    """Blocks of whole lines.  A last line without an end is a block of its own.
+
+    With `cr`, a lone CR ends a line too.  CR LF is never cut in two.
+    """
+    rest = b""
+    for chunk in chunks:
+        cut = chunk.rfind(b"\n") + 1
+        if cr:
+            cut = max(cut, chunk.rfind(b"\r", cut, -1) + 1)
+        if cut:
+            yield rest + memoryview(chunk)[:cut]
+            rest = b""
+        rest += chunk[cut:]
+        if len(rest) > limits.FILE_LINE_BYTES_MAX:
+            raise FormatError(
+                f"{name}: a line is longer than {limits.FILE_LINE_BYTES_MAX} bytes; "
+                "is this a text file with one key or row per line?"
+            )
+    if rest:
+        yield rest

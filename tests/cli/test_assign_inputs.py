@@ -1,0 +1,326 @@
+"""`ringleader assign` on tables as spreadsheets, databases and colleagues save them."""
+
+from __future__ import annotations
+
+import bz2
+import csv
+import datetime
+import gzip
+import io
+import lzma
+import random
+import uuid
+import zipfile
+from collections.abc import Callable
+from contextlib import suppress
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from click.testing import Result
+
+from ringleader import HashRing, limits
+from ringleader.cli.files.paths import Input
+from ringleader.cli.files.reading import Reading
+from ringleader.cli.files.source import read_batches
+from ringleader.errors import FormatError, RingleaderError
+from ringleader.node.cluster.parse import load_config
+from ringleader.placement import load_locator
+
+Run = Callable[..., Result]
+Refused = Callable[..., str]
+RING = HashRing(list("abcdefghijk"))
+ASSIGN = ("assign", "--nodes", ",".join(RING.names))
+KEYS = ["Köln", "007", "5 €"]
+TEXT = "n,id\n1,Köln\n2,007\n3,5 €\n"
+CSV = TEXT.encode()
+JSON = "".join(f'{{"id": "{key}"}}\n' for key in KEYS).encode()
+
+
+def placed(run: Run, args: str, input: bytes | None = None) -> list[list[str]]:
+    result = run(*ASSIGN, *args.split(), "-o", "-", input=input)
+    assert result.exit_code == 0, result.output
+    return list(csv.reader(io.StringIO(result.stdout_bytes.decode(), newline="")))[1:]
+
+
+def expected(keys: list[Any]) -> list[list[str]]:
+    return [[str(key), RING[key]] for key in keys]
+
+
+def parquet(keys: Any) -> bytes:
+    pq.write_table(pa.table({"id": keys}), out := io.BytesIO())
+    return out.getvalue()
+
+
+def ipc(new: Any) -> bytes:
+    table = pa.table({"id": KEYS})
+    with new(out := io.BytesIO(), table.schema) as writer:
+        writer.write_table(table)
+    return out.getvalue()
+
+
+def zstd(data: bytes) -> bytes:
+    return pa.compress(data, "zstd", asbytes=True)
+
+
+def keys_in(data: bytes) -> list[Any]:
+    batches = read_batches([Input("-", {})], Reading(column="id"), io.BytesIO(data))
+    return [key for batch in batches for key in batch.keys.to_pylist()]
+
+
+SAVED = {
+    "semicolon.csv": CSV.replace(b",", b";").replace(b"n;", b"a,b,c;"),
+    "pipe.csv": CSV.replace(b",", b"|"),
+    "tab.tsv": CSV.replace(b",", b"\t"),
+    "declared.csv": b"sep=:\r\n" + CSV.replace(b",", b":"),
+    "spaces.csv": CSV.replace(b"\n", b"\n  \n"),
+    "mac.csv": CSV.replace(b"\n", b"\r"),
+    "excel.txt": TEXT.replace(",", "\t").encode("utf-16"),
+    "big-endian.csv": f"\ufeff{TEXT}".encode("utf-16-be"),
+    "utf32.csv": TEXT.encode("utf-32"),
+    "windows.csv --encoding windows-1252": TEXT.encode("cp1252"),
+    "title.csv --skip-lines 1": b'"Title\n\n' + CSV,
+    "odd.dat --separator ^": CSV.replace(b",", b"^"),
+    "gzip.csv": gzip.compress(CSV[:9]) + gzip.compress(CSV[9:]),
+    "k.csv.zst": zstd(CSV[:9]) + zstd(CSV[9:]),
+    "k.csv.bz2": bz2.compress(CSV),
+    "k.csv.xz": lzma.compress(CSV),
+    "k.jsonl": b"\xef\xbb\xbf" + JSON,
+    "k.feather": ipc(pa.ipc.new_file),
+    "stream": ipc(pa.ipc.new_stream),
+    "k.parquet.gz": gzip.compress(parquet(KEYS)),
+}
+
+
+@pytest.mark.parametrize("args", SAVED)
+def test_one_table_however_it_is_saved(run: Run, args: str) -> None:
+    name, _, options = args.partition(" ")
+    Path(name).write_bytes(SAVED[args])
+    assert placed(run, f"{args} --column id") == expected(KEYS)
+    assert placed(run, f"- {options} --column id", SAVED[args]) == expected(KEYS)
+
+
+@pytest.mark.parametrize("first", ["PAR1", "ARROW1", "BZh9", "sep=;", '{"id": 1}', "a,b"])
+def test_lines_stay_lines(run: Run, first: str) -> None:
+    text = f"{first}\r\nb\r\n"
+    for data in (text.encode(), text.encode("utf-16"), gzip.compress(text.encode())):
+        assert placed(run, "-", data) == expected([first, "b"])
+
+
+REFUSED = {
+    "line 3: a quote": b'id,n\n1,a\n2,"b\n3,c\n',
+    "line 2: a quote": b'id,n\n1,"a\n2,b\n3,"c"\n',
+    "line 1: a quote": b'id,"n\n1,a\n',
+    "line 5 has 3 cells": b'id,n\r\n1,"a\r\n,b"\r\n\r\n2,b,c\r\n',
+    "column 'id', row 2 (line 4) is empty: --nulls": b"id,n\n1,a\n\n,b\n",
+    "(line 2) is not valid UTF-8: name the file's encoding": TEXT.encode("cp1252"),
+    "--encoding utf-16-le": TEXT.encode("utf-16-le"),
+    "--encoding utf-16-be": TEXT.encode("utf-16-be"),
+    "line 4 is not valid utf-16": TEXT.encode("utf-16")[:-1],
+    "--skip-lines 2": b"Title\n\n" + CSV,
+    "try --column 'Id'": b"Id;n\n1;2\n",
+    "damaged gzip": gzip.compress(CSV)[:-9],
+    "damaged zstd": zstd(CSV)[:-3],
+    "line 4 is not one JSON object": JSON + b'{"id": "cut',
+    "line 4 mixes numbers and text": JSON + b'{"id": 1}',
+    "line 4 is empty": JSON + b"{}",
+    "no column 'id'": b'{"n": 1}',
+    "struct: choose a field with --column: 'id.n'": parquet([{"n": 1}]),
+    "is a list": parquet([[1]]),
+    "--key-type int": parquet([Decimal(1)]),
+}
+
+
+@pytest.mark.parametrize("words", REFUSED)
+def test_a_refusal_names_place_and_cure(refused: Refused, words: str) -> None:
+    Path("k").write_bytes(REFUSED[words])
+    told = refused(*ASSIGN, "k", "--column", "id", "-o", "o.csv")
+    assert told.startswith("Error: k: ")
+    assert words in told
+
+
+NOTED = {
+    "--key-type text": ("k.parquet", parquet([1])),
+    "--no-header": ("k.csv", b"1001\n1002\n"),
+    "blank rows": ("k.csv", b"id\n1\n\n2\n"),
+    "needs --column": ("k.txt", CSV),
+    "--encoding": ("k.txt", b"K\xf6ln\n"),
+}
+
+
+@pytest.mark.parametrize("words", NOTED)
+def test_what_may_surprise_gets_a_note(run: Run, words: str) -> None:
+    name, data = NOTED[words]
+    Path(name).write_bytes(data)
+    result = run(*ASSIGN, name)
+    assert result.exit_code == 0
+    assert words in result.stderr
+
+
+def test_only_a_header_or_none(run: Run) -> None:
+    assert placed(run, "- --column id", b"id,n") == []
+    assert placed(run, "- --column 2 --no-header", CSV) == expected(["id", *KEYS])
+
+
+def test_csv_cut_anywhere_gives_its_cells(monkeypatch: pytest.MonkeyPatch) -> None:
+    rng = random.Random(1)
+    letters = ["a", '"', ",", "\r\n", "\n", "\r", "\ufeff"]
+    for _ in range(300):
+        monkeypatch.setattr(limits, "FILE_BLOCK_BYTES", rng.randint(1, 40))
+        end = rng.choice(["\n", "\r\n", "\r"])
+        keys = ["".join(rng.choices(letters, k=rng.randint(0, 5))) for _ in range(6)]
+        text = f"id,n{end}"
+        for key in keys:
+            bare = key and key[0] != '"' and not set(key).intersection(",\r\n")
+            text += (key if bare else '"' + key.replace('"', '""') + '"') + f",x{end}"
+        assert keys_in(text.encode()) == keys
+        with pytest.raises(FormatError, match=f"line {len(text.splitlines()) + 1}: a quote"):
+            keys_in(f'{text}k,"x{end}k,x{end}'.encode())
+
+
+def test_a_quoted_line_end_on_the_border_of_a_real_block() -> None:
+    filler = "x" * (limits.FILE_BLOCK_BYTES - len('id\n\n"a\r'))
+    assert keys_in(f'id\n{filler}\n"a\r\nb"\n'.encode())[1:] == ["a\r\nb"]
+
+
+def test_noise_is_read_as_python_reads_it_or_refused() -> None:
+    rng, read = random.Random(2), 0
+    for _ in range(1500):
+        text = "id,n\n" + "".join(rng.choices(['"', '"', "a", "a,b", "a,", "\n", "\r"], k=7))
+        with suppress(RingleaderError):
+            rows = csv.reader(io.StringIO(text, newline=""))
+            assert keys_in(text.encode()) == [row[0] for row in rows if row][1:]
+            read += 1
+    assert read > 100
+
+
+def test_damaged_text_is_no_traceback() -> None:
+    rng = random.Random(3)
+    for data in [data for name, data in SAVED.items() if "sv" in name or "json" in name] * 40:
+        at = rng.randrange(len(data))
+        with suppress(RingleaderError):
+            keys_in(data[:at] + rng.randbytes(rng.randint(0, 2)) + data[at + rng.randint(0, 9) :])
+
+
+GAPS = {
+    "csv": b"id,n\n0,a\n,b\n-7,c\n",
+    "json": b'{"id": "0"}\n{"id": null}\n{"id": -7.0}\n',
+    "int": parquet([0, None, -7]),
+    "float": parquet([0.0, float("nan"), -7.0]),
+    "decimal": parquet(pa.array([0, None, -7], pa.decimal128(38, 0))),
+    "scaled": parquet(pa.array([0, None, -7], pa.decimal128(38, 18))),
+}
+
+
+@pytest.mark.parametrize("kind", GAPS)
+def test_key_type_and_nulls_mean_the_same_everywhere(run: Run, kind: str) -> None:
+    args = "- --column id --key-type"
+    assert placed(run, f"{args} int --nulls skip", GAPS[kind]) == expected([0, -7])
+    first, last = expected(["0", "-7"])
+    assert placed(run, f"{args} text --nulls keep", GAPS[kind]) == [first, ["", ""], last]
+
+
+@pytest.mark.parametrize("keys", [[1.0, 1.5], [1.0, 2.0**53], [Decimal(1), Decimal("1.5")]])
+def test_a_number_is_never_rounded(refused: Refused, keys: list[Any]) -> None:
+    assert "row 2: " in refused(*ASSIGN, "-", "--key-type", "text", input=parquet(keys))
+
+
+def test_long_numbers_keep_their_digits(run: Run) -> None:
+    big = 10**37 + 1
+    for data in (parquet([Decimal(big)]), b'{"id": %d}' % big):
+        assert placed(run, "- --column id --key-type text", data) == expected([str(big)])
+
+
+@pytest.mark.skipif(not hasattr(pa, "uuid"), reason="this pyarrow has no UUIDs")
+def test_uuids(run: Run) -> None:
+    ids = [uuid.UUID(int=7**number) for number in range(35, 45)]
+    data = parquet(pa.array([None, *(each.bytes for each in ids)], pa.uuid()))
+    assert placed(run, "- --nulls skip", data) == expected([str(each) for each in ids])
+    as_bytes = [[str(each), RING[each.bytes]] for each in ids]
+    assert placed(run, "- --nulls skip --key-type bytes", data) == as_bytes
+
+
+@pytest.mark.parametrize("write", ["write_parquet", "write_ipc", "write_ndjson"])
+@pytest.mark.parametrize("nulls", ["skip", "keep"])
+def test_a_nested_key_and_the_other_columns(run: Run, write: str, nulls: str) -> None:
+    pl = pytest.importorskip("polars")
+    tags = pl.Series(["x", "y", ""], dtype=pl.Categorical)
+    users = [{"n": 1, "id": "p"}, None, {"n": 2, "id": "q"}]
+    getattr(pl.DataFrame({"size": [None, 1, 2], "user": users, "tag": tags}), write)("k")
+    assert placed(run, "k --column user.id --nulls skip") == expected(["p", "q"])
+    args = f"k --column user.id --keep-columns --nulls {nulls}"
+    assert placed(run, args)[0] == ["", '{"n": 1, "id": "p"}', "x", RING["p"]]
+    assert run(*ASSIGN, *args.split(), "-o", "o.parquet").exit_code == 0
+    gap = [(1, "y", None)] * (nulls == "keep")
+    rows = pl.read_parquet("o.parquet").drop("user").rows()
+    assert rows == [(None, "x", RING["p"]), *gap, (2, "", RING["q"])]
+
+
+def test_kept_cells_of_csv_do_not_change(run: Run) -> None:
+    row = '007,k,,"",1.50,"a,""b"'
+    args = ("-", "--column", "id", "--keep-columns", "-o", "-")
+    result = run(*ASSIGN, *args, input=f"a,id,a,b,c,d\n{row}\n".encode())
+    assert result.stdout == f"a,id,a,b,c,d,node\n{row},{RING['k']}\n"
+
+
+def test_a_field_that_appears_late_is_kept(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "FILE_BATCH_RECORDS", 1)
+    rows = placed(run, "- --column id --keep-columns", b'{"id": 1}\n{"x": "y", "id": 2}')
+    assert rows == [["1", "", RING[1]], ["2", "y", RING[2]]]
+
+
+def test_a_partitioned_data_set(run: Run) -> None:
+    pq.write_to_dataset(pa.table({"id": KEYS, "day": ["1", "2/3", None]}), "set", ["day"])
+    Path("set/_SUCCESS").touch()
+    Path("set/_temporary").mkdir()
+    Path("set/_temporary/k.parquet").write_bytes(parquet(KEYS))
+    for files in ("set", "set/*", "set/**/*.parquet", "set/**", "set set/day=1"):
+        assert placed(run, files) == expected(KEYS)
+    assert placed(run, "set --keep-columns")[1] == ["007", "2/3", RING["007"]]
+    assert placed(run, "set --column day --nulls skip") == expected(["1", "2/3"])
+
+
+def test_several_files_must_agree(run: Run, refused: Refused) -> None:
+    Path("a.csv").write_text("id,n\n1,x\n")
+    Path("b.csv").write_text("n;id\ny;2\n")
+    Path("c.parquet").write_bytes(parquet([3]))
+    assert placed(run, "*.csv --column id --keep-columns")[1] == ["2", "y", RING["2"]]
+    assert placed(run, ". --column id --key-type int") == expected([1, 2, 3])
+    args = (*ASSIGN, ".", "--column", "id")
+    assert "use --key-type" in refused(*args)
+    assert "the same columns" in refused(*args, "--key-type", "int", "--keep-columns")
+
+
+def test_a_workbook(run: Run, refused: Refused) -> None:
+    book = pytest.importorskip("openpyxl").Workbook()
+    for row in (["id", "day"], [1001, datetime.date(2020, 1, 2)], [], ["Köln"], [42]):
+        book.active.append(row)
+    book.active["A5"].number_format = "00000"
+    book.save("whole.xlsx")
+    with zipfile.ZipFile("whole.xlsx") as whole, zipfile.ZipFile("k.xlsx", "w") as understated:
+        for name in whole.namelist():
+            understated.writestr(name, whole.read(name).replace(b"A1:B5", b"A1:B2"))
+    keys = ["1001", "Köln", "00042"]
+    assert placed(run, "- --column id", Path("k.xlsx").read_bytes()) == expected(keys)
+    assert placed(run, "k.xlsx --column id --keep-columns")[0][:2] == ["1001", "2020-01-02"]
+    for name, value in (("long", 10**17), ("formula", "=1+1")):
+        book.create_sheet(name).append(["id"])
+        book[name].append([value])
+    book.save("k.xlsx")
+    assert "--sheet: 'Sheet', 'long'" in refused(*ASSIGN, "k.xlsx")
+    assert "lost digits" in refused(*ASSIGN, "k.xlsx", "--sheet", "long")
+    assert "row 2 has a formula" in refused(*ASSIGN, "k.xlsx", "--sheet", "formula")
+    assert "not a readable" in refused(*ASSIGN, "-", input=Path("k.xlsx").read_bytes()[:900])
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_toml_with_a_byte_order_mark(tmp_path: Path, encoding: str) -> None:
+    path = tmp_path / "file.toml"
+    path.write_text('\ufeff[[node]]\nname = "Köln"\n', encoding)
+    assert list(load_locator(path).names) == ["Köln"]
+    path.write_text('\ufeff"Köln" = 1\n', encoding)
+    with pytest.raises(RingleaderError, match="Köln"):
+        load_config(path)
