@@ -262,6 +262,8 @@ CLAIM_PERIOD_S: Final = 0.25
 #: If the disk finishes nothing for this time and for an election timeout, the node reports that the
 #: disk hangs, and transfers its leaderships.
 DISK_SILENT_S: Final = 1.0
+#: A disk that gets more than this in `DISK_SILENT_S` is busy: it may be silent that much longer.
+DISK_BUSY_BYTES: Final = 2**20
 #: Period in which a node adapts its election timeouts to the measured round trips.
 ROUND_TRIP_PERIOD_S: Final = 2.0
 #: A node's clock corrects its difference from the system's clock by at most this fraction of the
@@ -433,6 +435,8 @@ SCAN_COUNT_MAX: Final = 2**12
 STORE_STEP_ITEMS: Final = 2**10
 STORE_STEP_BYTES: Final = 2**18
 STORE_STEP_PAGES: Final = 16
+#: A command costs as much as this many items, besides its arguments.
+STORE_COMMAND_ITEMS: Final = 4
 #: A piece of a store's snapshot as it is written, and what one step restores.
 STORE_PIECE_BYTES: Final = 2**21
 STORE_RESTORE_BYTES: Final = 2**14

@@ -43,7 +43,9 @@ cdef class CoreBase:
     cdef int64_t _excused
     cdef int64_t _random
     cdef public int64_t slack_ticks
-    cdef int64_t _timeout
+    cdef public int64_t disk_slack_ticks
+    cdef int64_t _lot
+    cdef int64_t _waits
     cdef int64_t _last
     cdef bint _voter
     cdef bint _witness
@@ -106,6 +108,7 @@ cdef class CoreBase:
     cdef readonly dict rejected
 
     cdef bint _disk_hangs(self)
+    cdef int64_t _timeout(self) except -1
     cdef int64_t _bytes_between(self, int64_t after, int64_t last) except? -1
     cpdef tick(self, int64_t count=*)
     cdef _on_deadline(self)

@@ -102,7 +102,7 @@ class CoreBase:
     progress        on the leader, the replication state of each other member.
 
     The disk hangs (`disk_hangs`) if writes are pending and none has finished for an election
-    timeout. The node then
+    timeout plus `disk_slack_ticks`, which also delays the quorum check. The node then
 
      1. gives up leadership, if the others can elect a leader and commit without it;
      2. does not campaign, because its own vote would not become durable;
@@ -181,12 +181,12 @@ class CoreBase:
         self.heard = -NEVER
         self.quorum_due = NEVER
         self._excused = -1
-        self.slack_ticks = 0
+        self.slack_ticks = self.disk_slack_ticks = 0
         self.seed = seed
         # Mix in the id, so that nodes with the same seed do not campaign in lockstep.
         mixed = hashing.crc32c(f"{id!r} {seed} {self.term}".encode())
         self._random = mixed % (RANDOM_MODULUS - 1) + 1
-        self._timeout = 0
+        self._lot, self._waits = 0, 1
         # A lease granted before a restart may still be valid (D§6.4.1).
         self._sworn_until = config.election_ticks if config.lease and self.term > 0 else 0
 
@@ -286,10 +286,8 @@ class CoreBase:
         return self._disk_hangs()
 
     def _disk_hangs(self) -> bool:
-        return bool(
-            self._outstanding
-            and self.now - self._disk_since >= self._election_ticks + self.slack_ticks
-        )
+        ticks = self._election_ticks + self.slack_ticks + self.disk_slack_ticks
+        return bool(self._outstanding and self.now - self._disk_since >= ticks)
 
     def _status(self) -> dict[str, Any]:
         """The fields of a `CoreStatus`."""
@@ -350,7 +348,7 @@ class CoreBase:
             heard = {peer.id: peer.heard for peer in self._peers}
             heard[self.id] = self.now
             since = self._quorum_round(heard) if config.check_quorum else self.now
-            self.quorum_due = since + patience
+            self.quorum_due = since + patience + self.disk_slack_ticks  # replies wait for disks
             if self.quorum_due <= self.now:
                 late = self.now - self.deadline
                 if late == 0 or since == self._excused:
@@ -376,12 +374,14 @@ class CoreBase:
 
     def _set_election_deadline(self) -> None:
         """Draw a new election timeout from [ticks, 2 * ticks)."""
-        ticks = self.config.election_ticks + self.slack_ticks
-        self._timeout = ticks + self._draw() % ticks
-        # Let nodes of higher priority campaign first.
-        if self.config.priorities and self.role_number == FOLLOWER and self._outranked():
-            self._timeout += ticks
-        self.deadline = self.now + self._timeout
+        self._lot = self._draw()
+        defers = self.config.priorities and self.role_number == FOLLOWER and self._outranked()
+        self._waits = 2 if defers else 1  # nodes of higher priority campaign first
+        self.deadline = self.now + self._timeout()
+
+    def _timeout(self) -> int:
+        ticks = self._election_ticks + self.slack_ticks
+        return self._waits * ticks + self._lot % ticks
 
     def _draw(self) -> int:
         """Return 31 random bits from Lehmer's generator (Park and Miller 1988)."""

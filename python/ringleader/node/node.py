@@ -53,6 +53,7 @@ from ringleader.node.monitor.health import HealthServer, NodeStatus
 from ringleader.node.monitor.logs import Logger
 from ringleader.node.monitor.metrics import Metrics
 from ringleader.node.observer import Observer
+from ringleader.node.patience import Patience
 from ringleader.node.peers.codec import Request
 from ringleader.node.peers.peer import Responder
 from ringleader.node.peers.peers import Peers
@@ -231,6 +232,7 @@ class Node:
             self.shards: list[Shard] = []
             #: The shards and the cell, by number, as far as they have begun.
             self.groups: dict[int, Shard] = {}
+            self.clock.drivers.append(Patience(self.groups, self.wal, config.tick_ms))
             self._rejoining: list[Returning] = []
             if self.wal.groups and self.disks.part == disks.NEW and not self.disks.restored:
                 self.disks.join()  # meanwhile, a release without disk ids has used this directory
@@ -700,12 +702,8 @@ class Node:
 
     def _follow_round_trips(self) -> None:
         """Lengthen the election timeout if the measured round trips require it."""
-        measured = {
-            peer: rtt_ms
-            for peer in self.peers.names
-            if (rtt_ms := self.peers.rtt_ms(peer)) is not None
-        }
-        config = self.config
+        config, peers = self.config, self.peers
+        measured = {peer: ms for peer in peers.names if (ms := peers.rtt_ms(peer)) is not None}
         advisable_ms = config.advisable_election_ms(self.name, measured)
         slack_ticks = max(0, advisable_ms - config.election_ms) // config.tick_ms
         for shard in self.groups.values():

@@ -198,6 +198,11 @@ class Wal:
             self._pump()
 
     @property
+    def is_saving(self) -> bool:
+        """Whether a group is saving a snapshot."""
+        return self._saving > 0
+
+    @property
     def idle(self) -> bool:
         """Whether all writes are durable."""
         return not (self._busy or self._waiting or self._installing)

@@ -785,7 +785,7 @@ class MultiPaxos(CoreBase):
         """Follow `sender`, the leader of this ballot, and reset the election timer."""
         if self.role_number != FOLLOWER or self.leader is None:
             self._become_follower(self.term, sender)
-        self.deadline = self.now + self._timeout
+        self.deadline = self.now + self._timeout()
         self.heard = self.now
 
     def _keep_oath(self) -> None:
@@ -1109,7 +1109,7 @@ class MultiPaxos(CoreBase):
     def _put_off(self) -> None:
         """Postpone the election while catching up: it would be refused."""
         if self.role_number == FOLLOWER:
-            self.deadline = max(self.deadline, self.now + self._timeout)
+            self.deadline = max(self.deadline, self.now + self._timeout())
 
     def _on_fetch(self, message: Fetch) -> None:
         """Serve chosen entries to any node. A removed one must learn of its removal."""

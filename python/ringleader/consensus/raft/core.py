@@ -547,7 +547,7 @@ class Raft(CoreBase):
             self._become_follower(self.term, sender)
         self._followed = sender
         self.quiesced = False
-        self.deadline = self.now + self._timeout
+        self.deadline = self.now + self._timeout()
         self.heard = self.now
 
     def _repeats(self, block: Block) -> bool:
@@ -675,7 +675,7 @@ class Raft(CoreBase):
             or self._outstanding
         ):
             return False
-        self.deadline = self.now + self._timeout
+        self.deadline = self.now + self._timeout()
         self.heard = self.now
         return True
 
