@@ -117,11 +117,11 @@ class Client:
         while part := [item for key in islice(keys, 1000) for item in (key, value)]:
             self.call(*head, *part)
 
-    def _pipeline(self, commands: Iterable[tuple[Any, ...]]) -> None:
+    def _pipeline(self, commands: Iterable[tuple[Any, ...]], expected: bytes = b"OK") -> None:
         packed = list(map(hiredis.pack_command, commands))
         sender = threading.Thread(target=self.connection.sock.sendall, args=(b"".join(packed),))
         sender.start()
-        errors = [reply for _ in packed if (reply := self.connection.reply()) != b"OK"]
+        errors = [reply for _ in packed if (reply := self.connection.reply()) != expected]
         sender.join()
         if errors:
             raise errors[0]
@@ -154,6 +154,22 @@ class Client:
         assert self.call("MGET", *self.many) == [VALUE] * len(self.many)
         assert self.call("EXISTS", *self.many) == self.call("DEL", *self.many) == len(self.many)
 
+    def atomic(self) -> None:
+        for tag in (b"{a}", b"{b}", b"{c}"):  # of different leaders
+            keys = [tag + key for key in self.many]
+            pairs = [item for key in keys for item in (key, VALUE)]
+            self.call("MSET", *pairs)
+            assert self.call("MGET", *keys) == [VALUE] * len(keys)
+            assert self.call("HSET", tag, *pairs) == len(keys)
+            assert self.call("DEL", tag, *keys) == len(keys) + 1
+
+    def multi(self) -> None:
+        keys = self.many[: len(self.many) * 6 // 10]
+        for tag in (b"{a}", b"{b}", b"{c}"):
+            self.call("MULTI")
+            self._pipeline((("SET", tag + key, VALUE) for key in keys), b"QUEUED")
+            assert self.call("EXEC") == [b"OK"] * len(keys)
+
     def pipeline(self) -> None:
         self._pipeline(("SET", b"key:%d" % at, VALUE) for at in range(self.million))
 
@@ -164,7 +180,7 @@ class Client:
             assert self.call("GET", key) == value
 
     def expire(self) -> None:
-        due_s = int(time.time() + 2 + 45e-6 * self.million)
+        due_s = int(time.time() + 2 + 100e-6 * self.million)
         self._pipeline(("SET", at, VALUE, "EXAT", due_s) for at in range(self.million))
         assert time.time() < due_s, "the keys expired before all were written"
         time.sleep(due_s - time.time() + 15e-6 * self.million)
@@ -180,6 +196,8 @@ CASES = {
         "`SCAN`, `RANDOMKEY`, `COUNTKEYSINSLOT`": Client.scan,
         "`HSET`, `HGETALL`, `DEL`: 10^6 fields": Client.hgetall,
         "`MSET`, `MGET`, `EXISTS`, `DEL`: 10^5 keys": Client.several,
+        "`MSET`, `MGET`, `HSET`, `DEL`: 10^5 in one slot": Client.atomic,
+        "`MULTI` of 60,000": Client.multi,
         "pipelines 10^6 `SET`s": Client.pipeline,
         "`SET`, `GET`: 10 MB": Client.large,
     },

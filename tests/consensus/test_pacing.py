@@ -148,6 +148,41 @@ def test_a_backlog_is_applied_a_slice_at_a_time(group: Group) -> None:
     assert seen == [100]
 
 
+def half_applied(group: Group) -> Replica:
+    third = group.third
+
+    def applying(index: int, payload: bytes) -> Iterator[None]:
+        yield third.commands.append(b"half")
+        third.commands[-1] = payload[:1]
+
+    third.applying = applying
+    group.write(1)
+    third.is_busy = True
+    group.write(1, limits.APPLY_SLICE_BYTES + 1)
+    while b"half" not in third.commands:
+        third.calls.popleft()()
+    return third
+
+
+def test_a_snapshot_waits_for_the_end_of_a_large_entry(group: Group) -> None:
+    third = half_applied(group)
+    third.driver.take_snapshot()
+    third.is_busy = False
+    group.settle()
+    assert third.core.snapshot.source.read(0, 99) == b"0       ,0,"
+
+
+def test_a_received_snapshot_replaces_a_half_applied_entry(group: Group) -> None:
+    third = half_applied(group)
+    group.leader.commands[-1] = b"short"
+    group.leave_third_behind()
+    group.tick(30)
+    third.is_busy = False
+    group.tick(30)
+    group.write(1)
+    assert (third.restores, third.commands) == (1, group.leader.commands)
+
+
 def test_a_backlog_is_bounded() -> None:
     group, size = Group("raft"), 2**22
     group.third.is_busy = True

@@ -54,6 +54,8 @@ cdef class Driver:
     cdef int64_t _owed
     cdef object _feed
     cdef object _slices
+    cdef object _steps
+    cdef list _after_steps
     cdef object _held
     cdef object _postponed
     cdef list _receipts
@@ -73,6 +75,7 @@ cdef class Driver:
     cdef bint _has_backlog(self) except -1
     cdef _apply_slice(self)
     @cython.locals(last=int64_t, term=int64_t)
+    cdef _applied(self, entries, results)
     cdef _apply(self, entries)
     @cython.locals(
         proposal=_Proposal,

@@ -256,6 +256,9 @@ class Driver:
         self._feed: CutFeed | None = None
         #: The rest of the restore of `_held[0].snapshot`.
         self._slices: Iterator[None] | None = None
+        #: The rest of applying the entry after `last_applied`, and who waits for its end.
+        self._steps: Any = None
+        self._after_steps: list[Callable[[], None]] = []
         #: Durable writes that the core learns of after that restore, in order.
         self._held: deque[Ready] = deque()
         #: Costly messages that came when the turn had no time.
@@ -272,6 +275,12 @@ class Driver:
     def restoring(self) -> bool:
         """Whether the machine holds only a part of a snapshot. Do not read it meanwhile."""
         return self._slices is not None
+
+    def defers(self, call: Callable[[], None]) -> bool:
+        """Whether an entry is half applied. Then do not read the machine: `call` follows later."""
+        if self._steps is not None and call not in self._after_steps:
+            self._after_steps.append(call)
+        return self._steps is not None
 
     # --- input -------------------------------------------------------------------------------
 
@@ -440,7 +449,9 @@ class Driver:
         self.pump()
 
     def _apply(self, entries: Entries) -> None:
-        results = self.machine.apply(entries) if self.machine is not None else ()
+        self._applied(entries, self.machine.apply(entries) if self.machine is not None else ())
+
+    def _applied(self, entries: Entries, results: Sequence[Any]) -> None:
         last = entries.last
         self.core.applied(last)
         proposals = self._proposals
@@ -456,6 +467,8 @@ class Driver:
                 self._settle_lost(term)
         while self._reads_ready and self._reads_ready[0][0] <= last:
             heapq.heappop(self._reads_ready)[3](Outcome("applied"))
+        while self._after_steps:
+            self._after_steps.pop()()
 
     def _settle(self, entries: Entries, results: Sequence[Any]) -> None:
         """Report the outcome of each proposal that `entries` decides."""
@@ -556,7 +569,7 @@ class Driver:
             return
         if not read.index:
             done(Outcome("refused", leader=self.core.leader))
-        elif read.index <= self.core.last_applied and self._slices is None:
+        elif read.index <= self.core.last_applied and self._slices is self._steps is None:
             done(Outcome("applied"))
         else:
             self._sequence += 1
@@ -625,8 +638,22 @@ class Driver:
 
     def _apply_slice(self) -> None:
         first = self.core.last_applied + 1
-        end = min(first + APPLY_SLICE_ENTRIES, self._owed + 1)
-        self._apply(self.core.log.entries(first, end, APPLY_SLICE_BYTES))
+        log = self.core.log
+        if self._steps is None and log.payload_size(first, first + 1) > APPLY_SLICE_BYTES:
+            machine: Any = self.machine
+            if hasattr(machine, "applying"):
+                for index, payload in log.entries(first, first + 1):  # none, if a control entry
+                    self._steps = machine.applying(index, payload)
+                    return
+        if self._steps is None:
+            end = min(first + APPLY_SLICE_ENTRIES, self._owed + 1)
+            self._apply(log.entries(first, end, APPLY_SLICE_BYTES))
+            return
+        try:
+            next(self._steps)
+        except StopIteration as stop:
+            self._steps = None
+            self._applied(log.entries(first, first + 1), [stop.value])
 
     def _resume_soon(self) -> None:
         if not self._resumes:
@@ -668,6 +695,9 @@ class Driver:
     def _begin_restore(self, snapshot: Snapshot) -> bool:
         """Returns whether slices are left."""
         try:
+            if self._steps is not None:
+                self._steps.close()
+                self._steps = None
             self._slices = self._restore(snapshot)
         except BaseException as error:
             self._fail(error)
@@ -708,7 +738,7 @@ class Driver:
         index = core.last_applied
         if self._saving or self.failed is not None or not self.storage.takes_snapshots:
             return
-        if index <= max(core.log.base, self._snapshot_index()):
+        if self.defers(self.take_snapshot) or index <= max(core.log.base, self._snapshot_index()):
             return
         membership = core.membership_at(index)
         if not membership.voters:

@@ -5,6 +5,9 @@ backlog in slices, and uses these methods where they exist:
 
     machine.cut() -> Cut            the state as of now, in place of `snapshot()`
     machine.restoring(source)       `restore()` as an iterator: each step does one slice
+    machine.applying(index, payload)
+                                    `apply()` of one large entry as a generator, which returns the
+                                    entry's result. It is closed early if a snapshot replaces it.
     storage.save_pieces(snapshot, pull, keep_from, done)
                                     `save_snapshot()` for bytes that come from a `Pull`. It sets
                                     `snapshot.checksum`. A cut is used only if this exists.

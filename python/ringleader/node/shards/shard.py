@@ -392,7 +392,10 @@ class Shard:
         core = self.core
         if self.leads:
             core.slack_ticks = max(core.slack_ticks, ticks)
-        elif self.leader == sender:
+            return
+        # The leader is slow at its next such entry before it sends a byte of it.
+        core.slack_ticks = max(core.slack_ticks, min(ticks, 2 * core.config.election_ticks))
+        if self.leader == sender:
             core.deadline = max(core.deadline, core.now + ticks)
 
     # --- its disk ------------------------------------------------------------------------------
@@ -641,7 +644,8 @@ class Shard:
         age_s = now_s - self.fresh_s
         if age_s + age_s > lag_max_s:
             self._probe(now_s)
-        if age_s <= lag_max_s and self.driver.failed is None and not self.driver.restoring:
+        is_whole = not self.driver.restoring and not self.driver.defers(self._read_fresh)
+        if age_s <= lag_max_s and self.driver.failed is None and is_whole:
             self.stale_reads += 1
             return self._read_here(args)
         if len(self._stale) >= SHARD_QUEUE_COMMANDS_MAX:
@@ -667,7 +671,7 @@ class Shard:
         if outcome.kind == "applied" and asked_s > self.fresh_s:
             self.fresh_s = asked_s
             self._probe_due_s = 0.0
-        if not self._stale:
+        if not self._stale or self.driver.defers(self._read_fresh):
             return
         waiting, self._stale = self._stale, []
         now_s = self.clock.now_s()
@@ -676,6 +680,17 @@ class Shard:
                 waiter.resolve(self._read_here(args))
             else:
                 waiter.resolve(self._too_old(lag_max_s))
+
+    def _read_fresh(self) -> None:
+        """Answer the stale reads that only waited for the end of a large entry."""
+        age_s = self.clock.now_s() - self.fresh_s
+        waiting, self._stale = self._stale, []
+        for item in waiting:
+            args, waiter, lag_max_s, _ = item
+            if age_s <= lag_max_s:
+                self._answer([waiter], [self._read_here(args)])
+            else:
+                self._stale.append(item)
 
     def end_waits(self, patience_s: float) -> None:
         """Rule 7.  Called with `attend`.  The driver's own timeout does not cover the queue."""

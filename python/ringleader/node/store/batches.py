@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Generator, Iterator, Sequence
 from typing import Annotated, Final, TypeAlias
 
 import msgspec
 
 from ringleader.errors import FormatError
-from ringleader.limits import BATCH_COMMANDS_MAX, CLOCK_MS_MAX
+from ringleader.limits import BATCH_COMMANDS_MAX, CLOCK_MS_MAX, STORE_STEP_BYTES, STORE_STEP_ITEMS
 
 Args: TypeAlias = Annotated[list[bytes], msgspec.Meta(min_length=1)]
 Commands: TypeAlias = Annotated[list[Args], msgspec.Meta(max_length=BATCH_COMMANDS_MAX)]
@@ -20,6 +20,15 @@ BAD_BATCH: Final = (msgspec.DecodeError, ValueError, RecursionError)
 _encode = msgspec.msgpack.Encoder().encode
 #: Like `decode_batch`, but raises `BAD_BATCH`.
 decoded = msgspec.msgpack.Decoder(tuple[Now, Commands]).decode
+#: The time, and the commands for `decoding`.
+opened = msgspec.msgpack.Decoder(tuple[Now, msgspec.Raw]).decode
+_commands = msgspec.msgpack.Decoder(Commands).decode
+_args = msgspec.msgpack.Decoder(Args).decode
+_Raws: TypeAlias = Annotated[list[msgspec.Raw], msgspec.Meta(max_length=BATCH_COMMANDS_MAX)]
+_raws = msgspec.msgpack.Decoder(_Raws).decode
+#: By MessagePack's first byte: the size of the head of a long array, and of bytes.
+_ARRAY_HEADS: Final = {0xDC: 3, 0xDD: 5}
+_BYTES_HEADS: Final = {0xC4: 2, 0xC5: 3, 0xC6: 5}
 
 
 def encode_batch(now_ms: int, commands: Sequence[Sequence[bytes]]) -> bytes:
@@ -42,3 +51,47 @@ def decode_batch(payload: bytes) -> tuple[int, list[list[bytes]]]:
         return decoded(payload)
     except BAD_BATCH as error:
         raise FormatError(f"invalid batch of commands: {error}") from None
+
+
+def decoding(data: bytes | msgspec.Raw) -> Generator[None, None, Iterator[list[bytes]]]:
+    """Check all of `Commands` in short steps, and return them.  Raises `BAD_BATCH`.
+
+    Short commands are decoded again when their turn comes.  Keeping them would cost more, in fresh
+    memory and in one long run of the garbage collector.
+    """
+    if len(data) <= STORE_STEP_BYTES:
+        return iter(_commands(data))
+    raws = _raws(data)
+    long: dict[int, list[bytes]] = {}
+    size = 0
+    for at, raw in enumerate(raws):
+        size += len(raw)
+        if size > STORE_STEP_BYTES // 8:
+            size = 0
+            yield
+        if len(raw) > STORE_STEP_BYTES:
+            long[at] = yield from _long_args(memoryview(raw))
+        else:
+            _args(raw)
+    return (long.pop(at, None) or _args(raw) for at, raw in enumerate(raws))
+
+
+def _long_args(data: memoryview) -> Generator[None, None, list[bytes]]:
+    """`data` is one whole item of MessagePack, so no length in it leads outside."""
+    args: list[bytes] = []
+    if data[0] not in _ARRAY_HEADS:
+        args = _args(data)
+        yield
+        return args
+    at, end = _ARRAY_HEADS[data[0]], len(data)
+    while at < end:
+        start, stop, count = at, min(end, at + STORE_STEP_BYTES), 0
+        while at < stop and count < 2 * STORE_STEP_ITEMS:
+            head = _BYTES_HEADS.get(data[at])
+            if head is None:
+                raise ValueError("an argument is not bytes")
+            at += head + (data[at + 1] if head == 2 else int.from_bytes(data[at + 1 : at + head]))
+            count += 1
+        args += _args(b"\xdd" + count.to_bytes(4) + data[start:at])
+        yield
+    return args

@@ -47,7 +47,7 @@ from ringleader.node.store.strings import incrby, integer
 
 _encode = msgspec.msgpack.Encoder().encode
 _Watches = Annotated[list[tuple[bytes, int]], msgspec.Meta(max_length=WATCHED_KEYS_MAX)]
-_decode_watches = msgspec.msgpack.Decoder(_Watches).decode
+decode_watches = msgspec.msgpack.Decoder(_Watches).decode
 _decode_commands = msgspec.msgpack.Decoder(Commands).decode
 
 
@@ -70,7 +70,7 @@ def exec_parts(args: Sequence[bytes]) -> tuple[list[tuple[bytes, int]], list[lis
         FormatError: the arguments are invalid.
     """
     try:
-        watches, commands = _decode_watches(args[1]), _decode_commands(args[2])
+        watches, commands = decode_watches(args[1]), _decode_commands(args[2])
     except (msgspec.DecodeError, ValueError, IndexError, RecursionError) as error:
         raise FormatError(f"invalid transaction: {error}") from None
     return watches, commands
@@ -102,11 +102,15 @@ def exec_(store: Keys, args: list[bytes]) -> Reply:
         watches, commands = exec_parts(args)
     except FormatError as error:
         raise CommandError(f"ERR {error}") from None
+    return store.run_all(commands) if is_unchanged(store, watches) else NULL_ARRAY
+
+
+def is_unchanged(store: Keys, watches: list[tuple[bytes, int]]) -> bool:
     for key, version in watches:
         store.drop_due(key)
         if store.armed.get(key, version + 1) > version:
-            return NULL_ARRAY
-    return store.run_all(commands)
+            return False
+    return True
 
 
 # --- scripts -----------------------------------------------------------------------------------

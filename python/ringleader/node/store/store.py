@@ -28,8 +28,15 @@ from ringleader.limits import (
     STORE_STEP_ITEMS,
 )
 from ringleader.node.replies import INT64_MAX, OK, CommandError, Reply, ReplyError
-from ringleader.node.store import long_reads
-from ringleader.node.store.batches import BAD_BATCH, decode_batch, decoded, encode_batch
+from ringleader.node.store import long_reads, slices
+from ringleader.node.store.batches import (
+    BAD_BATCH,
+    decode_batch,
+    decoded,
+    decoding,
+    encode_batch,
+    opened,
+)
 from ringleader.node.store.commands import KNOWN, Command, find, keys_of
 from ringleader.node.store.internal import RUN_ALL_ONLY
 from ringleader.node.store.keys import HIDE_NONE, WRONG_TYPE, Expiries, Keys, sweeping
@@ -97,20 +104,43 @@ class Store(Keys):
         try:
             now, commands = decoded(payload)
         except BAD_BATCH:
-            self.faults += 1
-            return [ReplyError("ERR the log entry is not a batch of commands")]
-        self._advance(now)
-        due = self.data.next_due
-        if due is not None and due <= self.now:
-            self._expire()
-        if self.armed_until:
-            self._end_watches()
+            return self._bad_batch()
+        self._begin_batch(now)
         replies = [
             self._set(args) if len(args) == 3 and args[0] in _SET else self._run(args)
             for args in commands
         ]
         self.hide_ms = HIDE_NONE
         return replies if self.answering else None
+
+    def applying(self, index: int, payload: bytes) -> slices.Steps:
+        """`apply` of one entry, in short steps.  Do not read the store between them."""
+        self.applied = index
+        replies = None if self.armed else self._set_batch(payload)
+        if replies is None:
+            try:
+                now, packed = opened(payload)
+                commands = yield from decoding(packed)
+            except BAD_BATCH:
+                return self._bad_batch()
+            try:
+                self._begin_batch(now)
+                replies = yield from slices.running(self, commands, self._one, is_nested=False)
+            finally:
+                self.hide_ms = HIDE_NONE
+        return replies if self.answering else None
+
+    def _bad_batch(self) -> list[Reply]:
+        self.faults += 1
+        return [ReplyError("ERR the log entry is not a batch of commands")]
+
+    def _begin_batch(self, now: int) -> None:
+        self._advance(now)
+        due = self.data.next_due
+        if due is not None and due <= self.now:
+            self._expire()
+        if self.armed_until:
+            self._end_watches()
 
     def _set_batch(self, payload: bytes) -> list[Reply] | None:
         """Fast path for a batch of only `SET key value`, if no key is due.  Returns the replies, or
@@ -135,6 +165,9 @@ class Store(Keys):
         """The most common command: SET key value."""
         self.set(args[1], args[2])
         return OK
+
+    def _one(self, args: list[bytes]) -> Reply:
+        return self._set(args) if len(args) == 3 and args[0] in _SET else self._run(args)
 
     def _run(self, args: list[bytes]) -> Reply:
         command = _known(args[0]) or find(args[0])
