@@ -32,7 +32,12 @@ from ringleader.consensus.membership import NodeId, check_id
 from ringleader.errors import FormatError, LimitError, MembershipError, SettingError
 from ringleader.hashing import crc32c
 from ringleader.kernels import records
-from ringleader.limits import CLUSTER_NAME_BYTES_MAX, LAYOUT_BYTES_MAX, RECORD_BYTES_MAX
+from ringleader.limits import (
+    CLUSTER_NAME_BYTES_MAX,
+    LAYOUT_BYTES_MAX,
+    RECORD_BYTES_MAX,
+    WAL_JOIN_BYTES_MAX,
+)
 from ringleader.storage.files import Bytes
 
 HEADER_BYTES: int = records.HEADER_BYTES
@@ -209,7 +214,15 @@ def encode(
     assert 0 <= durable < sequence, "a record is not durable before it is written"
     if len(payload) > RECORD_BYTES_MAX:
         raise LimitError(f"a record of {len(payload)} bytes exceeds limits.RECORD_BYTES_MAX")
-    sealed = records.seal(kind | group << _GROUP_SHIFT, payload, tag, sequence, durable)
+    word = kind | group << _GROUP_SHIFT
+    if len(payload) > WAL_JOIN_BYTES_MAX and isinstance(payload, bytes):
+        # The same bytes, in parts: a copy needs fresh memory, at about 1 ms for each megabyte.
+        head = struct.pack("<IIIQQ", len(payload), word, tag, sequence, durable)
+        padding = bytes(-len(payload) % 8)
+        crc = crc32c(padding, crc32c(payload, crc32c(head)))
+        parts += filter(None, (crc.to_bytes(4, "little") + head, payload, padding))
+        return HEADER_BYTES + len(payload) + len(padding)
+    sealed = records.seal(word, payload, tag, sequence, durable)
     parts.append(sealed)
     return len(sealed)
 
