@@ -687,7 +687,7 @@ class Shard:
         waiting, self._stale = self._stale, []
         for item in waiting:
             args, waiter, lag_max_s, _ = item
-            if age_s <= lag_max_s:
+            if self.failed is None and lag_max_s >= age_s:
                 self._answer([waiter], [self._read_here(args)])
             else:
                 self._stale.append(item)

@@ -73,7 +73,7 @@ def decoding(data: bytes | msgspec.Raw) -> Generator[None, None, Iterator[list[b
             long[at] = yield from _long_args(memoryview(raw))
         else:
             _args(raw)
-    return (long.pop(at, None) or _args(raw) for at, raw in enumerate(raws))
+    return (long.pop(at) if at in long else _args(raw) for at, raw in enumerate(raws))
 
 
 def _long_args(data: memoryview) -> Generator[None, None, list[bytes]]:
