@@ -53,7 +53,6 @@ from ringleader.node.monitor.health import HealthServer, NodeStatus
 from ringleader.node.monitor.logs import Logger
 from ringleader.node.monitor.metrics import Metrics
 from ringleader.node.observer import Observer
-from ringleader.node.patience import Patience
 from ringleader.node.peers.codec import Request
 from ringleader.node.peers.peer import Responder
 from ringleader.node.peers.peers import Peers
@@ -61,6 +60,7 @@ from ringleader.node.redis.requests import RequestLimits
 from ringleader.node.redis.server import ClientSettings, Server
 from ringleader.node.shards import rejoin
 from ringleader.node.shards.pacer import LoopPacer
+from ringleader.node.shards.patience import Patience
 from ringleader.node.shards.rejoin import Pair, Rejoining, Returning
 from ringleader.node.shards.replica import ShardTransport, driver_of
 from ringleader.node.shards.router import Router

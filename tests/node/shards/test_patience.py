@@ -10,7 +10,7 @@ import pytest
 from node_group import TICK_S, NodeGroup
 
 from ringleader.limits import DISK_BUSY_BYTES
-from ringleader.node.patience import Patience
+from ringleader.node.shards.patience import Patience
 
 
 @pytest.fixture(params=["raft", "paxos"])
