@@ -130,6 +130,19 @@ class TestScripts:
         variant = "return server.call('INCRBY', KEYS[1], ARGV[1])"
         assert talk.ask("EVAL", variant, 1, "a", 1).startswith("NOAUTH")
 
+    @pytest.mark.parametrize("code", ["UNCERTAIN", "CLUSTERDOWN", "TRYAGAIN", "OOM"])
+    def test_a_failure_is_not_taken_for_an_overflow(self, talk: Talk, code: str) -> None:
+        assert piped(talk, f"SET b x;EVALSHA {INCR} 1 b 1")[1].startswith("ERR value is not")
+        talk.router.refusing[0] = ReplyError(f"{code} why")
+        for script in (INCR, "4d15273b16b10c15e1d9202cbe93c959ab7d250b"):
+            reply = talk.line(f"EVALSHA {script} 1 b 1")
+            assert (reply[:6], reply.partition("failed: ")[2]) == ("NOAUTH", f"{code} why")
+        assert talk.line(f"EVALSHA {EXTEND} 1 b me 1 0") == f"{code} why"
+
+    def test_a_rate_limiter_gets_a_plain_error(self) -> None:
+        script = "redis.call('INCRBY', KEYS[1], ARGV[1]) redis.call('EXPIRE', KEYS[1], 9)"
+        assert Talk().ask("EVAL", script, 1, "a", 1).startswith("ERR scripts are not")
+
     def test_locks(self, talk: Talk) -> None:
         extend, again = f"EVALSHA {EXTEND} 1 l", f"EVALSHA {REACQUIRE} 1 l"
         talk.line("SET l me")
@@ -159,9 +172,17 @@ class TestCursors:
         assert cursors.following(7, 2**47 + 1, shard_table(64), 2) == 2**53 + 71
         assert cursors.decode(2**53 + 71, shard_table(64)) == (7, 2**47 + 1)
 
+    @pytest.mark.parametrize("shards", [32, 33, 128, 4096])
+    def test_the_two_forms_are_told_apart(self, shards: int) -> None:
+        table = shard_table(shards)
+        top = 2**29 // shards  # the first form reaches 2^53 here
+        for grains, shard, level in product(range(top - 600, top), (0, shards - 1), (2, 3)):
+            cursor = cursors.following(shard, grains << 24, table, level)
+            assert cursors.decode(cursor, table) == (shard, grains << 24)
+
     def test_a_split(self) -> None:
         cursor = cursors.following(1, 2**47, shard_table(2), 3)
-        assert cursor == 9007061824176128
+        assert cursor == 8866461774782464
         assert cursors.decode(cursor, shard_table(4)) == (2, 2**47)
 
 
@@ -210,3 +231,12 @@ class TestTopology:
             if any(leaders):
                 lines = talk.line("CLUSTER NODES").splitlines()
                 assert [b"master" in line for line in lines if b":1@" in line] == [True]
+
+    def test_a_master_that_is_down_does_not_list(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        talk = Talk(FakeRouter(2, beside=FakeRouter(2)))
+        plain = talk.router.topology()
+        nodes = [replace(it, port=1, second_port=2, alive=it.name != "eu-1") for it in plain.nodes]
+        shards = tuple(replace(it, leader=f"eu-{it.number + 1}") for it in plain.shards)
+        monkeypatch.setattr(talk.router, "topology", lambda: Topology(tuple(nodes), shards))
+        lines = talk.line("CLUSTER NODES").splitlines()
+        assert [b"fail" in line for line in lines if b":1@" in line] == [False]

@@ -54,7 +54,8 @@ def _nodes_of(topology: Topology, shard: ShardView, dc: str) -> list[NodeView]:
 
 def _advertised(topology: Topology, first: str | None = None) -> Topology:
     """The topology with the ports for cluster clients.  `first` is the first master."""
-    first = first or next((shard.leader for shard in topology.shards if shard.leader), None)
+    alive = {node.name for node in topology.nodes if node.alive}  # clients skip failed masters
+    first = first or next((it.leader for it in topology.shards if it.leader in alive), None)
     nodes = (
         node if first in (node.name, None) else replace(node, port=node.second_port or node.port)
         for node in topology.nodes

@@ -1,13 +1,14 @@
 """SCAN's cursors.  Each names a shard and a 48-bit position in it, and covers all that follows.
 
     below level 3   position * number of shards + shard
-    from level 3    2^53 - 2^38 + the shard's first slot * 2^24 + position / 2^24
+    from level 3    2^53 - 2^48 + position + 2^23 + the shard's first slot
 
 JavaScript rounds numbers above 2^53, which the first form exceeds with more than 32 shards.  The
 second also outlives a split: the lower half goes on at the position, and the upper begins anew.
 
-Both forms are read.  Up to 31 shards they cannot be confused.  With more, the first form takes all
-numbers below 2^53, and one in 2^24 of its cursors is misread as the second.
+Both forms are read.  A position is a multiple of 2^24, so bit 23 tells them apart.  Older releases
+gave out any position.  From 32 shards their cursors take all numbers below 2^53, so no form can
+avoid them: one in 2^24 is misread.
 """
 
 from __future__ import annotations
@@ -20,14 +21,13 @@ from ringleader.node.cluster.slots import SLOTS
 from ringleader.node.store.scan import CURSOR_GRAIN
 
 _LEVEL: Final = 3
-_GRAINS: Final = 2**48 // CURSOR_GRAIN
-_BASE: Final = 2**53 - SLOTS * _GRAINS
+_BASE: Final = 2**53 - 2**48 + CURSOR_GRAIN // 2
 
 
 def decode(cursor: int, shard_of_slot: Sequence[int]) -> tuple[int, int]:
     """The shard, and the position in it.  Shards are numbered in the order of their slots."""
-    slot, grains = divmod(cursor - _BASE, _GRAINS)
-    if 0 <= slot < SLOTS:
+    grains, slot = divmod(cursor - _BASE, CURSOR_GRAIN)
+    if _BASE <= cursor < 2**53 and slot < SLOTS:
         shard = shard_of_slot[slot]
         if slot == bisect_left(shard_of_slot, shard):
             return shard, grains * CURSOR_GRAIN
@@ -44,4 +44,4 @@ def following(shard: int, position: int, shard_of_slot: Sequence[int], level: in
         return 0
     if level < _LEVEL:
         return position * count + shard
-    return _BASE + bisect_left(shard_of_slot, shard) * _GRAINS + position // CURSOR_GRAIN
+    return _BASE + position - position % CURSOR_GRAIN + bisect_left(shard_of_slot, shard)

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final
 
 from ringleader.node.redis.connection_commands import integer
 from ringleader.node.redis.dispatch import Local, Subcommands
-from ringleader.node.replies import OK, CommandError, Reply
-from ringleader.node.shards.routing import Waiting
+from ringleader.node.replies import OK, CommandError, Reply, ReplyError
+from ringleader.node.shards.routing import Mapped, Waiting
 from ringleader.node.store.commands import INTERNAL, KNOWN, Command
 
 if TYPE_CHECKING:
@@ -68,6 +68,18 @@ def eval_keys(args: list[bytes]) -> list[bytes]:
     return args[3 : 3 + count]
 
 
+def _is_counter(script: bytes) -> bool:
+    """Whether it is a variant of django-redis's script: one that calls nothing else."""
+    return _COUNTER in script and script.count(b"call(") == 1 + script.count(b"'EXISTS'")
+
+
+def _counted(reply: Reply) -> Reply:
+    """Only an error about the value may send django-redis to its fallback."""
+    if isinstance(reply, ReplyError) and not reply.text.startswith(("ERR ", "WRONGTYPE ")):
+        return ReplyError(f"{_NO_COUNTER}failed: {reply.text}")
+    return reply
+
+
 def translate(args: list[bytes], level: int) -> tuple[Command, list[bytes]]:
     """The command that an EVAL or EVALSHA stands for, with its arguments.
 
@@ -78,7 +90,7 @@ def translate(args: list[bytes], level: int) -> tuple[Command, list[bytes]]:
     sha1 = sha1_of(args[1]) if by_text else args[1].lower()
     known = SCRIPTS.get(sha1)
     if known is None:
-        if by_text and _COUNTER in args[1]:
+        if by_text and _is_counter(args[1]):
             raise CommandError(_NO_COUNTER + "is not supported")
         raise CommandError(_UNSUPPORTED if by_text else _NOSCRIPT)
     keys = eval_keys(args)
@@ -101,6 +113,9 @@ def translate(args: list[bytes], level: int) -> tuple[Command, list[bytes]]:
 
 def eval_(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     command, translated = translate(args, session.service.cluster.level.in_force)
+    if command.name.startswith(b"INCRBY"):
+        mapped = Mapped(waiter, _counted)
+        return mapped.answer(session.route(command, translated, mapped))
     return session.route(command, translated, waiter)
 
 
