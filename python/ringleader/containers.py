@@ -125,6 +125,8 @@ def nulls(keys: Any) -> NDArray[np.bool_]:
         return np.asarray(keys.isna(), dtype=bool).reshape(len(keys))
     if kind != "numpy":
         keys = for_export(keys)
+        if is_polars_series(keys) and len(getattr(keys.dtype, "fields", ())) == 1:
+            keys = keys.struct[0]  # the only field of a struct is the key
         if not isinstance(keys, list):
             return np.asarray(keys.is_null(), dtype=bool)
     if isinstance(keys, np.ndarray):

@@ -174,3 +174,15 @@ def test_refusals(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "polars", None)
     with pytest.raises(errors.MissingExtra, match="pip install polars"):
         RING.lookup_names(["a"], to="polars")
+
+
+def test_a_null_in_the_only_field_of_a_struct() -> None:
+    keys = pl.Series([{"id": 1}, {"id": None}, None])
+    assert HashRing(["a"]).lookup(keys, nulls="keep").tolist() == [0, NO_NODE, NO_NODE]
+
+
+def test_integers_that_gaps_made_floats_get_advice() -> None:
+    ring, keys = HashRing(["a"]), pd.Series([1, None])
+    with pytest.raises(errors.KeyTypeError, match='"Int64"'):
+        ring.lookup(keys, nulls="skip")
+    assert ring.lookup(keys.astype("Int64"), nulls="skip").tolist() == [0]

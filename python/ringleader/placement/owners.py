@@ -9,7 +9,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringleader import containers, limits
-from ringleader.errors import SettingError
+from ringleader.errors import KeyTypeError, SettingError
 from ringleader.keys import Column, KeyColumn, as_column, as_rows, check_out
 
 #: The position of no node.
@@ -39,6 +39,11 @@ def _of_every_row(lookup: Lookup, keys: KeyColumn, nulls: Nulls) -> Positions:
         return lookup(keys)
     if missing.all():
         return np.full((len(missing), *lookup([]).shape[1:]), NO_NODE, np.uint32)
+    if getattr(getattr(keys, "dtype", None), "kind", None) == "f":
+        raise KeyTypeError(
+            "floats are not keys; if gaps have turned integers into floats, read or convert them "
+            'as a type with nulls, such as "Int64" in pandas'
+        )
     # The first key stands in for the nulls, so that errors name the caller's rows.
     rows, first = np.arange(len(missing)), int(missing.argmin())
     rows[missing] = first
