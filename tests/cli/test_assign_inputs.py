@@ -28,7 +28,7 @@ from ringleader.cli.files.reading import Reading
 from ringleader.cli.files.source import read_batches
 from ringleader.errors import FormatError, RingleaderError
 from ringleader.node.cluster.parse import load_config
-from ringleader.placement import load_locator
+from ringleader.placement import KetamaRing, load_locator
 
 Run = Callable[..., Result]
 Refused = Callable[..., str]
@@ -88,6 +88,8 @@ SAVED = {
     "k.csv.zst": zstd(CSV[:9]) + zstd(CSV[9:]),
     "k.csv.bz2": bz2.compress(CSV),
     "k.csv.xz": lzma.compress(CSV),
+    "parts.csv.bz2": bz2.compress(CSV[:5]) + bz2.compress(CSV[5:]),
+    "padded.csv.xz": lzma.compress(CSV[:5]) + bytes(20_000) + lzma.compress(CSV[5:]) + bytes(4),
     "k.jsonl": b"\xef\xbb\xbf" + JSON,
     "k.feather": ipc(pa.ipc.new_file),
     "stream": ipc(pa.ipc.new_stream),
@@ -123,6 +125,10 @@ REFUSED = {
     "--skip-lines 2": b"Title\n\n" + CSV,
     "try --column 'Id'": b"Id;n\n1;2\n",
     "damaged gzip": gzip.compress(CSV)[:-9],
+    "damaged bz2": bz2.compress(CSV) + bz2.compress(CSV).replace(b"1AY", b"1AX"),
+    "damaged lzma": lzma.compress(CSV)[:-3],
+    "--no-quotes": b'id\tn\n"Big" Joe\t1\n',
+    "--nulls empty": b"id,node\n,a\n",
     "damaged zstd": zstd(CSV)[:-3],
     "line 4 is not one JSON object": JSON + b'{"id": "cut',
     "line 4 mixes numbers and text": JSON + b'{"id": 1}',
@@ -145,6 +151,7 @@ def test_a_refusal_names_place_and_cure(refused: Refused, words: str) -> None:
 NOTED = {
     "--key-type text": ("k.parquet", parquet([1])),
     "--no-header": ("k.csv", b"1001\n1002\n"),
+    "line 2: the quotes": ("k.csv", b'id\n"Big" Joe\n'),
     "blank rows": ("k.csv", b"id\n1\n\n2\n"),
     "needs --column": ("k.txt", CSV),
     "--encoding": ("k.txt", b"K\xf6ln\n"),
@@ -158,6 +165,75 @@ def test_what_may_surprise_gets_a_note(run: Run, words: str) -> None:
     result = run(*ASSIGN, name)
     assert result.exit_code == 0
     assert words in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("args", "data", "keys"),
+    [
+        ("--column id --nulls empty", b"id,n\n,1\n\na,2\n", ["", "a"]),
+        ("--column id", b'id,n\n1,"a\nb" \n2,c\n', ["1", "2"]),
+        ("--separator ,", b"a|b\n1|2\n", ["1|2"]),
+        ("--key-type bytes", b"\xef\xbb\xbfa\rb", ["\ufeffa\rb"]),
+    ],
+)
+def test_an_option_gives_the_former_keys(run: Run, args: str, data: bytes, keys: list[str]) -> None:
+    assert placed(run, f"- {args}", data) == expected(keys)
+
+
+def test_quotes_as_plain_characters(run: Run) -> None:
+    keys = ['"Big" Joe', '"a', 'b"', '""']
+    text = '"n\tid\n' + "".join(f"1\t{key}\n" for key in keys)
+    assert placed(run, "- --column id --no-quotes", text.encode()) == expected(keys)
+
+
+def test_a_blank_line_changes_no_other_row() -> None:
+    assert keys_in(b"id\tn\n \t\n  \na\t1\n") == [" ", "a"]
+
+
+def test_without_a_header_no_separator_is_guessed(refused: Refused) -> None:
+    told = refused(*ASSIGN, "-", "--no-header", "--column", "1", input=b"a;1,5\n")
+    assert "--separator ';'" in told
+
+
+@pytest.mark.parametrize("module", [bz2, lzma])
+def test_compressed_parts_larger_than_a_read(module: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "FILE_BLOCK_BYTES", 5000)
+    keys = [str(number**5) for number in range(5000)]
+    part = module.compress("".join(f"{key}\n" for key in keys).encode())
+    assert keys_in(module.compress(b"id\n") + part + module.compress(b"") + part) == keys * 2
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "cp1252"])
+def test_utf8_in_another_encoding_gets_a_note(run: Run, encoding: str) -> None:
+    told = run(*ASSIGN, "-", "--encoding", "cp1252", input=TEXT.encode(encoding)).stderr
+    assert ("looks like UTF-8" in told) == (encoding == "utf-8")
+
+
+def test_a_number_in_a_folder_name_gets_a_note(run: Run) -> None:
+    Path("day=7").mkdir()
+    Path("day=7/k.csv").write_bytes(CSV)
+    assert "--key-type int" in run(*ASSIGN, "day=7", "--column", "day").stderr
+
+
+def test_numbers_on_the_ring_of_another_system(run: Run) -> None:
+    Path("k.parquet").write_bytes(parquet([7]))
+    Path("k.csv").write_text("id\n7\n")
+    Path("r").write_bytes(KetamaRing(RING.names).to_bytes())
+    assert "--key-type text agrees" in run("assign", "--ring", "r", "k.parquet").stderr
+    ring = KetamaRing(RING.names, int_keys="text")
+    Path("r").write_bytes(ring.to_bytes())
+    result = run("assign", "--ring", "r", "k.parquet", "k.csv", "-o", "-")
+    assert result.stdout.split()[1:] == [f"7,{ring['7']}"] * 2
+    assert "Note" not in result.stderr
+
+
+def test_the_error_of_a_formula_is_no_key(run: Run, refused: Refused) -> None:
+    book = pytest.importorskip("openpyxl").Workbook()
+    for cell in ("id", "#N/A", "a"):
+        book.active.append([cell])
+    book.save("k.xlsx")
+    assert "row 2 is the error #N/A" in refused(*ASSIGN, "k.xlsx")
+    assert placed(run, "k.xlsx --nulls keep --keep-columns") == [["#N/A", ""], *expected(["a"])]
 
 
 def test_only_a_header_or_none(run: Run) -> None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import codecs
 import csv
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain, islice, pairwise
@@ -28,6 +28,7 @@ from ringleader.cli.files.streams import ENCODING_HINT, Stream, line_blocks
 from ringleader.errors import FormatError
 
 _LINE = re.compile(rb"[^\r\n]*(?:\r\n?|\n)")
+_PADDING = re.compile(rb" +[,\r\n]")
 
 
 @dataclass
@@ -38,6 +39,7 @@ class _Block:
     line: int
     separator: str
     file: str
+    how: Reading
 
     def line_at(self, offset: int) -> int:
         text = np.frombuffer(self.data, np.uint8, offset)
@@ -51,7 +53,8 @@ class _Block:
     def unclosed(self, offset: int) -> FormatError:
         return FormatError(
             f"{self.file}: line {self.line_at(offset)}: a quote opens a cell and is not closed "
-            'at its end; a quote inside a quoted cell is written ""'
+            'at its end; a quote inside a quoted cell is written "", and --no-quotes reads '
+            "quotes as plain characters"
         )
 
     def _quoted_cell(self) -> re.Pattern[bytes]:
@@ -60,7 +63,7 @@ class _Block:
 
     def quotes(self) -> NDArray[np.intp]:
         """The offsets of the quotes that open and close, in turn."""
-        if b'"' not in self.data:
+        if self.how.no_quotes or b'"' not in self.data:
             return np.empty(0, np.intp)
         borders = b'"\r\n' + self.separator.encode()
         text = np.frombuffer(self.data, np.uint8)
@@ -73,10 +76,21 @@ class _Block:
         for cell in self._quoted_cell().finditer(self.data):
             found.append(cell.start())
             if cell[1]:
-                if self.data[cell.end()] not in borders and _LINE.match(cell[0]):
-                    raise self.unclosed(cell.start())  # it ran into a quote of a later row
+                if self.data[cell.end()] not in borders:
+                    self._closed_early(cell)
                 found.append(cell.end() - 1)
         return np.array(found, np.intp)
+
+    def _closed_early(self, cell: re.Match[bytes]) -> None:
+        """Text follows a closing quote: it is that of a later row, or the file has no quoting."""
+        spans_rows = _LINE.match(cell[0]) and not _PADDING.match(self.data, cell.end())
+        if self.separator != "," or spans_rows:
+            raise self.unclosed(cell.start())
+        if "quotes" not in self.how.notes:  # with commas, programs may rely on these keys
+            self.how.notes["quotes"] = (
+                f"{self.file}: line {self.line_at(cell.start())}: the quotes around a part of a "
+                "cell were dropped; --no-quotes keeps all quotes."
+            )
 
     def rows(self, blanks: bool = False) -> Iterator[tuple[int, bytes]]:
         """Each row and its line.  This is slow: it serves the header and messages."""
@@ -113,6 +127,7 @@ class _Block:
                     ),
                     pa_csv.ParseOptions(
                         delimiter=self.separator,
+                        quote_char=False if self.how.no_quotes else '"',
                         newlines_in_values=True,
                         ignore_empty_lines=width > 1,
                     ),
@@ -125,7 +140,7 @@ class _Block:
                     ),
                 )
             except pa.ArrowInvalid:
-                rows = (row if row.strip() else row.lstrip(b" ") for _, row in self.rows(True))
+                rows = (re.sub(rb"^ +(?=[\r\n])", b"", row) for _, row in self.rows(True))
                 if (cleaned := b"".join(rows)) != self.data:  # lines of spaces are blank, too
                     self.data = cleaned
                     return self.parsed(width, wanted)
@@ -136,7 +151,8 @@ class _Block:
     def _check_width(self, width: int) -> None:
         quoted = self._quoted_cell()
         for line, row in self.rows():
-            count = quoted.sub(b"", row).count(self.separator.encode()) + 1
+            bare = row if self.how.no_quotes else quoted.sub(b"", row)
+            count = bare.count(self.separator.encode()) + 1
             if count != width:
                 raise FormatError(
                     f"{self.file}: line {line} has {count} cell{'s' * (count != 1)}, but the "
@@ -154,18 +170,18 @@ def read_csv(stream: Stream, how: Reading) -> Iterator[Piece]:
         for text in line_blocks(stream.text(how), file, cr=True)
     )
     head, line, declared = _start(texts, how, file)
-    separator = how.separator or declared or _separator(head, stream.suffix, how)
-    blocks = _blocks(chain([head], texts), line, separator, file)
+    separator = how.separator or declared or _separator(head, stream, how)
+    blocks = _blocks(chain([head], texts), line, separator, file, how)
     first = next(blocks)
     _, header = next(first.rows())
     try:
-        cells = next(csv.reader([header.decode()], delimiter=separator))
+        cells = _cells([header.decode()], separator, how)
     except (UnicodeDecodeError, csv.Error) as error:
         raise FormatError(f"{file}: the header cannot be read: {error}; {ENCODING_HINT}") from None
     names = header_of(cells, how, file)
     key = chosen(names, how, file, "" if how.column in names else _hint(head, line, how))
     if not how.no_header:
-        first = _Block(first.data[len(header) :], first.line_at(len(header)), separator, file)
+        first = _Block(first.data[len(header) :], first.line_at(len(header)), separator, file, how)
     wanted = list(range(len(names))) if how.keep_columns else [key]
     blanks = len(names) == 1 and how.nulls == "keep"
     done = 0
@@ -200,19 +216,29 @@ def _start(texts: Iterator[bytes], how: Reading, file: str) -> tuple[bytes, int,
     raise FormatError(f"{file}: the file is empty; a CSV file needs a header")
 
 
-def _first_row(text: bytes, separator: str) -> list[str]:
+def _cells(lines: Iterable[str], separator: str, how: Reading) -> list[str]:
+    if how.no_quotes:
+        return next(iter(lines)).rstrip("\r\n").split(separator)
+    return next(csv.reader(lines, delimiter=separator))
+
+
+def _first_row(text: bytes, separator: str, how: Reading) -> list[str]:
     lines = text[: limits.FILE_HEAD_BYTES].splitlines(keepends=True)
-    return next(csv.reader((line.decode(errors="replace") for line in lines), delimiter=separator))
+    return _cells((line.decode(errors="replace") for line in lines), separator, how)
 
 
-def _separator(head: bytes, suffix: str, how: Reading) -> str:
+def _separator(head: bytes, stream: Stream, how: Reading) -> str:
     """The one that gives the header the wanted column, or else the most columns."""
-    usual = "\t" if suffix == ".tsv" else ","
-    rows = {each: _first_row(head, each) for each in usual + ",;\t|"}
+    usual = "\t" if stream.suffix == ".tsv" else ","
+    rows = {each: _first_row(head, each, how) for each in usual + ",;\t|"}
     if not how.no_header:
         return max(rows, key=lambda each: np.inf if how.column in rows[each] else len(rows[each]))
-    if any(len(row) > 1 for each, row in rows.items() if each != usual):
-        how.notes.setdefault("separator", f"without a header, --separator {usual!r} was assumed.")
+    others = [each for each, row in rows.items() if each != usual and len(row) > 1]
+    if others and usual == ",":  # .tsv names its separator, .csv does not
+        raise FormatError(
+            f"{stream.name}: without a header, the separator is not certain: use "
+            f"--separator {others[0]!r} or --separator ','"
+        )
     return usual
 
 
@@ -220,17 +246,19 @@ def _hint(head: bytes, first: int, how: Reading) -> str:
     """What may help if the column is not in the header."""
     lines = head[: limits.FILE_HEAD_BYTES].splitlines(keepends=True)[1:50]
     for above, line in enumerate(lines, first):
-        if any(how.column in _first_row(line, each) for each in ",;\t|"):
+        if any(how.column in _first_row(line, each, how) for each in ",;\t|"):
             return f"; if the header is line {above + 1}, use --skip-lines {above}"
     return "; if these are wrong, see --separator, --skip-lines and --no-header"
 
 
-def _blocks(texts: Iterator[bytes], line: int, separator: str, file: str) -> Iterator[_Block]:
+def _blocks(
+    texts: Iterator[bytes], line: int, separator: str, file: str, how: Reading
+) -> Iterator[_Block]:
     """Cut blocks of whole lines into blocks of whole rows."""
     rest = b""
     for text, following in pairwise(chain(texts, [b""])):
         data = rest + text
-        block = _Block(data, line, separator, file)
+        block = _Block(data, line, separator, file, how)
         quotes, cut = block.quotes(), len(data)
         while (count := quotes.searchsorted(cut)) % 2:
             opening = quotes[count - 1]
@@ -239,5 +267,5 @@ def _blocks(texts: Iterator[bytes], line: int, separator: str, file: str) -> Ite
         if len(data) - cut > (limits.FILE_LINE_BYTES_MAX if following else 0):
             raise block.unclosed(cut)
         if cut:
-            yield _Block(data[:cut], line, separator, file)
+            yield _Block(data[:cut], line, separator, file, how)
         rest, line = data[cut:], block.line_at(cut)

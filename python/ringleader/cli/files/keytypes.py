@@ -45,7 +45,7 @@ def keys_of(piece: Piece, how: Reading, file: str) -> Cells:
         keys = _parsed(as_bytes(keys), key_type, piece.where)
     elif key_type:
         keys = as_bytes(keys)
-    if how.key_type is None and pa.types.is_integer(keys.type):
+    if how.key_type is None and pa.types.is_integer(keys.type) and not how.ints_are_text:
         how.notes.setdefault(
             "numbers",
             f"{column} holds numbers. The same ids as text, as in CSV, go to other nodes; "

@@ -26,7 +26,8 @@ def read_lines(stream: Stream, how: Reading) -> Iterator[Piece]:
         if b"\r" in block:
             if not (done or binary or b"\n" in block) and b"\r" in block[:-1]:
                 raise FormatError(
-                    f"{stream.name}: the lines end with CR alone: use --format csv --no-header"
+                    f"{stream.name}: the lines end with CR alone: use --format csv --no-header, "
+                    "or --key-type bytes if this is one key"
                 )
             block = block.replace(b"\r\n", b"\n")
         if block and not block.endswith(b"\n"):

@@ -11,7 +11,7 @@ from typing import Any, TypeAlias
 from ringleader.errors import ColumnNotFound, FormatError
 
 KEY_TYPES = ("text", "bytes", "int", "uint")
-NULLS = ("refuse", "skip", "keep")
+NULLS = ("refuse", "skip", "keep", "empty")
 
 #: A `pyarrow.Array`, or a list of bytes or ints where pyarrow is not installed.
 Cells: TypeAlias = Any
@@ -33,6 +33,9 @@ class Reading:
     sheet: str | None = None
     skip_lines: int = 0
     no_header: bool = False
+    no_quotes: bool = False
+    #: The ring hashes an integer as its text, so 7 and "7" are one key.
+    ints_are_text: bool = False
     #: The output has types: text must be UTF-8, and all files must agree in their types.
     typed: bool = False
     #: The key is in the name of a folder, so any column will do to count the rows.

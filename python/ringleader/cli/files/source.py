@@ -71,7 +71,7 @@ def read_batches(
             if not isinstance(batch.keys, list):
                 if len(batch.keys):
                     kinds[is_number(batch.keys.type)] = file
-                if len(kinds) > 1:
+                if len(kinds) > 1 and not how.ints_are_text:
                     raise KeyTypeError(
                         f"the keys are numbers in {kinds[True]} and text in {kinds[False]}, so "
                         "equal ids would go to different nodes: use --key-type text or int"
@@ -113,6 +113,11 @@ def _partitioned(each: Input, how: Reading, stdin: BinaryIO) -> Iterator[tuple[s
             next(_pieces(each.path, replace(how, nulls="refuse", keep_columns=False), stdin))
         except ColumnNotFound:
             how = replace(how, keyless=True)
+            if how.key_type is None and not how.ints_are_text:
+                how.notes["folders"] = (
+                    f"{how.column!r} is in the names of folders, and was hashed as text; for "
+                    "numbers, use --key-type int."
+                )
     for file, piece in _pieces(each.path, how, stdin):
         for name, value in each.partition.items():
             if piece.columns and name not in dict(piece.columns):
@@ -136,6 +141,9 @@ def _batch(piece: Piece, how: Reading, file: str) -> Batch:
         return Batch(keys, [(piece.name, keys)])
     with damage(file):
         keys = keys_of(piece, how, file)
+        can_be_empty = piece.written is not None and is_text(keys.type)
+        if can_be_empty and how.nulls == "empty":
+            keys = keys.fill_null("")
         # Dictionaries differ from batch to batch, which an Arrow file does not allow.
         columns = [(name, plain(cells)) for name, cells in piece.columns]
         if not columns:
@@ -146,10 +154,12 @@ def _batch(piece: Piece, how: Reading, file: str) -> Batch:
         if not keys.null_count:
             return Batch(keys, columns)
         missing = keys.is_null().to_numpy(zero_copy_only=False)
-        if how.nulls == "refuse":
+        if how.nulls in ("refuse", "empty"):
             raise KeyTypeError(
                 f"{piece.where(int(missing.argmax()))} is {'empty' if piece.written else 'null'}: "
                 "--nulls skip leaves such rows out, --nulls keep writes them without a node"
+                + ", --nulls empty places the empty key"
+                * can_be_empty
             )
         if how.nulls == "keep":
             return Batch(_present(keys, missing), columns, missing)

@@ -6,6 +6,7 @@ The content decides where it is certain, then the suffix.  Nothing else is guess
 from __future__ import annotations
 
 import codecs
+import gzip
 import importlib
 import io
 import os
@@ -53,6 +54,14 @@ def _recognised(patterns: dict[str, bytes], head: bytes) -> str | None:
     return next((name for name, magic in patterns.items() if re.match(magic, head, re.S)), None)
 
 
+def _is_utf8(head: bytes) -> bool:
+    """Whether this is UTF-8 beyond ASCII, which other encodings rarely are by chance."""
+    try:
+        return not codecs.getincrementaldecoder("utf-8")().decode(head).isascii()
+    except UnicodeDecodeError:
+        return False
+
+
 class _Peeked(io.RawIOBase):
     """A stream whose first bytes can be seen before it is read."""
 
@@ -83,6 +92,29 @@ class _Peeked(io.RawIOBase):
         return b"".join(parts)
 
 
+class _Unpacked(io.RawIOBase):
+    """All parts of a bz2 or xz file.  Python's readers end silently at padding or a bad part."""
+
+    def __init__(self, raw: _Peeked, compression: str) -> None:
+        module = importlib.import_module(compression)  # some Pythons are built without it
+        self._raw, self._new = raw, getattr(module, f"{compression.upper()}Decompressor")
+        self._part = self._new()
+
+    def read(self, size: int = -1, /) -> bytes:
+        while True:
+            data = b""
+            if self._part.eof:
+                data = self._part.unused_data
+                while not (data := data.lstrip(b"\0")):
+                    if not (data := self._raw.read(io.DEFAULT_BUFFER_SIZE)):
+                        return b""
+                self._part = self._new()
+            elif self._part.needs_input and not (data := self._raw.read(io.DEFAULT_BUFFER_SIZE)):
+                raise EOFError("it ends too early")
+            if content := self._part.decompress(data, size):
+                return bytes(content)
+
+
 class Stream:
     """The content of a file, or of `stdin` for "-".  It is read once, and closed by `opened`."""
 
@@ -99,8 +131,10 @@ class Stream:
                 with needed("arrow", "reading zstd files"):
                     import pyarrow as pa
                 inner = pa.CompressedInputStream(pa.PythonFile(self._raw, "r"), "zstd")
+            elif compression == "gzip":
+                inner = gzip.open(self._raw)  # noqa: SIM115
             else:
-                inner = importlib.import_module(compression).open(self._raw)
+                inner = _Unpacked(self._raw, compression)
             self._content = _Peeked(opened.enter_context(inner), self.name, compression)
         elif bare != path.lower() and len(self._raw.head) < 10:
             raise FormatError(f"{path}: too short for a compressed file")
@@ -147,6 +181,10 @@ class Stream:
                 self._content.read(len(codecs.BOM_UTF8))
             yield from self.chunks()
             return
+        if b"\0" not in self.head and _is_utf8(self.head):
+            how.notes.setdefault(
+                "utf-8", f"{self.name} looks like UTF-8; if it is, --encoding has changed its keys."
+            )
         decoder, line = codecs.getincrementaldecoder(encoding)(), 1
         chunk, state = b"", decoder.getstate()
         try:

@@ -29,6 +29,10 @@ _TO_ESCAPE = re.compile(r"[\x00-\x08\x0b-\x1f\ufffe\uffff]|_(?=x[0-9A-Fa-f]{4}_)
 _ESCAPED = re.compile(r"_x(00[01][0-9A-F]|005F|FFF[EF])_")
 
 
+class _Failure(str):
+    """What a formula gives instead of a value, such as #N/A."""
+
+
 def read_workbook(stream: Stream, how: Reading) -> Iterator[Piece]:
     import openpyxl
 
@@ -59,7 +63,11 @@ def read_workbook(stream: Stream, how: Reading) -> Iterator[Piece]:
                         "and --skip-lines if a title stands above the table"
                     )
                 value = row[key] if key < len(row) and not how.keyless else None
-                if type(value) is int:
+                if isinstance(value, _Failure):
+                    if how.nulls == "refuse":
+                        raise FormatError(f"{prefix} {number} is the error {value}: see --nulls")
+                    value = None
+                elif type(value) is int:
                     value = float(str(value))  # which it is in a sheet, however it is spelled
                 batch.numbers.append(number)
                 batch.keys.append(key_text(value, 10**_DIGITS, prefix, number))
@@ -123,6 +131,8 @@ def _rows(sheet: Any, file: str) -> Iterator[list[Any]]:
 
 def _value(cell: Any) -> Any:
     value = cell.value
+    if value and cell.data_type == "e":
+        return _Failure(value)
     if isinstance(value, str):
         return _ESCAPED.sub(lambda code: chr(int(code[1], 16)), value) or None
     if type(value) is int and 0 <= value < 10**_DIGITS and re.fullmatch("00+", cell.number_format):

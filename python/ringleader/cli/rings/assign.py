@@ -7,6 +7,7 @@ import os
 import stat
 import sys
 import time
+import warnings
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
@@ -25,7 +26,7 @@ from ringleader.cli.files.streams import FORMATS
 from ringleader.errors import SettingError, WeightError
 from ringleader.hashing import HASHES
 from ringleader.limits import THREADS_MAX
-from ringleader.placement import HashRing, Locator, Node, load_locator
+from ringleader.placement import HashRing, IntKeyWarning, Locator, Node, load_locator
 
 #: With more nodes than this, the final table shows only the fullest and the emptiest.
 TABLE_ROWS_MAX = 40
@@ -190,6 +191,21 @@ def progress_bar() -> Iterator[Progress]:
         yield progress
 
 
+@contextmanager
+def _warnings_as(notes: dict[str, str]) -> Iterator[None]:
+    """Turn warnings into notes.  That about int keys names an argument, where we have an option."""
+    with warnings.catch_warnings(record=True, action="always", category=IntKeyWarning) as caught:
+        yield
+    for warning in caught:
+        if warning.category is IntKeyWarning:
+            notes["numbers"] = (
+                "integers were hashed as 8 bytes, but the system of this ring hashes their text "
+                "and chooses other nodes; --key-type text agrees with it."
+            )
+        else:
+            notes[str(warning.message)] = str(warning.message)
+
+
 def _report(ring: Locator, counts: NDArray[np.int64], seconds: float, *, stderr: bool) -> None:
     from ringleader.cli.tables import ascii_only, console, dues_of, load_table
 
@@ -233,7 +249,8 @@ def _report(ring: Locator, counts: NDArray[np.int64], seconds: float, *, stderr:
     type=click.Choice(NULLS),
     default="refuse",
     show_default=True,
-    help="Rows with a null or an empty cell as key. 'keep' writes them without a node.",
+    help="Rows with a null or an empty cell as key. 'keep' writes them without a node. "
+    "'empty' takes an empty cell for the empty key.",
 )
 @click.option(
     "--format", type=click.Choice(FORMATS), help="Format of KEYS.  [default: by content and suffix]"
@@ -262,6 +279,7 @@ def _report(ring: Locator, counts: NDArray[np.int64], seconds: float, *, stderr:
 @click.option(
     "--no-header", is_flag=True, help="The first row is data; columns are named 1, 2, ..."
 )
+@click.option("--no-quotes", is_flag=True, help='In CSV and TSV input, " is a plain character.')
 @click.option(
     "--replicas",
     type=click.IntRange(min=1),
@@ -340,7 +358,8 @@ def assign(
     )
     nullable = options["keep_columns"] or options["nulls"] == "keep"
     writing = Writing(output, node_columns, ring.names, force, guard_formulas, nullable)
-    reading = Reading(**options, typed=writing.typed)
+    ints_are_text = getattr(ring, "int_keys", None) == "text"
+    reading = Reading(**options, typed=writing.typed, ints_are_text=ints_are_text)
     check_output(writing)
     inputs = inputs_of(keys, reading.notes)
     if output is not None:
@@ -349,7 +368,11 @@ def assign(
     stdout = sys.stdout.buffer
     with closing(read_batches(inputs, reading, sys.stdin.buffer)) as batches:
         first = next(batches)
-        with open_sink(writing, first, stdout) as sink, progress_bar() as progress:
+        with (
+            open_sink(writing, first, stdout) as sink,
+            progress_bar() as progress,
+            _warnings_as(reading.notes),
+        ):
             rows = chain([first], batches)
             counts = place(ring, rows, sink, replicas=replicas, threads=threads, progress=progress)
     stdout.flush()
