@@ -56,3 +56,37 @@ def test_a_busy_disk_may_be_slow_for_a_second(group: Any, load: str, slow: str) 
     assert slow == "a" or not leader.driver.reads_now(), "no lease grows"
     group.tick(60)
     assert not leader.leads
+
+
+def test_a_stall_is_not_blamed_on_the_disk(group: Any) -> None:
+    node = group["b"]
+    shard = node.shards[0]
+    shard.driver.storage = SimpleNamespace(failed=None, write=lambda ready, done: None)
+    group["a"].ask("SET", "k", "v")
+    group.tick(1)
+    node.time.pass_s(500 * TICK_S)
+    node.time.catch_up()
+    assert shard.disk_silent_ticks < 50
+    group.tick(100)
+    assert 100 <= shard.disk_silent_ticks < 150
+
+
+def test_a_group_that_begins_later_bears_the_disk(group: Any) -> None:
+    groups: dict[int, Any] = {}
+    patience = Patience(groups, group.wal, 10)
+    group.wal.is_saving = True
+    patience.tick()
+    groups[0] = group["b"].shards[0]
+    patience.tick()
+    assert groups[0].core.disk_slack_ticks == 100
+
+
+@pytest.mark.parametrize(("bulk_ticks", "timeouts"), [(0, 2), (10_000, 6)])
+def test_when_a_dead_leader_is_given_up(group: Any, bulk_ticks: int, timeouts: int) -> None:
+    node, group.wal.is_saving = group["b"], True
+    node.shards[0].bear_bulk("", bulk_ticks)
+    group.tick(5)
+    for _ in range(timeouts * node_group.CONFIG.election_ticks):
+        node.time.pass_s(TICK_S)
+        node.time.catch_up()
+    assert node.shards[0].leader is None

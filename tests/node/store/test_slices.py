@@ -16,6 +16,7 @@ from ringleader.limits import STORE_STEP_ITEMS
 from ringleader.node.shards.routing import PENDING
 from ringleader.node.store import batches, slices
 from ringleader.node.store.internal import exec_args
+from ringleader.node.store.keys import sweeping
 from ringleader.node.store.store import Store, encode_batch
 
 KEYS = [b"key:%d" % at for at in range(20_000)]
@@ -37,6 +38,8 @@ def command(random: Random, depth: int = 0) -> list[bytes]:
     if name == b"EXEC" and depth < 2:
         watches = [(random.choice(words), random.choice([0, 10**9]))] * random.randrange(2)
         return exec_args(watches, [command(random, depth + 1) for _ in range(4)])
+    if name == b"MGET" and random.random() < 0.3:
+        return random.choice([[b"FLUSHDB"], [b"DBSIZE"], [b"KEYS", b"*"], [b"SCAN", b"0"]])
     if name == b"PEXPIRE":
         return [name, random.choice(words), b"1"]
     return [name, *random.choices(words, k=random.choice([0, 1, 2, 3, 4, 18, 19]))]
@@ -86,10 +89,22 @@ def test_no_read_sees_half_an_entry(consensus: str, monkeypatch: pytest.MonkeyPa
         calls.popleft()()
     both, stale = [b"EXISTS", KEYS[0], KEYS[-1]], node_group.Answer()
     assert shard.read_stale(both, stale, 10.0) is PENDING
-    read = group["b"].ask(*both)
+    read, backup = group["b"].ask(*both), []
+    shard.when_current(lambda: backup.append(shard.machine.count))
     group.settle()
     assert written == read == stale.got == []
     while calls:
         calls.popleft()()
     group.settle()
     assert read == stale.got == [2]
+    assert backup == [len(KEYS)]
+
+
+def test_a_cut_outlives_a_flush_amid_an_entry() -> None:
+    store = Store()
+    store.set_all(PAIRS[:4000])
+    before, cut = store.snapshot(), store.cut()
+    inside = [[b"DEL", *KEYS[:99]], [b"FLUSHDB"], [b"HSET", b"h", *PAIRS[:4000]]]
+    assert in_steps(store, encode_batch(1, [exec_args([], inside)])) == [[99, "OK", 2000]]
+    list(sweeping())
+    assert (store.count, b"".join(iter(cut.read, b""))) == (1, before)

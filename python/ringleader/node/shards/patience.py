@@ -26,6 +26,7 @@ class Patience:
         #: Bytes written lately.  `DISK_BUSY_BYTES` drain away in a period.
         self._recent_bytes = 0
         self._is_busy = False
+        self._groups_count = 0
 
     def tick(self, count: int = 1) -> None:
         if count > 1:
@@ -39,6 +40,9 @@ class Patience:
             core = shard.core
             if not shard.leads and count > core.config.heartbeat_ticks:
                 core.deadline += count - core.config.heartbeat_ticks
+                # The core would learn of the stall from a late timer, and excuse its disk.
+                if count > core.config.election_ticks and core.deadline > core.now + count:
+                    shard.stall = range(core.now, core.now + count)
 
     def _bear_disk(self, count: int) -> None:
         """Beside a snapshot or heavy writes, a sound disk can take longer than an election timeout
@@ -48,7 +52,8 @@ class Patience:
         most = 2 * DISK_BUSY_BYTES
         fresh = most if wal.is_saving else wal.written_bytes - self._written_bytes
         self._recent_bytes, self._written_bytes = min(most, left + fresh), wal.written_bytes
-        if self._is_busy != (self._recent_bytes > (0 if self._is_busy else DISK_BUSY_BYTES)):
-            self._is_busy = not self._is_busy
+        is_busy = self._recent_bytes > (0 if self._is_busy else DISK_BUSY_BYTES)
+        if is_busy != self._is_busy or len(self._groups) != self._groups_count:
+            self._is_busy, self._groups_count = is_busy, len(self._groups)
             for shard in self._groups.values():
                 shard.core.disk_slack_ticks = self._period_ticks if self._is_busy else 0

@@ -219,6 +219,7 @@ class Shard:
         inflight    number of batches without an outcome.
         reads, stale_reads      answered at once since `count_reads`.
         fresh_s     everything acknowledged before this time is in the store.
+        stall       the ticks of the node's last long stall that the core has not noticed.
     """
 
     def __init__(
@@ -251,6 +252,7 @@ class Shard:
         self.reads = 0
         self.stale_reads = 0
         self.fresh_s = -1e18
+        self.stall = range(0)
         machine.answering = False  # True only while a batch is in flight
         self._commands: list[Args] = []
         self._waiters: list[Waiter] = []
@@ -403,7 +405,8 @@ class Shard:
     @property
     def disk_silent_ticks(self) -> int:
         """Ticks for which the disk has had work and completed none of it."""
-        return 0 if self.driver.restoring else int(self.core.disk_silent_ticks)
+        ticks = 0 if self.driver.restoring else int(self.core.disk_silent_ticks)
+        return ticks - len(self.stall) if self.core.now - ticks <= self.stall.start else ticks
 
     @property
     def snapshot_index(self) -> int:
