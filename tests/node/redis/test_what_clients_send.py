@@ -107,7 +107,7 @@ def test_older_replicas_get_nothing_new(talk: Talk, text: str, error: str) -> No
     talk.router.level.in_force = 2
     talk.line("SET a 1 PX 100")
     assert error in talk.line(text)
-    assert error in str(piped(talk, f"MULTI;GET a;{text};EXEC"))
+    assert error in str(piped(talk, f"MULTI;INCR a;{text};EXEC"))
     assert piped(talk, "GET a;PTTL a") == [b"1", 100]
 
 

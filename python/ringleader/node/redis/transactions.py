@@ -107,11 +107,13 @@ class Transaction:
                 f"ERR the transaction is too large: at most {TRANSACTION_COMMANDS_MAX} commands "
                 f"and {TRANSACTION_BYTES_MAX} bytes"
             )
+        level = self._session.service.cluster.level.in_force
         if local is not None and local.is_alone:
+            if local.name in (b"FLUSHDB", b"FLUSHALL"):  # or the rest would run without it
+                check_level(INTERNAL[b"FLUSHDB"], level)
             if local.name == b"CLIENT" and args[1].upper() == b"REPLY":
                 raise CommandError(_NOT_HERE)  # it would leave a hole in the reply of EXEC
             self._is_alone, command = True, None
-        level = self._session.service.cluster.level.in_force
         translated = local.translated(args, level) if local is not None else None
         if translated is not None:
             command, args = translated
