@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import signal
 import time
 import tomllib
 from collections.abc import Iterator
@@ -17,6 +16,7 @@ import click
 
 from ringleader._text import decoded
 from ringleader.cli.extras import needed
+from ringleader.cli.files.atomic import signals_unwind
 from ringleader.errors import SettingError
 from ringleader.limits import CELL_GROUP
 
@@ -202,7 +202,7 @@ def _client_config(file: str) -> ClusterConfig:
 
 @contextlib.contextmanager
 def _working() -> Iterator[Report]:
-    """Show progress on a terminal.  SIGTERM acts as Ctrl-C, so that partial files are removed."""
+    """Show progress on a terminal.  Signals raise, so that partial files are removed."""
     from rich.console import Console
     from rich.progress import BarColumn, MofNCompleteColumn, Progress, TimeElapsedColumn
 
@@ -210,14 +210,8 @@ def _working() -> Iterator[Report]:
     columns = ("{task.description}", BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
     bar = Progress(*columns, console=console, transient=True)
     task = bar.add_task("", total=None)
-    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
-    try:
-        with bar if console.is_terminal else contextlib.nullcontext():
-            yield lambda step, done, of: bar.update(
-                task, description=step, completed=done, total=of
-            )
-    finally:
-        signal.signal(signal.SIGTERM, before)
+    with signals_unwind(), bar if console.is_terminal else contextlib.nullcontext():
+        yield lambda step, done, of: bar.update(task, description=step, completed=done, total=of)
 
 
 def _facts(saved: Backup) -> dict[str, Any]:

@@ -32,7 +32,7 @@ def replacing(path: str) -> Iterator[BinaryIO]:
     stem = os.fsdecode(os.fsencode(target.name)[:200].decode(errors="ignore").encode())
     partial = target.with_name(f".{stem}.{secrets.token_hex(4)}.partial")
     _clear_leftovers(target.parent, stem)
-    with _signals_unwind(), ExitStack() as locked:
+    with signals_unwind(), ExitStack() as locked:
         try:
             try:
                 descriptor = _create(partial, 0o600 if target.exists() else 0o666, locked)
@@ -92,7 +92,7 @@ def _inherit(descriptor: int, target: Path) -> None:
 
 
 @contextmanager
-def _signals_unwind() -> Iterator[None]:
+def signals_unwind() -> Iterator[None]:
     """SIGTERM and SIGHUP raise SystemExit, unless they are ignored (nohup) or handled."""
     numbers = [
         number
