@@ -823,9 +823,7 @@ class MultiPaxos(CoreBase):
         peer = self.progress[message.sender]
         round = message.round
         self._heard(peer, round)
-        moved = False
-        if message.last:
-            moved = peer.holds(message.first, message.last)
+        moved = message.last != 0 and peer.holds(message.first, message.last)
         learned = message.commit > peer.known
         if learned:
             peer.known = message.commit
@@ -841,7 +839,7 @@ class MultiPaxos(CoreBase):
             self._send_wanted = True
         if moved and peer.match > self.commit:
             self._advance_commit()
-        if (moved or learned) and message.sender == self.transferee:
+        elif (moved or learned) and message.sender == self.transferee:
             self._try_transfer()
 
     def _send_again(self, peer: Progress) -> None:
@@ -868,6 +866,8 @@ class MultiPaxos(CoreBase):
                 return
             is_boundary = index + 1 == self._coming
             self._commit_to(index)
+            if self.transferee is not None:
+                self._try_transfer()
             if not is_boundary or self.role_number != LEADER:
                 return
 
@@ -1494,9 +1494,8 @@ class MultiPaxos(CoreBase):
     def _try_transfer(self) -> None:
         assert self.transferee is not None
         peer = self.progress[self.transferee]
-        if peer.held() == self._last:
-            # From here on the transferee may campaign at any time, and acceptors will not protect
-            # this leader. So it holds no lease for the rest of the ballot.
+        if peer.held() == self._last == self.commit:  # an open slot would end as "unknown"
+            # The transferee may now campaign at any time: no lease for the rest of the ballot.
             self._lease_lost = True
             # Send the commit index first, so that its Prepare is not refused as outdated.
             self._accept_to(peer, None)
