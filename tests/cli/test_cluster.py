@@ -41,7 +41,7 @@ FAKE = str(Path(__file__).parent / "fake_nodes")
 @pytest.fixture
 def base_port() -> int:
     """Of 5 * 100 ports below those that the system gives out, free now."""
-    for base in range(20_000 + os.getpid() % 20 * 500, 32_000, 500):
+    for base in range(20_000 + os.getpid() % 12 * 500, 32_000, 500):
         try:
             for port in (base + block + at for block in range(0, 500, 100) for at in range(3)):
                 with socket.socket() as probe:
