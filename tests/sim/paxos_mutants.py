@@ -560,6 +560,7 @@ MUTANTS: tuple[Mutant, ...] = (
             ),
         ),
         setting=_DUEL,
+        budget=600,
     ),
     # --- learning
     _mutant(
