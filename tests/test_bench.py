@@ -194,4 +194,4 @@ def test_large_requests_get_their_answers() -> None:
     command = [sys.executable, "-m", "bench.stalls", "--scale", "0.01", "--no-redis"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert len(done.stdout.splitlines()) == 2 + 9
+    assert len(done.stdout.splitlines()) == 2 + 11
