@@ -76,7 +76,7 @@ def test_refusals_name_the_file_and_what_is_wrong(path: Path, text: str, words: 
 def test_other_failures(path: Path) -> None:
     with pytest.raises(FileNotFoundError):
         load_ring(path)
-    path.write_bytes(b"\xff\xfe")
+    path.write_bytes(b"\xff\xff")
     with pytest.raises(errors.FormatError, match="not a ring file"):
         load_ring(path)
     path.write_bytes(b"RLRG" + struct.pack("<HHQ", 2, 1, 20) + bytes(4))
