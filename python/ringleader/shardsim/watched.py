@@ -207,6 +207,9 @@ class WatchedDriver:
     def restoring(self) -> bool:
         return self.inner.restoring
 
+    def defers(self, call: Callable[[], None]) -> bool:
+        return self.inner.defers(call)
+
     def propose(self, commands: Sequence[bytes], done: Callable[[Outcome], None]) -> None:
         watched = self.watched
         workload = watched.workload
