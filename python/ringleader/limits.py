@@ -445,6 +445,8 @@ SLOT_DUE_KEYS_MAX: Final = 2**15
 
 # --- a cluster's file and layout ---------------------------------------------------------------
 CLUSTER_NODES_MAX: Final = 127
+#: An encoded cluster map, or a change of it.
+MAP_BYTES_MAX: Final = 2**24
 CLUSTER_FILE_BYTES_MAX: Final = 2**20
 #: Errors of one file that are reported at a time.
 CLUSTER_FILE_FAULTS_MAX: Final = 20
