@@ -8,7 +8,7 @@ from typing import Protocol
 import msgspec
 
 from ringleader.consensus.driver import Driver, StateMachine
-from ringleader.node.elastic.map import ClusterMap
+from ringleader.node.elastic.map import Map
 
 
 class Held(msgspec.Struct, frozen=True):
@@ -31,7 +31,7 @@ class Kept(msgspec.Struct, frozen=True):
     reports its replicas as lost, and they are made anew.
     """
 
-    map: ClusterMap | None = None
+    map: Map | None = None
     held: dict[int, Held] = {}
 
 
@@ -56,7 +56,7 @@ class Host(Protocol):
     def save(self, kept: Kept, done: Callable[[], None]) -> None:
         """Replace the durable state atomically.  No second call comes before `done`."""
 
-    def use(self, map: ClusterMap) -> None:
+    def use(self, map: Map) -> None:
         """Route and connect by this map.  It is committed, but may not be saved here yet."""
 
     def begin(
