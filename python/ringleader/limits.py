@@ -167,6 +167,13 @@ PEER_REQUESTS_TOGETHER: Final = 16
 PEER_STRANGERS_MAX: Final = 64
 #: A connection that sends no HELLO within this time is closed.
 PEER_HANDSHAKE_SECONDS: Final = 5.0
+#: How long a visitor that has proved its key may stay, and the bytes of its request or the reply.
+PEER_VISIT_SECONDS: Final = 30.0
+PEER_VISIT_BYTES_MAX: Final = 2**25
+#: Bytes of snapshots for moves that leave in one turn.
+MOVE_BURST_BYTES: Final = 2**20
+#: Slow commands bring the rate of moves down to this many bytes per second.
+MOVE_RATE_MIN: Final = 10**6
 PEER_PING_SECONDS: Final = 0.25
 #: After this many pings without any data back, a peer counts as silent.
 PEER_QUIET_TICKS: Final = 3

@@ -124,6 +124,8 @@ class Disks:
         self._words: dict[str, _Word] = {}
         #: Peers whose disk differs from the recorded one.
         self.strangers: set[str] = set()
+        #: The disks of the peers by the cluster map.
+        self._mapped: Mapping[str, bytes] = {}
 
     @property
     def part(self) -> str:
@@ -133,6 +135,17 @@ class Disks:
         return MEMBER if self.refetch.incarnation else self._part
 
     # --- statements of peers ----------------------------------------------------------------------
+
+    def expect(self, mapped: Mapping[str, bytes]) -> None:
+        """Take the peers and their disks from the cluster map; b"": it does not know the disk.
+
+        Nodes that have left are forgotten, so that their names can be used again.
+        """
+        news = {peer: id for peer, id in mapped.items() if id and id != self._mapped.get(peer)}
+        self.seen = {peer: id for peer, id in self.seen.items() if peer in mapped} | news
+        self._words = {peer: word for peer, word in self._words.items() if peer in mapped}
+        self.strangers &= mapped.keys() - news.keys()
+        self._mapped = mapped
 
     def hear(self, peer: str, about: About) -> str:
         """Record a peer's `About`.  Returns the reason to refuse the peer, or "".
@@ -167,13 +180,15 @@ class Disks:
         return ""
 
     def _is_of_another_cluster(self, peer: str, about: About) -> bool:
+        if about.disk and about.disk == self._mapped.get(peer):
+            return False
         mine = self.founders
         shares = any(peer in replicas for replicas in self.shards)
         return bool(mine and about.founders and shares) and set(mine).isdisjoint(about.founders)
 
     def _shares(self, peer: str) -> bool:
-        """Whether the peer has a replica of one of this node's groups."""
-        return any(peer in replicas for replicas in self.groups)
+        """Whether the peer has a replica of one of this node's groups, or may get one."""
+        return peer in self._mapped or any(peer in replicas for replicas in self.groups)
 
     def _see(self, peer: str, disk: bytes, about: About, takes_part: bool) -> None:
         """Record the peer's disk, unless another one is recorded."""
