@@ -45,6 +45,7 @@ from ringleader._text import decoded
 from ringleader.errors import ClusterFileError, RingleaderError
 from ringleader.node.cluster.config import LOCKS_PORT, ClusterConfig, Limits, Locks, NodeConfig, Tls
 from ringleader.node.cluster.layout import Layout
+from ringleader.node.cluster.names import DC, DC_RULE, HOST, NAME, NAME_RULE, WEIGHT_MAX, is_host
 from ringleader.node.cluster.password import plain_text
 from ringleader.node.cluster.slots import SLOTS
 from ringleader.node.cluster.tables import Faults, Table, kind_of, listed, nearest, toml
@@ -68,9 +69,6 @@ AUTO = "auto"
 PEER_PORT_OFFSET = 10_000
 HTTP_PORT_OFFSET = 20_000
 
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
-_DC = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
-_HOST = re.compile(r"[A-Za-z0-9_.:%-]{1,255}")
 _ENV = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
 #: Commands that wait for a leader are retried at each tick.
@@ -207,7 +205,7 @@ def _parsed(
     folder = Path(path).absolute().parent
     top = Table(given, "", faults)
     name = top.text(
-        "name", "", needed='name the cluster, such as name = "orders"', pattern=_NAME, of=_NAMES
+        "name", "", needed='name the cluster, such as name = "orders"', pattern=NAME, of=NAME_RULE
     )
     consensus = top.text("consensus", "raft", among=CONSENSUS)
     shards = top.number(
@@ -270,10 +268,6 @@ def _parsed(
     )  # fmt: skip
 
 
-_NAMES = "up to 64 letters, digits, '_', '-' and '.', with a letter or digit first"
-_DC_NAMES = "up to 64 letters, digits, '_' and '-', with a letter or digit first"
-
-
 def _nodes(given: Any, faults: Faults) -> tuple[NodeConfig, ...]:
     if given is None:
         return ()
@@ -296,36 +290,27 @@ def _nodes(given: Any, faults: Faults) -> tuple[NodeConfig, ...]:
                 table.fault(key, f"set it: its default, {value}, is not a valid port")
         nodes.append(
             NodeConfig(
-                name=table.text("name", "", needed="name the node", pattern=_NAME, of=_NAMES),
-                dc=table.text("dc", "", pattern=_DC, of=_DC_NAMES),
-                zone=table.text("zone", "", pattern=_NAME, of=_NAMES),
+                name=table.text("name", "", needed="name the node", pattern=NAME, of=NAME_RULE),
+                dc=table.text("dc", "", pattern=DC, of=DC_RULE),
+                zone=table.text("zone", "", pattern=NAME, of=NAME_RULE),
                 host=table.text(
                     "host", "", needed="set the address at which others reach the node",
-                    pattern=_HOST, of="use a host name or address, without a port",
+                    pattern=HOST, of="use a host name or address, without a port",
                 ),
                 port=port,
                 peer_port=peer_port,
                 http_port=http_port,
                 locks_port=table.number("locks_port", LOCKS_PORT, 1, 65_535),
                 second_port=table.number("second_port", 0, 1, 65_535),
-                weight=table.real("weight", 1.0, 0.0, 10**6),
-                bind=table.text("bind", "", pattern=_HOST, of="use the address to listen on"),
+                weight=table.real("weight", 1.0, 0.0, WEIGHT_MAX),
+                bind=table.text("bind", "", pattern=HOST, of="use the address to listen on"),
             )
         )  # fmt: skip
         for key in ("host", "bind"):
-            if not _is_host(host := getattr(nodes[-1], key)):
+            if not is_host(host := getattr(nodes[-1], key)):
                 table.fault(key, f"invalid host name {host!r}: 1 to 63 characters between dots")
         table.done()
     return tuple(nodes)
-
-
-def _is_host(name: str) -> bool:
-    """Whether this can be a host name."""
-    try:
-        name.encode("idna")
-    except UnicodeError:
-        return False
-    return True
 
 
 def _check_distinct(nodes: Iterable[NodeConfig], faults: Faults, *, has_locks: bool) -> None:

@@ -184,7 +184,7 @@ class Group(Struct, frozen=True, omit_defaults=True):
         goal: the nodes that should hold it, preferred leaders first; (): it stays where it is.
         job: the one that the goal belongs to.
         debts: former replicas that their nodes have not deleted yet.
-        children: the shards that a split under way makes of its upper slots.
+        parent: the shard that it is being split off, until a majority of its replicas runs.
     """
 
     number: Count
@@ -197,7 +197,7 @@ class Group(Struct, frozen=True, omit_defaults=True):
     job: Count = 0
     move: Move | None = None
     debts: tuple[Replica, ...] = ()
-    children: tuple[Group, ...] = ()
+    parent: Count | None = None
 
     @property
     def slots(self) -> range:
@@ -226,6 +226,7 @@ class Job(Struct, frozen=True, omit_defaults=True):
         moves_done: routed so far.
         moves, bytes: in all, as planned.
         before: the replicas of the policy, if the job changed them: for `cancel`.
+        note: why it falls short of its wish; "": it does not.
     """
 
     id: Count
@@ -239,6 +240,7 @@ class Job(Struct, frozen=True, omit_defaults=True):
     moves: Count = 0
     bytes: Count = 0
     before: int | dict[str, int] | None = None
+    note: str = ""
 
 
 class Map(Struct, frozen=True, omit_defaults=True):
@@ -263,6 +265,14 @@ class Map(Struct, frozen=True, omit_defaults=True):
     def shards(self) -> list[Group]:
         """By number.  After a split, that is not the order of their slots."""
         return [self.groups[number] for number in sorted(self.groups) if number < MAP_GROUP]
+
+    @property
+    def splitting(self) -> tuple[int, ...]:
+        """Parent and child of the split under way, if any.  Neither may move."""
+        for group in self.groups.values():
+            if group.parent is not None:
+                return group.parent, group.number
+        return ()
 
     def moves(self) -> Iterator[tuple[Group, Move]]:
         """The moves under way."""
