@@ -36,7 +36,10 @@ class Kept(msgspec.Struct, frozen=True):
 
 
 class Host(Protocol):
-    """No method blocks.  `done` is called at once or later, and never after a failure."""
+    """No method blocks.  `done` is called at once or later, and never after a failure.
+
+    The agent relies on leases: the host reports all elapsed ticks to the drivers before each call.
+    """
 
     @property
     def name(self) -> str: ...
