@@ -84,6 +84,8 @@ class Member:
         self._election_s = election_s
         self._epochs: dict[int, int] = {}
         self._work: dict[int, _Work] = {}
+        #: What each core's priorities were made from.
+        self._told: dict[int, object] = {}
 
     def obey(self, node: str, order: Order, map: Map) -> None:
         """Take one step of a move, and tell the coordinator."""
@@ -121,13 +123,22 @@ class Member:
             if core.leader is None and is_plain:
                 self._send(node, Make(ask.group, ask.life, ask.boot, core.membership.voters))
 
-    def prefer(self, number: int, map: Map) -> None:
-        """Tell a core who should lead.  During a move nobody: a new leader would copy anew."""
-        core: Any = self._drivers[number].core
-        order = () if map.groups[number].move else map.preferred(number)
-        core.set_priorities({each.member: len(order) - at for at, each in enumerate(order)})
+    def steer(self, map: Map) -> None:
+        """Tell the cores who should lead.  During a move nobody: a new leader would copy anew."""
+        drained = {name for name, node in map.nodes.items() if node.drained_until_ms}
+        told, self._told = self._told, {}
+        for number, driver in self._drivers.items():
+            if (group := map.groups.get(number)) is None:
+                continue
+            self._told[number] = (driver, group, drained)
+            if told.get(number) != self._told[number]:
+                core: Any = driver.core
+                order = () if group.move else map.preferred(number)
+                core.set_priorities({each.member: len(order) - at for at, each in enumerate(order)})
+            if self.host.name in drained:
+                self._drain(number, map)
 
-    def drain(self, number: int, map: Map) -> None:
+    def _drain(self, number: int, map: Map) -> None:
         """Give a group's lead to a node that is not drained, if one is ready."""
         driver = self._drivers[number]
         core: Any = driver.core
