@@ -135,7 +135,7 @@ def log_of(entries: str, after: int = 0) -> Log:
     """Each word is a term, and a letter to append."""
     log = Log(after, min(1, after))
     for word in entries.split():
-        log.append(int(word[0]), [Store.encode(1, [[b"APPEND", b"k", word[1:].encode()]])])
+        log.append(int(word[0]), [Store().encode(1, [[b"APPEND", b"k", word[1:].encode()]])])
     return log
 
 

@@ -50,8 +50,9 @@ from ringleader.node.redis.dispatch import Entry, Local, unknown_command, wrong_
 from ringleader.node.redis.requests import RequestParser
 from ringleader.node.redis.waiters import BLOCKED, SILENCE, Flow, Muted, Waiter
 from ringleader.node.replies import OK, CommandError, Reply, ReplyError, encode
-from ringleader.node.shards.routing import PENDING, Origin, Waiting
+from ringleader.node.shards.routing import PENDING, Origin, Waiting, execute_since
 from ringleader.node.store.commands import Command, check_sizes, has_arity, keys_of
+from ringleader.node.store.parts import CROSSSLOT
 from ringleader.node.streams import room_after
 from ringleader.node.work import Job
 
@@ -69,7 +70,6 @@ _MANY: Final = frozenset((list, dict))
 _HTTP: Final = frozenset({b"POST", b"HOST:"})
 _NO_ENTRY: Final[Entry] = (None, -1, None)
 NOAUTH: Final = ReplyError("NOAUTH Authentication required.")
-CROSSSLOT: Final = "CROSSSLOT Keys in request don't hash to the same slot"
 
 
 @final
@@ -688,14 +688,20 @@ class Session:
             shard = numbers.pop()
         return self.execute(command, args, shard, waiter)
 
-    def execute(self, command: Command, args: list[bytes], shard: int, waiter: Waiting) -> Reply:
-        """Execute a data command on a shard that the caller knows.
+    def execute(
+        self, command: Command, args: list[bytes], shard: int, waiter: Waiting, among: int = 0
+    ) -> Reply:
+        """Execute a data command on a shard that the caller knows.  If that was chosen in an
+        earlier turn, `among` is the number of shards of that time.
 
         Raises:
             CommandError: an argument is too long.
         """
         if self._large:
             check_sizes(command, args)
+        if among:
+            router = self.service.router
+            return execute_since(router, among, self.origin, command, args, shard, waiter)
         return self._execute(self.origin, command, args, shard, waiter)
 
     def run_alone(self, job: Job) -> Reply:

@@ -98,7 +98,7 @@ class Router(Protocol):
     """Routes commands to shards.
 
     Attributes:
-        shard_of_slot: the shard of each of the 16384 slots.
+        shard_of_slot: the shard of each of the 16384 slots.  A split changes it in place.
     """
 
     shard_count: int
@@ -112,6 +112,18 @@ class Router(Protocol):
         checked."""
         ...
 
+    def execute_divided(
+        self,
+        among: int,
+        origin: Origin,
+        command: Command,
+        args: list[bytes],
+        number: int,
+        waiter: Waiting,
+    ) -> Reply:
+        """`execute` on what has become of shard `number` since there were `among` shards."""
+        ...
+
     def begin_writes(
         self, origin: Origin, commands: list[list[bytes]], number: int, waiters: Sequence[Waiting]
     ) -> bool:
@@ -123,6 +135,21 @@ class Router(Protocol):
         """The number of followers that hold all writes of this connection.  `PENDING` until there
         are `count`, or until the timeout (0: never)."""
         ...
+
+
+def execute_since(
+    router: Router,
+    among: int,
+    origin: Origin,
+    command: Command,
+    args: list[bytes],
+    number: int,
+    waiter: Waiting,
+) -> Reply:
+    """`execute` for a job that chose the shard in an earlier turn, when there were `among`."""
+    if router.shard_count == among:
+        return router.execute(origin, command, args, number, waiter)
+    return router.execute_divided(among, origin, command, args, number, waiter)
 
 
 class Backups(Protocol):

@@ -19,6 +19,7 @@ guarantees:
     ago.  The replica learns its age by occasional reads through the leader (*probes*): a read index
     requested at time t covers every write acknowledged before t.
  7. No command waits here for longer than the patience of `end_waits`, plus two of its periods.
+ 8. A command meets only a machine of the `generation` that it was routed by.  Else it is refused.
 
 A leader's time is its wall clock.  After a leader with a fast clock, the store's time may be ahead
 of it.  Time then continues from the store's, slowed by `CLOCK_SLEW`, until the wall clock has
@@ -34,7 +35,7 @@ import contextlib
 import math
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, NamedTuple, Protocol, TypeAlias
+from typing import Any, TypeAlias
 
 import structlog
 
@@ -60,6 +61,9 @@ from ringleader.node.replies import ReplyError
 from ringleader.node.shards.arrivals import Arrivals
 from ringleader.node.shards.machine import Command, Machine
 from ringleader.node.shards.routing import PENDING, Origin
+from ringleader.node.shards.surroundings import Clock, Meter, ReplicaStatus, Unmetered, Waiter
+
+__all__ = ["BUSY", "UNSPEAKABLE", "Args", "Clock", "Meter", "ReplicaStatus", "Shard", "Waiter"]
 
 #: The command was not executed: the queue is full.
 BUSY = ReplyError("TRYAGAIN too many commands wait for this shard: try again later")
@@ -67,66 +71,9 @@ BUSY = ReplyError("TRYAGAIN too many commands wait for this shard: try again lat
 UNSPEAKABLE = ReplyError("UNCERTAIN internal error: this command took effect, its reply is lost")
 
 Args = list[bytes]
-
-
-class Waiter(Protocol):
-    """Receives the reply to a command."""
-
-    def resolve(self, reply: Any) -> None: ...
-
-
-class Clock(Protocol):
-    """A shard's source of time.
-
-    now_s       seconds of a clock that never goes back and runs while the process is stopped.
-    wall_ms     milliseconds since 1970.
-    """
-
-    def now_s(self) -> float: ...
-    def wall_ms(self) -> int: ...
-    def catch_up(self) -> float:
-        """Report all elapsed ticks to every driver.  Returns `now_s()`."""
-        ...
-
-
 _Read: TypeAlias = tuple[Command, Args, Waiter, Origin | None]
 
-
-class Meter(Protocol):
-    """Counts commands; implemented by `metrics.Metrics`."""
-
-    def commands(
-        self, kind: str, outcome: str, count: int, seconds: float | None = None
-    ) -> None: ...
-
-
 _log = structlog.get_logger("ringleader.shard")
-
-
-class _Unmetered:
-    """Counts nothing."""
-
-    def commands(self, kind: str, outcome: str, count: int, seconds: float | None = None) -> None:
-        pass
-
-
-class ReplicaStatus(NamedTuple):
-    """One replica of a group, at one moment.
-
-    role        "leader", "follower", "candidate" or "learner".
-    term        the term or ballot.
-    commit      index of the last entry that this replica knows to be committed.
-    applied     index of the last entry that its machine has applied.
-    lag         on a leader: how many entries each other replica lacks.
-    has_lease   whether it reads without asking a quorum.
-    """
-
-    role: str
-    term: int
-    commit: int
-    applied: int
-    lag: dict[str, int]
-    has_lease: bool
 
 
 class _Batch:
@@ -136,6 +83,7 @@ class _Batch:
         "begun_s",
         "commands",
         "ended",
+        "generation",
         "is_given_back",
         "is_new",
         "last",
@@ -159,6 +107,7 @@ class _Batch:
         self.origins = origins
         self.last = last
         self.begun_s = begun_s
+        self.generation = shard.generation
         #: True until `Driver.propose` returns.
         self.is_new = True
         self.ended = False
@@ -175,6 +124,8 @@ class _Batch:
         count = len(self.commands)
         kind = outcome.kind
         is_too_much = kind == "refused" and self.is_new and shard.is_pressed
+        if self.generation != shard.machine.generation and [*outcome.results] == [None]:
+            kind = "refused"  # a split came before it in the log
         if kind == "refused" and not is_too_much:
             self.is_given_back = shard._is_giving_back = True
         given_back: list[_Batch] = []
@@ -219,6 +170,7 @@ class Shard:
         inflight    number of batches without an outcome.
         reads, stale_reads      answered at once since `count_reads`.
         fresh_s     everything acknowledged before this time is in the store.
+        generation  by which the caller routes.  Change it only when `drain` returns True.
         stall       the ticks of the node's last long stall that the core has not noticed.
     """
 
@@ -242,7 +194,8 @@ class Shard:
         self.on_dirty = on_dirty
         self.on_refused = on_refused
         self.on_unknown = on_unknown
-        self.meter: Meter = meter if meter is not None else _Unmetered()
+        self.meter: Meter = meter if meter is not None else Unmetered()
+        self.generation = 0
         self.sequence = 0
         self.settled = 0
         self.inflight = 0
@@ -304,6 +257,11 @@ class Shard:
     def restoring(self) -> bool:
         """Whether the machine holds only a part of a snapshot, and must not be read."""
         return self.driver.restoring
+
+    @property
+    def is_astray(self) -> bool:
+        """Whether the machine's slots are not those that the caller routes here (rule 8)."""
+        return self.generation != self.machine.generation
 
     def status(self) -> ReplicaStatus:
         core = self.core
@@ -492,6 +450,8 @@ class Shard:
         machine = self.machine
         self.clock.catch_up()
         behind = after > self.settled
+        if self.generation != machine.generation:
+            return PENDING if self.enqueue(args, waiter, origin) else BUSY  # refused in its turn
         if behind and self.settled < self.sequence:
             return PENDING if self.enqueue(args, waiter, origin) else BUSY
         if (behind and self._waiting) or not self.driver.reads_now():
@@ -531,6 +491,10 @@ class Shard:
             self.driver.read(lambda outcome: self._read_all(reads, outcome))
         now_s = self.clock.now_s()
         while self._commands and not self._is_giving_back:
+            if self.generation != self.machine.generation:
+                if not self.inflight:
+                    self._give_back([])
+                break
             if self.inflight and (
                 self.inflight >= SHARD_BATCHES_MAX
                 or now_s < self._proposed_s + SHARD_GATHER_S
@@ -539,6 +503,17 @@ class Shard:
                 return True
             self._propose(now_s)
         return False
+
+    def drain(self) -> bool:
+        """Refuse all commands until `generation` is set.  Returns whether none is left here."""
+        self.generation = -1
+        if self._waiting:
+            self._read_all(self._waiting[0], Outcome("refused"))
+        self.flush()
+        waiting, self._stale = self._stale, []
+        for args, waiter, _, _ in waiting:
+            self._answer_stale(args, waiter)
+        return self.settled == self.sequence
 
     def _propose(self, now_s: float) -> None:
         count = min(len(self._commands), SHARD_BATCH_COMMANDS_MAX)
@@ -613,6 +588,7 @@ class Shard:
             return  # they were answered, or went into the queue
         waiting = self._waiting
         refused = outcome.kind != "applied"
+        refused |= self.is_astray
         # This barrier also covers earlier reads, which are answered first.  If it was refused, all
         # reads are refused in order, so that no later one overtakes.
         at = next(place for place, other in enumerate(waiting) if other is reads)
@@ -648,7 +624,7 @@ class Shard:
         if age_s + age_s > lag_max_s:
             self._probe(now_s)
         is_whole = not self.driver.restoring and not self.driver.defers(self._read_fresh)
-        if age_s <= lag_max_s and self.driver.failed is None and is_whole:
+        if age_s <= lag_max_s and self.driver.failed is None and is_whole and not self.is_astray:
             self.stale_reads += 1
             return self._read_here(args)
         if len(self._stale) >= SHARD_QUEUE_COMMANDS_MAX:
@@ -661,6 +637,12 @@ class Shard:
         if self.machine.expires:
             return self.machine.read(args, hide_due_ms=self.clock.wall_ms())
         return self.machine.read(args)
+
+    def _answer_stale(self, args: Args, waiter: Waiter) -> None:
+        if self.is_astray:  # a leader answers it, as if it had come alone
+            self.on_refused(self, [args], [waiter], [Origin(0.0)], self.clock.now_s())
+        else:
+            self._answer([waiter], [self._read_here(args)])
 
     def _probe(self, now_s: float) -> None:
         """Learn how fresh the store is."""
@@ -680,7 +662,7 @@ class Shard:
         now_s = self.clock.now_s()
         for args, waiter, lag_max_s, _ in waiting:
             if now_s - self.fresh_s <= lag_max_s and self.failed is None and not self.restoring:
-                waiter.resolve(self._read_here(args))
+                self._answer_stale(args, waiter)
             else:
                 waiter.resolve(self._too_old(lag_max_s))
 
@@ -691,7 +673,7 @@ class Shard:
         for item in waiting:
             args, waiter, lag_max_s, _ = item
             if self.failed is None and lag_max_s >= age_s:
-                self._answer([waiter], [self._read_here(args)])
+                self._answer_stale(args, waiter)
             else:
                 self._stale.append(item)
 
