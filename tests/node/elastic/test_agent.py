@@ -8,7 +8,7 @@ import pytest
 from node.elastic.agents import DATA, World
 
 from ringleader.errors import FormatError
-from ringleader.node.elastic import messages, requests
+from ringleader.node.elastic import messages, requests, wishes
 from ringleader.node.elastic.map import MAP_GROUP, Step
 
 
@@ -134,6 +134,39 @@ def test_the_status_names_a_move_that_stands_still(world):
     assert status.problems == ("a move stands still: shard 0",)
     assert (job.moves_done, job.moves, job.bytes - job.bytes_done) == (2, 3, len(DATA))
     assert 30 < job.left_s < 40
+
+
+def test_a_copy_that_begins_again_and_again_is_put_off_until_the_rate_rises(world):
+    def second_half(to, group, message):
+        return (to, group) == ("d", 0) and getattr(message, "offset", 0) > 0
+
+    world.loses = second_half
+    world.join("d", replaces="c")
+    world.run(10)
+    track = world.leader(MAP_GROUP).agent.coordinator.progress.tracks[0]
+    assert track.seen.copies == 1
+    assert 0 < track.seen.copied <= track.seen.total == len(DATA)
+    world.leader(0).agent.member._work[0].copies += 3
+    world.loses = lambda to, group, message: False
+    world.run(10)
+    assert [move.why[:7] for move in world.ask().moves] == ["put off"]
+    world.wish(requests.SetPolicy(rate=10**8))
+    world.settle()
+
+
+def test_a_bug_in_planning_does_not_stop_the_map_group(world, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(wishes, "decide", lambda *_: 1 / 0)
+        with pytest.raises(ZeroDivisionError):
+            world.ask(requests.Pause())
+    assert not any(host.drivers[MAP_GROUP].failed for host in world.up.values())
+    world.wish(requests.Pause())
+
+
+def test_the_bytes_of_a_message_stay():
+    data = b"\x84\xa4type\xa4Make\xa5group\x05\xa4life\x07\xa4boot\x09"
+    assert messages.decode(data) == messages.Make(5, 7, 9)
+    assert messages.encode(messages.Make(5, 7, 9)) == data
 
 
 def test_without_a_coordinator_there_is_a_status_and_no_change(world):

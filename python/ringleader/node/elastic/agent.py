@@ -90,8 +90,20 @@ class Agent:
             self._report()
         if self.coordinator:
             self.coordinator.tick(self._draft)
+        self.work()
+
+    @property
+    def has_work(self) -> bool:
+        """Whether a plan or a status waits for `work`."""
+        return self.desk.has_work or bool(self.coordinator and self.coordinator.editor.has_work)
+
+    def work(self) -> None:
+        """Go on with long work for a few ms.  Each tick does that too, so calls only save time."""
         self.desk.run()
         self._read_inbox()
+        if self.coordinator:
+            self.coordinator.editor.run()
+            self._read_inbox()
 
     def receive(self, node: str, data: bytes) -> None:
         """Handle what another agent has sent.  Raises FormatError if it is no message."""

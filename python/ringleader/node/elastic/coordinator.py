@@ -40,7 +40,7 @@ class Coordinator:
     """See the module's docstring.
 
     Attributes:
-        put_off: when each of these groups may move again.
+        put_off: when each of these groups may move again, unless the rate rises before.
     """
 
     def __init__(
@@ -63,6 +63,7 @@ class Coordinator:
         self._is_editing = False
         self._tidy_due_s = host.now_s()
         self._tidied_epoch = 0
+        self._rate = 0
 
     def facts(self, map: Map) -> goal.Facts:
         """What plans are made from."""
@@ -78,7 +79,6 @@ class Coordinator:
         if not self._is_editing:
             self._is_editing = True
             self.editor.add(partial(self._upkeep, draft), self._edited)
-        self.editor.run()
 
     def _edited(self, is_done: bool) -> None:
         self._is_editing = False
@@ -111,6 +111,9 @@ class Coordinator:
         if map is old and old.epoch == self._tidied_epoch and now_s < self._tidy_due_s:
             return old
         self._tidy_due_s, self._tidied_epoch = now_s + TIDY_PERIOD_S, old.epoch
+        if map.policy.rate > self._rate:
+            self.put_off.clear()
+        self._rate = map.policy.rate
         self.put_off = {number: due_s for number, due_s in self.put_off.items() if due_s > now_s}
         map = yield from upkeep.tidy(map, self.facts(map))
         if not map.policy.paused:

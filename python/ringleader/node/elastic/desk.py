@@ -55,6 +55,11 @@ class Desk:
         self._answers: dict[tuple[int, str, int, int], bytes] = {}
         self._statuses: deque[tuple[Sliced[report.Status], Respond]] = deque()
 
+    @property
+    def has_work(self) -> bool:
+        """Whether a status is half made."""
+        return bool(self._statuses)
+
     def take(self, data: bytes, respond: Respond) -> None:
         """Get an encoded `Request` answered, exactly once."""
         if (request := _decoded(data, respond)) is None:
@@ -164,4 +169,3 @@ def _decide(
             forget()  # the call comes again
 
     coordinator.editor.add(edit, done)
-    coordinator.editor.run()

@@ -33,6 +33,11 @@ class Editor:
         self._running: Generator[None, None, None] | None = None
         self._is_proposing = False
 
+    @property
+    def has_work(self) -> bool:
+        """Whether `run` would do something."""
+        return self._running is not None or (bool(self._edits) and not self._is_proposing)
+
     def add(self, edit: Edit, done: Done) -> None:
         """Queue an edit."""
         self._edits.append((edit, done))
@@ -40,9 +45,9 @@ class Editor:
     def run(self) -> None:
         """Work for one turn."""
         for _ in range(SLICES_PER_TURN):
+            if not self.has_work:
+                return
             if self._running is None:
-                if self._is_proposing or not self._edits:
-                    return
                 self._running = self._edit(*self._edits.popleft())
             if next(self._running, True):
                 self._running = None

@@ -13,14 +13,13 @@ stays true.  Rule 2 needs no disk, because a restart ends the term.
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
 from ringleader.consensus.driver import Driver, Outcome
 from ringleader.consensus.membership import NodeId
-from ringleader.errors import ProposalRefused
+from ringleader.errors import MembershipError, ProposalRefused
 from ringleader.node.cluster.lives import member, node_of
 from ringleader.node.elastic.host import Host
 from ringleader.node.elastic.map import Map, Move, Step
@@ -57,7 +56,7 @@ class _Work:
     """What a leader remembers of one move in one term.
 
     cut         the index that a snapshot must reach before the copy.
-    commit      the commit index at the last order.
+    commit      the commit index at the last order, which came at `ordered_s`.
     behind_s    when the target last lagged.
     copied      bytes at the last order; None if no snapshot was on its way.
     """
@@ -66,6 +65,7 @@ class _Work:
     term: int
     cut: int
     commit: int
+    ordered_s: float
     behind_s: float
     is_sealed: bool = False
     copied: int | None = None
@@ -162,14 +162,15 @@ class Member:
             first = _snapshot_index(core) + 1
             is_long = core.log.payload_size(first, core.last_applied + 1) > LOG_BYTES_MAX
             cut = core.last_applied if is_long and not move.undo else 0
-            work = self._work[number] = _Work(move, core.term, cut, core.commit, now_s)
+            work = self._work[number] = _Work(move, core.term, cut, core.commit, now_s, now_s)
         target = move.target.member if move.target else None
         held = core.progress[target].held() if target in core.progress else 0
         copy = core.copying(target) if target in core.progress else None
         # Measured against the last order: a distant learner always lacks what is in flight.
-        if not held or held + BEHIND_MAX < work.commit:
+        is_recent = now_s - work.ordered_s <= self._election_s
+        if not held or held + BEHIND_MAX < (work.commit if is_recent else core.commit):
             work.behind_s = now_s
-        work.commit = core.commit
+        work.commit, work.ordered_s = core.commit, now_s
         copied, total = copy or (0, 0)
         if copy and (work.copied is None or 2 * copied < work.copied):
             work.copies += 1
@@ -185,16 +186,18 @@ class Member:
         )
         due = next_step(move, view)
         if order.term == work.term:
-            self._act(driver, due, work)
+            try:
+                self._act(driver, due, work)
+            except (ProposalRefused, MembershipError) as error:  # the order comes again
+                due = due._replace(why=str(error))
         return Seen(number, order.epoch, work.term, due.step, due.why, copied, total, work.copies)
 
     def _act(self, driver: Driver, due: Next, work: _Work) -> None:
         if due.heir is not None:
             driver.transfer(due.heir)
         elif due.change and (due.step != Step.LEARN or _compacted(driver, work.cut)):
-            with contextlib.suppress(ProposalRefused):  # the order comes again
-                driver.change_config(due.change)
-                work.is_sealed = True
+            driver.change_config(due.change)
+            work.is_sealed = True
 
     def _live(self, core: Any) -> set[NodeId]:
         # A new leader calls everybody active, so a voter must also have acknowledged something.
