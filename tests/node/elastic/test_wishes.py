@@ -143,7 +143,7 @@ def test_repair_waits_for_its_time_and_for_the_end_of_a_drain():
     cluster.now += HOUR
     assert cluster.run() == {"n2": 12, "n3": 12, "n4": 12}
     assert [job.title for job in cluster.map.jobs.values()] == ["repair n1"]
-    assert not cluster.wish(ask.Rebalance()).changes
+    assert not cluster.wish(ask.Rebalance()).moves
     cluster.down = {}
     assert cluster.wish(ask.Rebalance()).bytes == 6000
 

@@ -210,7 +210,7 @@ def _parsed(
     consensus = top.text("consensus", "raft", among=CONSENSUS)
     shards = top.number(
         "shards", 1, 1, min(limits.SHARDS_MAX, SLOTS),
-        needed="set it, for example to 24; it cannot change later",
+        needed="set it, for example to 12; shards can be split later, but not merged",
     )  # fmt: skip
     nodes = _nodes(top.take("nodes", needed="add a [[nodes]] table for each node"), faults)
     _check_distinct(nodes, faults, has_locks="locks" in given)

@@ -1,0 +1,159 @@
+"""`ringleader cluster upgrade`: the nodes' releases, and the level in force."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from ringleader.cli.extras import needed
+from ringleader.errors import RingleaderError
+
+if TYPE_CHECKING:
+    from ringleader.node.cluster.config import ClusterConfig, NodeConfig
+
+EXIT_NOT_YET = 1
+#: Nodes announce a new level to each other at once, but a busy machine may answer late.
+SPREAD_SECONDS = 10.0
+
+
+@click.command()
+@click.option(
+    "--dir", "directory", metavar="DIR", help="Data directory of a `ringleader up` cluster."
+)
+@click.option("--config", "file", metavar="FILE", help="Cluster file of any other cluster.")
+@click.option(
+    "--finish",
+    is_flag=True,
+    help="Put the newest level in force.  This cannot be undone: afterwards, older releases cannot "
+    "use the data.",
+)
+def upgrade(directory: str | None, file: str | None, finish: bool) -> None:
+    """Show each node's release, and finish an upgrade.
+
+    First install the new release on one node after the other.  Until you run this with --finish,
+    you can go back to the old release.  Exit codes: 0 the newest level is in force on all nodes; 1
+    not yet; 2 refused, with the reason on standard error.
+    """
+    if (directory is None) == (file is None):
+        raise click.UsageError("Give --dir or --config.")
+    with needed("node", "ringleader cluster"):
+        from ringleader.cli.tables import console
+        from ringleader.node.cluster.local import FILE_NAME
+        from ringleader.node.cluster.parse import load_config
+        from ringleader.node.monitor.watch import watch
+
+    path = Path(directory) / FILE_NAME if directory is not None else Path(file or "")
+    config = load_config(path, secrets=finish)
+    seen = asyncio.run(watch(config))
+    newest = max((node["knows"] or 0 for node in seen["nodes"]), default=0)
+    out = console()
+    out.print(nodes_table(seen))
+    out.print()
+    reasons = missing(seen, newest)
+    if not reasons and not is_in_force(seen, newest) and finish:
+        reasons = asyncio.run(_finish(config, newest))
+        seen = asyncio.run(watch(config))
+    if not reasons and is_in_force(seen, newest):
+        out.print(f"Level {newest} is in force on all nodes.")
+        return
+    for reason in reasons:
+        out.print(reason)
+    if reasons:
+        out.print(f"Not yet: level {newest or 'unknown'} needs all nodes.")
+    else:
+        out.print(f"All nodes know level {newest}.  To put it in force, use --finish.")
+    click.get_current_context().exit(EXIT_NOT_YET)
+
+
+def missing(seen: dict[str, Any], newest: int) -> list[str]:
+    """The nodes that do not know the newest level or do not answer, with the reason."""
+    return [
+        f"{node['name']} does not answer: {node['trouble']}"
+        if not node["alive"]
+        else f"{node['name']} runs {node['version']}, which knows levels up to {node['knows']}"
+        for node in seen["nodes"]
+        if not node["alive"] or node["knows"] < newest
+    ]
+
+
+def is_in_force(seen: dict[str, Any], level: int) -> bool:
+    """Whether this level is in force on every node."""
+    return all(node["alive"] and node["level"] >= level for node in seen["nodes"])
+
+
+def nodes_table(seen: dict[str, Any]) -> Any:
+    """A line for each node."""
+    from rich.table import Table
+
+    from ringleader.cli.tables import TABLE_STYLE
+
+    table = Table(**TABLE_STYLE)
+    for header in ("node", "version"):
+        table.add_column(header)
+    for header in ("level in force", "knows levels up to"):
+        table.add_column(header, justify="right")
+    for node in seen["nodes"]:
+        said = [node["version"], node["level"], node["knows"]] if node["alive"] else ["", "", ""]
+        table.add_row(node["name"], *map(str, said))
+    return table
+
+
+async def _finish(config: ClusterConfig, level: int) -> list[str]:
+    """Ask a node to put a level in force.  Returns the reasons why that is not possible yet, or []
+    when it is in force on all nodes.
+
+    Raises:
+        RingleaderError: the node refused.
+        OSError: no node can be reached.
+    """
+    from ringleader.node.monitor.watch import watch
+
+    error: OSError = OSError("the cluster has no nodes")
+    for node in config.nodes:
+        try:
+            if reasons := await _ask(config, node, level):
+                return reasons
+            break
+        except OSError as caught:
+            error = caught
+    else:
+        raise error
+    until = time.monotonic() + SPREAD_SECONDS
+    while not is_in_force(seen := await watch(config), level):
+        if time.monotonic() > until:
+            return [
+                f"{each['name']} has not reported the new level yet"
+                for each in seen["nodes"]
+                if not each["alive"] or each["level"] < level
+            ]
+        await asyncio.sleep(0.1)
+    return []
+
+
+async def _ask(config: ClusterConfig, node: NodeConfig, level: int) -> list[str]:
+    from ringleader.cli.cluster.resp import Connection, RespError, in_words, tls
+
+    context = tls(config.tls.ca if config.tls.clients else None)
+    try:
+        async with asyncio.timeout(SPREAD_SECONDS):
+            connection = await Connection.open(
+                node.host, node.port, password=config.password, tls=context
+            )
+            try:
+                await connection.call(b"CLUSTER", b"LEVEL", b"%d" % level)
+            finally:
+                connection.close()
+    except RespError as error:
+        kind, _, words = str(error).partition(" ")
+        if kind == "NOTYET":
+            return words.split("; ")
+        raise RingleaderError(f"{node.name} refuses: {error}") from error
+    except TimeoutError as error:
+        raise OSError(f"{node.name} does not answer") from error
+    except OSError as error:
+        raise OSError(f"{node.name} cannot be reached: {in_words(error)}") from error
+    return []
