@@ -3,6 +3,7 @@
 follow        keeps the newest map
 replicas      begins and drops this node's replicas
 member        acts for the groups that this node leads
+split         splits shards
 census        keeps what the nodes report
 coordinator   runs while this node leads the map group
 desk          takes operators' requests
@@ -27,6 +28,7 @@ from ringleader.node.elastic.mapgroup import map_of
 from ringleader.node.elastic.member import Member, leads
 from ringleader.node.elastic.replicas import Replicas
 from ringleader.node.elastic.requests import Reply, Request, Wish
+from ringleader.node.elastic.split import Splitter
 
 #: Seconds between two calls of `Agent.tick`.
 PERIOD_S: Final = 0.1
@@ -53,6 +55,7 @@ class Agent:
         self.replicas = Replicas(host, kept, boot, self._send, self._note_news)
         self.member = Member(host, self.replicas.drivers, self._send, election_s)
         self.census = Census(host, REPORTS_MISSED * REPORT_PERIOD_S)
+        self.splitter = Splitter(self.replicas, self.census.up, self._report)
         self.desk = Desk(self.follower, self.census, boot, self._send)
         self.coordinator: Coordinator | None = None
         self._boot = boot
@@ -86,6 +89,7 @@ class Agent:
     def tick(self) -> None:
         """Do what is due."""
         self._follow_map_group()
+        self.splitter.tick()
         if self._has_news or self.host.now_s() >= self._report_due_s:
             self._report()
         if self.coordinator:
@@ -138,6 +142,7 @@ class Agent:
         match message:
             case messages.Report():
                 self.census.hear(node, message)
+                self.splitter.step()
                 self.follower.hear(node, message.epoch, self.host.now_s())
             case messages.Order() if self.map:
                 self.member.obey(node, message, self.map)
@@ -189,6 +194,7 @@ class Agent:
         self.census.use(map)
         self.host.use(map)
         self.replicas.use(map)
+        self.splitter.use(map)
         self._note_news()
 
     def _note_news(self) -> None:
@@ -216,6 +222,7 @@ class Agent:
             replicas.moving(),
             replicas.lost(),
             replicas.deleted(),
+            self.splitter.born(),
         )
         self.census.hear(host.name, own)
         data = messages.encode(own)

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from ringleader.consensus.driver import Driver
 from ringleader.consensus.paxos.ballot import number_of
-from ringleader.node.elastic import goal, upkeep
+from ringleader.node.elastic import goal, split, upkeep
 from ringleader.node.elastic.census import Census
 from ringleader.node.elastic.host import Host
 from ringleader.node.elastic.map import Group, Map, Move, Replica, Step, title
@@ -108,6 +108,7 @@ class Coordinator:
             for number, life in report.deleted:
                 if number in map.groups and Replica(node, life) in map.groups[number].debts:
                     map = map.deleted(number, Replica(node, life))
+        map = split.advance(map, reports)
         if map is old and old.epoch == self._tidied_epoch and now_s < self._tidy_due_s:
             return old
         self._tidy_due_s, self._tidied_epoch = now_s + TIDY_PERIOD_S, old.epoch

@@ -9,6 +9,7 @@ import msgspec
 
 from ringleader.consensus.driver import Driver, StateMachine
 from ringleader.node.elastic.map import Map
+from ringleader.node.store.snapshots import State
 
 
 class Held(msgspec.Struct, frozen=True):
@@ -16,7 +17,8 @@ class Held(msgspec.Struct, frozen=True):
 
     life        the life to which the group's log belongs.
     founders    the member ids with which the group began.  Empty if this replica joined later.
-    is_out      its group has confirmed that it is no member.  It never runs again.
+    is_out      its group has confirmed that it is no member, or its first log is not whole yet.
+                After a restart, it is dropped.
     """
 
     life: int = 0
@@ -70,6 +72,11 @@ class Host(Protocol):
         The host ticks the driver, and gives it the messages for this life.  The agent sets the
         priorities.  `machine` is given only for the map group.
         """
+
+    def bear(
+        self, group: int, members: Sequence[str], seed: State, done: Callable[[], None]
+    ) -> None:
+        """Write the first log of a shard that was split off, for `begin`: see `newborn`."""
 
     def drop(self, group: int, done: Callable[[], None]) -> None:
         """Stop the replica if it runs, and durably delete its log and snapshots, if any."""

@@ -53,6 +53,7 @@ class Report(_Message, frozen=True):
     leads           the size of each group that it leads.
     bytes           of all its replicas.
     moving, lost, deleted   see `Replicas`.
+    born            see `Splitter`.
     """
 
     boot: Count
@@ -65,6 +66,7 @@ class Report(_Message, frozen=True):
     moving: dict[int, int] = {}
     lost: dict[int, int] = {}
     deleted: list[tuple[int, int]] = []
+    born: dict[int, bool] = {}
 
 
 class Make(_Message, frozen=True):

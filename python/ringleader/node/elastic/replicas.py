@@ -74,6 +74,23 @@ class Replicas:
             self._save(partial(self._begin, number))
         self._save(done)
 
+    def bear(
+        self,
+        number: int,
+        life: int,
+        write: Callable[[Callable[[], None]], None],
+        done: Callable[[], None],
+    ) -> None:
+        """Like `hold`, with a log that `write` makes.  A crash before its end leaves nothing."""
+
+        def written() -> None:
+            del self.held[number]
+            self.hold(number, life, (), done)
+
+        if number not in self.held:
+            self.held[number] = Held(life, is_out=True)
+            self._save(partial(write, written))
+
     def make(self, make: Make) -> None:
         """Begin an empty replica; see rule 2."""
         group = self._map.groups.get(make.group) if self._map else None

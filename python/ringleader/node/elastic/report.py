@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from ringleader.node.elastic import goal
+from ringleader.node.elastic import goal, split
 from ringleader.node.elastic.balance import Sliced, breath
 from ringleader.node.elastic.census import Census
 from ringleader.node.elastic.map import MAP_GROUP, Group, Job, Map, Node, Policy, Step, title
@@ -225,6 +225,9 @@ class _Tally:
 
     def job(self, job: Job, rate: float, now_ms: int) -> JobStatus:
         done, left, bytes_left = job.moves_done, self.moves_left[job.id], self.bytes_left[job.id]
+        note = job.note
+        if (job.kind, job.state) == ("split", "running"):
+            left, note = split.left(self.map), split.waits_for(self.map, self.up)
         if job.state == "cancelled":
             left = max(0, job.moves - done)
             bytes_left = job.bytes * left // (job.moves or 1)
@@ -236,7 +239,7 @@ class _Tally:
         elif done:  # small moves take their time too
             left_s = max(0, now_ms - job.started_ms) / 1000 * left / done
         total = max(job.bytes, bytes_left)
-        about = (job.id, job.kind, job.title, job.node, job.state, job.note)
+        about = (job.id, job.kind, job.title, job.node, job.state, note)
         return JobStatus(*about, done, done + left, total - bytes_left, total, rate, left_s)
 
     def _moving(self, group: Group, size: int, track: Track | None, now_s: float) -> MoveStatus:

@@ -76,16 +76,21 @@ class Store(Keys):
     reply_bytes_max     if set, long reads give a `Stream`, and larger MGETs are refused.
     generation, seed    see `halves`.
     slots       those of its keys; empty in generation 0, which does not know them.
+    released    the index of the last release applied here.
+    on_split    called when a split entry has made a seed.
+    saved_as    a snapshot of exactly this state, which the next `restoring` need not read.
     """
 
     __slots__ = (
-        "_held_source",
         "answering",
         "applied",
         "faults",
         "generation",
         "level",
+        "on_split",
+        "released",
         "reply_bytes_max",
+        "saved_as",
         "seed",
         "slots",
     )
@@ -100,7 +105,9 @@ class Store(Keys):
         self.generation = 0
         self.slots = range(0)
         self.seed: State | None = None
-        self._held_source: SnapshotSource | None = None
+        self.released = 0
+        self.on_split: Callable[[], None] = lambda: None
+        self.saved_as: SnapshotSource | None = None
 
     # --- applying ------------------------------------------------------------------------------
 
@@ -163,9 +170,10 @@ class Store(Keys):
         if halves.generation_of(entry) != self.generation:
             return
         if entry[:2] == halves.RELEASE:
-            self.seed = None
+            self.seed, self.released = None, self.applied
         elif state := (yield from halves.splitting(self, self.applied, entry)):
             self._become(state)
+            self.on_split()
         else:
             self.faults += 1
 
@@ -369,12 +377,11 @@ class Store(Keys):
         state.generation, state.slots, state.seed = self.generation, self.slots, self.seed
         return Cut(state.copy(), self.level())
 
-    def adopt(self, seed: State, saved: SnapshotSource | None = None) -> None:
-        """Begin as a copy of a seed.  The first `restoring` need not read its snapshot, `saved`."""
+    def adopt(self, seed: State) -> None:
+        """Begin as a copy of a seed."""
         state = seed.copy()
         state.data, seed.data = seed.data, state.data  # a copy lacks the counts of the slots
         self._become(state)
-        self._held_source = saved
 
     def snapshot(self) -> bytes:
         """The whole state in one piece, for `restore`."""
@@ -395,8 +402,8 @@ class Store(Keys):
     def restoring(self, source: SnapshotSource) -> Iterator[None]:
         """`restore` in short steps.  The old state goes first, so that the new one can use its
         memory.  The store is empty until the last step, and after an error."""
-        held, self._held_source = self._held_source, None
-        if source is held:
+        saved_as, self.saved_as = self.saved_as, None
+        if source is saved_as:
             return
         steps = self.size // (8 * STORE_STEP_ITEMS)  # so that others' garbage cannot hold it up
         self._become(State())
