@@ -14,6 +14,7 @@ from ringleader.node.elastic import goal, jobs
 from ringleader.node.elastic import map as maps
 from ringleader.node.elastic import requests as ask
 from ringleader.node.elastic.goal import Facts, finish
+from ringleader.node.elastic.machine import Machine
 from ringleader.node.elastic.map import MAP_GROUP, Group, Head, Map, Node, Policy, Replica
 from ringleader.node.elastic.upkeep import tidy
 from ringleader.node.elastic.wishes import INVITATION_MS, Refused, decide
@@ -31,7 +32,7 @@ class Cluster:
             Group(s.number, tuple(map(Replica, s.replicas)), s.slots.start, s.slots.stop)
             for s in Layout.of_nodes(given, shards, replicas).shards
         ]
-        self.machine, self.now, self.down, self.moved = maps.Machine(), 1, {}, []
+        self.machine, self.now, self.down, self.moved = Machine(), 1, {}, []
         self.sizes = dict.fromkeys(range(shards), 1000)
         first = Map(Head("test"), policy=Policy(replicas)).with_nodes(*nodes)
         self.commit(first.with_groups(*groups, Group(MAP_GROUP, groups[0].replicas)))
@@ -286,7 +287,7 @@ def test_damaged_bytes_give_a_valid_map_or_none():
         data[rng.randrange(len(data))] = rng.randrange(256)
         with contextlib.suppress(FormatError):
             maps.decode(bytes(data))
-        machine = maps.Machine(old)
+        machine = Machine(old)
         assert machine.execute(bytes(data)) == (machine.map is not old)
         maps.check(machine.map)
     with pytest.raises(FormatError, match="not listed"):

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from enum import IntEnum
-from typing import TYPE_CHECKING, Annotated, Final, Literal, TypeVar
+from typing import Annotated, Final, Literal, TypeVar
 
 import msgspec
 from msgspec import Meta, Struct
@@ -29,9 +29,6 @@ from ringleader import limits
 from ringleader.errors import FormatError
 from ringleader.limits import CELL_GROUP
 from ringleader.node.cluster.slots import SLOTS
-
-if TYPE_CHECKING:
-    from ringleader.consensus import Entries, SnapshotSource
 
 #: The group that replicates the map.  Shards have the numbers below it.
 MAP_GROUP: Final = limits.SHARDS_MAX
@@ -487,31 +484,3 @@ def _decoded(data: bytes, kind: type[_V]) -> _V:
         return msgspec.msgpack.decode(data[1:], type=kind)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise FormatError(f"cluster map: {error}") from None
-
-
-class Machine:
-    """The state machine of the map group.  The result of a command is whether it was applied."""
-
-    def __init__(self, start: Map = EMPTY) -> None:
-        self.map = start
-
-    def apply(self, entries: Entries) -> list[bool]:
-        """As in `StateMachine`."""
-        return [self.execute(bytes(command)) for command in entries.commands()]
-
-    def execute(self, command: bytes) -> bool:
-        """Apply one encoded `Change`.  Every replica skips a bad one alike."""
-        try:
-            new = changed(self.map, decode_change(command))
-        except FormatError:
-            return False
-        self.map = new or self.map
-        return new is not None
-
-    def snapshot(self) -> bytes:
-        """As in `StateMachine`."""
-        return encode(self.map)
-
-    def restore(self, source: SnapshotSource) -> None:
-        """As in `StateMachine`."""
-        self.map = decode(source.read(0, source.total_bytes))

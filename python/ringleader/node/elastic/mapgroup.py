@@ -7,7 +7,8 @@ from collections.abc import Callable, Generator
 from typing import Final, TypeAlias
 
 from ringleader.consensus.driver import Driver, Outcome
-from ringleader.node.elastic.map import Machine, Map, difference, encode
+from ringleader.node.elastic.machine import Machine
+from ringleader.node.elastic.map import Map, difference, encode
 
 #: Makes a new map of the current one.  It yields about once per ms.
 Edit: TypeAlias = Callable[[Map], Generator[None, None, Map]]

@@ -16,7 +16,8 @@ from msgspec.structs import replace
 
 from ringleader.consensus.driver import Driver
 from ringleader.node.elastic.host import Held, Host, Kept
-from ringleader.node.elastic.map import MAP_GROUP, Group, Machine, Map, Replica, Step
+from ringleader.node.elastic.machine import Machine
+from ringleader.node.elastic.map import MAP_GROUP, Group, Map, Replica, Step
 from ringleader.node.elastic.messages import Ask, Make, Out, Send
 
 
