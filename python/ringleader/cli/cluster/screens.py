@@ -109,16 +109,13 @@ def _progress(status: Status, job: JobStatus) -> str:
     if job.state != "running":
         return job.state
     share = job.moves_done / job.moves if job.moves else 0.0
-    parts = [f"{job.moves_done}/{job.moves} moves"]
-    if job.kind == "split":
-        share = status.shards / max(status.shards, status.policy.shards)
-        parts = [f"{status.shards}/{status.policy.shards} shards"]
-    elif job.bytes:
+    parts = [f"{job.moves_done}/{job.moves} {'splits' if job.kind == 'split' else 'moves'}"]
+    if job.bytes:
         share = (share + job.bytes_done / job.bytes) / 2
         parts.append(f"{bytes_in_words(job.bytes_done)} of {bytes_in_words(job.bytes)}")
     if status.policy.paused:
         parts.append("paused")
-    elif job.kind != "split" and job.moves_done == job.moves:
+    elif job.moves_done == job.moves:
         later = any(move.job > job.id for move in status.moves)
         parts.append("goes on in a later job" if later else "finishing")
     else:
