@@ -266,6 +266,10 @@ SHARD_KEEP_BYTES: Final = 2**21
 #: Period in which a shard looks for expired keys, and a node announces the shards that it leads.
 ATTEND_PERIOD_S: Final = 0.1
 CLAIM_PERIOD_S: Final = 0.25
+#: A group rests after this many election timeouts without a write. At each heartbeat, a node looks
+#: at no more than REST_VISITS_MAX groups for that.
+REST_TIMEOUTS: Final = 4
+REST_VISITS_MAX: Final = 256
 #: If the disk finishes nothing for this time and for an election timeout, the node reports that the
 #: disk hangs, and transfers its leaderships.
 DISK_SILENT_S: Final = 1.0

@@ -263,6 +263,12 @@ class Shard:
         """Whether the machine's slots are not those that the caller routes here (rule 8)."""
         return self.generation != self.machine.generation
 
+    @property
+    def rests(self) -> bool:
+        """Whether the group rests (`consensus.rest`), and nothing here needs attending."""
+        is_used = self.reads or self.stale_reads or self._stale
+        return self.driver.on_wake is not None and not is_used
+
     def status(self) -> ReplicaStatus:
         core = self.core
         last = core.log.last
@@ -623,6 +629,7 @@ class Shard:
         age_s = now_s - self.fresh_s
         if age_s + age_s > lag_max_s:
             self._probe(now_s)
+            age_s = now_s - self.fresh_s  # a lease answers the probe at once
         is_whole = not self.driver.restoring and not self.driver.defers(self._read_fresh)
         if age_s <= lag_max_s and self.driver.failed is None and is_whole and not self.is_astray:
             self.stale_reads += 1
