@@ -114,7 +114,7 @@ def open_office(node: Any) -> list[bytes]:
         served.append(text)
         visit.reply(text.upper())
 
-    node.offices["admin"] = Office(lambda: [b"another", KEY], serve, "wrong key")
+    node.offices["admin"] = Office([b"another", KEY], serve, "wrong key")
     return served
 
 
@@ -148,7 +148,7 @@ def test_a_node_without_the_key_is_not_believed(run: Any) -> None:
 
             def answer(link: Link[Any], kind: int, value: Any) -> None:
                 if kind == c.KNOCK:
-                    Visit(link, value, Office(list, print, ""), b"another").reply(b"done")
+                    Visit(link, value, Office((), print, ""), b"another").reply(b"done")
 
             made.nodes["eu-1"]._on_first_frame = answer
             with pytest.raises(RefusedError, match="does not have the key"):

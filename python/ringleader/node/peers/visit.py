@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import os
 import ssl
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection
 from typing import Any, NamedTuple
 
 from ringleader.consensus.raft.wire import CODEC
@@ -39,12 +39,12 @@ class Office(NamedTuple):
         wrong_key: what a visitor with another key is told.
     """
 
-    keys: Callable[[], Iterable[bytes]]
+    keys: Collection[bytes]
     serve: Callable[[Visit, bytes], None]
     wrong_key: str
 
     def key_for(self, knock: c.Knock) -> bytes | None:
-        return next((key for key in self.keys() if label(key) == knock.label), None)
+        return next((key for key in self.keys if label(key) == knock.label), None)
 
 
 class Visit:
@@ -52,6 +52,7 @@ class Visit:
 
     def __init__(self, link: Link[Any], knock: c.Knock, office: Office, key: bytes) -> None:
         self.key = key
+        self.host: str = (link.transport.get_extra_info("peername") or [""])[0]
         certificate = link.transport.get_extra_info("peercert")
         #: The names in the visitor's certificate; None without TLS.
         self.names = names_of(certificate) if certificate else None
@@ -87,13 +88,10 @@ async def visit(
     context: ssl.SSLContext | None,
     purpose: str,
     key: bytes,
-    request: bytes | Callable[[str], bytes],
+    request: bytes,
     seconds: float = PEER_VISIT_SECONDS,
 ) -> bytes:
     """The visitor's side.  Returns the reply.
-
-    Args:
-        request: or a function that makes it from this machine's address on the connection.
 
     Raises:
         RefusedError: the key or a certificate is not accepted, or no node listens there.
@@ -111,8 +109,6 @@ async def visit(
                 seal.meet(await _next(reader, frames, c.KNOCK), is_visitor=True)
                 limit.reschedule(end_s)
                 frames.trust()
-                if callable(request):
-                    request = request(writer.get_extra_info("sockname")[0])
                 writer.writelines(c.frame(c.SEALED, seal.close(text)) for text in (b"", request))
                 return seal.open(await _next(reader, frames, c.SEALED))
             finally:
