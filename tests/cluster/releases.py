@@ -14,6 +14,13 @@ from cluster.processes import ROOT
 FIRST = "7056923"
 
 
+def unpack(archive: bytes, folder: Path) -> None:
+    with tarfile.open(fileobj=io.BytesIO(archive)) as opened:
+        # Debian 12 has Python 3.11.2, which knows no filters.
+        opened.extraction_filter = getattr(tarfile, "data_filter", None)
+        opened.extractall(folder)
+
+
 def release(commit: str, folder: Path) -> Path:
     """The Python code of a commit, to be run as it is; skips the test where there is no history."""
     try:
@@ -22,6 +29,5 @@ def release(commit: str, folder: Path) -> Path:
         ).stdout
     except (OSError, subprocess.CalledProcessError) as error:
         pytest.skip(f"the history has no {commit}: {getattr(error, 'stderr', error)!r}")
-    with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
-        archive.extractall(folder, filter="data")
+    unpack(packed, folder)
     return folder / "python"
