@@ -3,6 +3,7 @@
 import contextlib
 import random
 from collections import Counter
+from pathlib import Path
 
 import msgspec
 import pytest
@@ -274,6 +275,15 @@ def test_a_change_from_an_old_map_is_void():
     cluster.wish(ask.Pause())
     assert not cluster.machine.execute(maps.encode(late))
     assert "n9" not in cluster.map.nodes
+
+
+def test_a_stored_change_still_reads():
+    data = (Path(__file__).parents[2] / "vectors/map-change-1.bin").read_bytes()
+    machine = Machine()
+    assert machine.execute(data)
+    assert machine.map.routed(0).groups[0].replicas == (Replica("b", 1),)
+    assert machine.map.policy == Policy({"eu": 1}, (), 0, 10**6, 2, 1800, "auto", False, 0)
+    assert maps.encode(maps.difference(maps.EMPTY, machine.map)) == data
 
 
 def test_damaged_bytes_give_a_valid_map_or_none():

@@ -84,9 +84,10 @@ def wish_of(words: Sequence[str]) -> SetNode | SetPolicy:
     first, second = (word.partition("=")[0].replace("_", "-") for word in (*words, "")[:2])
     if first == "shards":
         raise SettingError("shards: use `ringleader cluster split --shards N`")
-    if "=" not in words[0] and (
-        second in _NODE or (not nearest(first, _POLICY) and "=" in "".join(words))
-    ):
+    # A node may have the name of a setting, and a datacenter may be called "dc".
+    is_of_node = second in _NODE and (first, second) != ("replicas", "dc")
+    is_misspelt = not nearest(first, _POLICY) and "=" in "".join(words)
+    if "=" not in words[0] and (is_of_node or is_misspelt):
         return SetNode(words[0], **_values(words[1:], _NODE))
     if first in _NODE:
         raise SettingError(f"{first}: name the node first, as in `set eu-1 {first}=...`")

@@ -461,7 +461,7 @@ _VERSION: Final = b"\x01"
 
 
 def encode(what: Map | Change) -> bytes:
-    """A version byte, then MessagePack."""
+    """A version byte, then MessagePack.  Defaults are left out, so they must never change."""
     return _VERSION + msgspec.msgpack.encode(what)
 
 
