@@ -4,6 +4,7 @@ import json
 from types import SimpleNamespace
 
 import pytest
+from node.elastic.agents import World
 
 from ringleader.cli.cluster import wishing
 from ringleader.cli.cluster.settings import wish_of
@@ -11,7 +12,6 @@ from ringleader.errors import UnreachableError
 from ringleader.node.elastic.agent import PERIOD_S
 from ringleader.node.elastic.requests import SetNode, SetPolicy
 from ringleader.node.peers import admin, secret
-from tests.node.elastic.agents import World
 
 
 @pytest.fixture

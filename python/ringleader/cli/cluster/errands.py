@@ -21,13 +21,13 @@ from ringleader.node.peers import secret
 
 
 def run(
-    name: str, directory: str, as_json: bool, dry_run: bool = False, wait: str = "", **given: Any
+    command: str, directory: str, as_json: bool, dry_run: bool = False, wait: str = "", **given: Any
 ) -> bool:
     """Run a command.  Returns whether it is done."""
     errand = Errand(directory, as_json=as_json, dry_run=dry_run)
     try:
         errand.wait_s = settings.seconds("--wait", wait) if wait else math.inf
-        last = _COMMANDS[name](errand, **given)
+        last = _COMMANDS[command](errand, **given)
         outcome, words = "done", "dry run: nothing was changed" if dry_run else last
         if words:
             errand.say(words)
