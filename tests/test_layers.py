@@ -123,7 +123,16 @@ OUTSIDE: dict[str, set[str]] = {
     "node.serve": {"uvloop"},
     "node": set(),
     "cli.files": {"numpy", "pyarrow", "openpyxl"},
-    "cli.cluster": {"numpy", "click", "rich", "msgspec", "hiredis", "redis", "uvloop"},
+    "cli.cluster": {
+        "numpy",
+        "click",
+        "rich",
+        "matplotlib",
+        "msgspec",
+        "hiredis",
+        "redis",
+        "uvloop",
+    },
     "cli": {"numpy", "click", "rich", "pyarrow", "matplotlib", "hiredis", "redis", "uvloop"},
 }
 #: Modules that import each other, if only in functions or for type checkers.  None may be added.

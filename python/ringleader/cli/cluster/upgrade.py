@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import os
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -31,13 +33,20 @@ SPREAD_SECONDS = 10.0
     help="Put the newest level in force.  This cannot be undone: afterwards, older releases cannot "
     "use the data.",
 )
-def upgrade(directory: str | None, file: str | None, finish: bool) -> None:
+@click.option("--dry-run", is_flag=True, help="Change nothing, even with --finish.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
+def upgrade(
+    directory: str | None, file: str | None, finish: bool, dry_run: bool, as_json: bool
+) -> None:
     """Show each node's release, and finish an upgrade.
 
     First install the new release on one node after the other.  Until you run this with --finish,
     you can go back to the old release.  Exit codes: 0 the newest level is in force on all nodes; 1
     not yet; 2 refused, with the reason on standard error.
     """
+    finish = finish and not dry_run
+    if directory is None and file is None:
+        directory = os.environ.get("RINGLEADER_DIR")
     if (directory is None) == (file is None):
         raise click.UsageError("Give --dir or --config.")
     with needed("node", "ringleader cluster"):
@@ -50,23 +59,38 @@ def upgrade(directory: str | None, file: str | None, finish: bool) -> None:
     config = load_config(path, secrets=finish)
     seen = asyncio.run(watch(config))
     newest = max((node["knows"] or 0 for node in seen["nodes"]), default=0)
-    out = console()
-    out.print(nodes_table(seen))
-    out.print()
     reasons = missing(seen, newest)
     if not reasons and not is_in_force(seen, newest) and finish:
         reasons = asyncio.run(_finish(config, newest))
         seen = asyncio.run(watch(config))
-    if not reasons and is_in_force(seen, newest):
-        out.print(f"Level {newest} is in force on all nodes.")
-        return
-    for reason in reasons:
-        out.print(reason)
-    if reasons:
-        out.print(f"Not yet: level {newest or 'unknown'} needs all nodes.")
+    is_done = not reasons and is_in_force(seen, newest)
+    if is_done:
+        words = f"Level {newest} is in force on all nodes."
+    elif reasons:
+        words = f"Not yet: level {newest or 'unknown'} needs all nodes."
     else:
-        out.print(f"All nodes know level {newest}.  To put it in force, use --finish.")
-    click.get_current_context().exit(EXIT_NOT_YET)
+        words = f"All nodes know level {newest}.  To put it in force, use --finish."
+    due = next_to_restart(seen, newest)
+    if as_json:
+        keys = ("name", "alive", "version", "level", "knows")
+        nodes = [{key: node[key] for key in keys} for node in seen["nodes"]]
+        result = {"outcome": "done" if is_done else "not yet", "message": words, "nodes": nodes}
+        click.echo(json.dumps(result | {"reasons": reasons, "next": due}, indent=2))
+    else:
+        advice = [f"{due} may restart next: all nodes serve."] if due else []
+        console().print(nodes_table(seen), "", *reasons, *advice, words, sep="\n")
+    if not is_done:
+        click.get_current_context().exit(EXIT_NOT_YET)
+
+
+def next_to_restart(seen: dict[str, Any], newest: int) -> str | None:
+    """The node of an older level that leads least, if no group is a leader or a voter short."""
+    from ringleader.node.monitor.watch import is_serving
+
+    if not is_serving(seen):
+        return None
+    older = [(node["leads"], node["name"]) for node in seen["nodes"] if node["knows"] < newest]
+    return min(older)[1] if older else None
 
 
 def missing(seen: dict[str, Any], newest: int) -> list[str]:
