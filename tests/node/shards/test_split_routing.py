@@ -177,11 +177,39 @@ def test_a_node_that_has_not_heard_of_the_split_reads_nothing_wrong(
 
 def test_a_readonly_read_that_waits_for_its_probe_follows_the_split(group: Splitting) -> None:
     client = Client(group, "c")
+    group.cut("c")
     group.propose()
     group.settle()
+    group.cuts.clear()
     client.send("READONLY", f"GET {HIGH}")
     group.split()
     assert client.replies() == "+OK $1 2"
+
+
+def test_a_read_that_waits_for_a_quorum_follows_the_split(group: Splitting) -> None:
+    client = Client(group, "a")
+    group.propose()
+    group["a"].time.pass_s(15 * TICK_S)
+    client.send(f"GET {HIGH}")
+    assert client.session.unanswered_count, "the lease has ended"
+    group.split()
+    assert client.replies() == "$1 2"
+
+
+def test_two_batches_behind_the_split_come_back_in_order(group: Splitting) -> None:
+    client, node = Client(group, "a"), group["a"]
+    group.propose()
+    for tail in "xy":
+        node.time.pass_s(TICK_S)
+        client.send(f"APPEND {HIGH} {tail}")
+        node.turn()
+    assert group.parent.inflight == 2
+    while group.messages:
+        _, message = group.messages.pop(0)
+        group[message.to].shards[0].receive([message])
+        node.router.tick()
+    group.split()
+    assert client.ask(f"GET {HIGH}") == ":2 :3 $3 2xy"
 
 
 @pytest.mark.parametrize("key", [LOW, HIGH])
