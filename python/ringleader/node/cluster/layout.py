@@ -43,12 +43,14 @@ class ShardLayout:
         slots: its hash slots.
         replicas: the names of its nodes, preferred leaders first.
         priorities: the priority of each node as leader; higher is better.
+        generation: rises with each split.
     """
 
     number: int
     slots: range
     replicas: tuple[str, ...]
     priorities: Mapping[str, int]
+    generation: int = 0
 
 
 @dataclass(frozen=True, slots=True)

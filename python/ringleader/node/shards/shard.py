@@ -57,6 +57,7 @@ from ringleader.limits import (
     SHARD_SNAPSHOT_BYTES_MIN,
     SHARD_SNAPSHOT_DIVISOR,
 )
+from ringleader.node.cluster.lives import node_of
 from ringleader.node.replies import ReplyError
 from ringleader.node.shards.arrivals import Arrivals
 from ringleader.node.shards.machine import Command, Machine
@@ -196,6 +197,8 @@ class Shard:
         self.on_unknown = on_unknown
         self.meter: Meter = meter if meter is not None else Unmetered()
         self.generation = 0
+        self._led_by: NodeId | None = None
+        self._leader: NodeId | None = None
         self.sequence = 0
         self.settled = 0
         self.inflight = 0
@@ -239,9 +242,12 @@ class Shard:
 
     @property
     def leader(self) -> NodeId | None:
-        """The leader that this node knows of."""
+        """The node of the leader that this replica knows of."""
         leader: NodeId | None = self.core.leader
-        return leader
+        if leader is not self._led_by:  # every forwarded command asks
+            self._led_by = leader
+            self._leader = node_of(leader) if isinstance(leader, str) else leader
+        return self._leader
 
     @property
     def term(self) -> int:
@@ -314,14 +320,15 @@ class Shard:
         self.driver.receive_all(messages)
 
     def held(self) -> dict[str, int]:
-        """For a leader: the index up to which each other replica is known to hold the whole log."""
-        return {str(peer.id): peer.held() for peer in self.core.progress.values()}
+        """For a leader: the index up to which each other node is known to hold the whole log."""
+        return {node_of(peer.id): peer.held() for peer in self.core.progress.values()}
 
     def heir(self, names: Iterable[str]) -> str | None:
-        """The next leader: the first of these replicas that has all committed entries, else the one
+        """The next leader: the first of these nodes that has all committed entries, else the one
         with the longest log.  Replicas that do not answer are left out: their disk hangs, or was
         lost."""
-        progress = self.core.progress
+        is_voter = self.core.membership.is_voter
+        progress = {node_of(id): each for id, each in self.core.progress.items() if is_voter(id)}
         held: dict[str, int] = {
             name: progress[name].held()
             for name in names
@@ -333,12 +340,13 @@ class Shard:
         return max(held, key=held.__getitem__, default=None)
 
     def transfer(self, heir: str) -> None:
-        """Hand leadership to another replica.
+        """Hand leadership to the replica on another node.
 
         Raises:
             RingleaderError: this replica does not lead, or the heir cannot.
         """
-        self.driver.transfer(heir)
+        voters = self.core.membership.voters
+        self.driver.transfer(next((id for id in voters if node_of(id) == heir), heir))
 
     def when_current(self, call: Callable[[], None]) -> None:
         """Call once reading the machine is linearizable: maybe at once, or never."""
