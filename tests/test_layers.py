@@ -51,6 +51,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     },
     "shardsim": {"limits", "consensus", "sim", "node"},
     "cellsim": {"errors", "limits", "consensus", "sim", "shardsim", "node", "cell", "locks"},
+    "elasticsim": {"errors", "limits", "consensus", "storage", "sim", "shardsim", "node"},
     "availability": {"errors", "limits", "placement"},
     "cli": {
         "_text",
@@ -67,6 +68,7 @@ MAY_IMPORT: dict[str, set[str]] = {
         "node",
         "shardsim",
         "cellsim",
+        "elasticsim",
         "locks",
         "__init__",
     },
@@ -110,6 +112,7 @@ OUTSIDE: dict[str, set[str]] = {
     "_reference": {"numpy", "pyarrow", "typing_extensions", "msgspec"},
     "locks": set(),
     "cell": {"msgspec"},
+    "elasticsim": {"msgspec"},
     "node.backup": {"msgspec"},
     "node.cluster": {"msgspec"},
     "node.monitor": {"msgspec", "prometheus_client", "structlog"},
