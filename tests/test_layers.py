@@ -150,7 +150,7 @@ CYCLES: list[tuple[str, str]] = [
     ("sim", "cluster groups nemesis workload"),
 ]
 #: Whoever may look into a core or a driver: they are its users, or its tests.
-KNOW_CORES = ("consensus/", "node/shards/", "sim/", "shardsim/", "cellsim/")
+KNOW_CORES = ("consensus/", "node/shards/", "sim/", "shardsim/", "cellsim/", "elasticsim/")
 LINES_MAX = 800
 #: Files that were longer before there was a limit, and their length: they may only shrink.
 LONG: dict[str, int] = {

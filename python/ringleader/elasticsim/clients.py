@@ -21,7 +21,8 @@ from ringleader.sim.linearizability import Operation, RegisterModel, check
 
 #: One in each sixteenth of the slots, so that both halves of a split have some.
 KEYS: Final = sorted({slot_of(key := b"k%d" % (7 * at)) >> 10: key for at in range(99)}.values())
-THINK_US: Final = 800_000
+#: The longest pause of a client, drawn for each run.  With the last one, shards rest.
+THINK_US: Final = (600_000, 1_200_000, 6_000_000)
 POLL_US: Final = 100_000
 
 
@@ -58,12 +59,13 @@ class Clients:
     def __init__(self, site: Site, count: int) -> None:
         self.site = site
         self.random = Random(f"{site.seed}:clients")
+        self.think_us = self.random.choice(THINK_US)
         self.calls: list[Call] = []
         self.is_stopped = False
         #: By client: the node, its life, the connection, and the last commands.
         self._open: dict[int, tuple[Computer, int, Origin, list[Call]]] = {}
         for client in range(count):
-            site.clock.after(self.random.randrange(THINK_US), self._act, client)
+            site.clock.after(self.random.randrange(THINK_US[0]), self._act, client)
 
     def _waits(self, client: int) -> list[Call]:
         node, life, _, calls = self._open[client]
@@ -83,7 +85,7 @@ class Clients:
         node = self._open[client][0] if stays else random.choice(running)
         writes = [random.random() < 0.6 for _ in range(random.choice((1, 1, 2, 4)))]
         self.send(client, node, random.choice(KEYS), writes)
-        self.site.clock.after(random.randrange(THINK_US), self._act, client)
+        self.site.clock.after(random.randrange(self.think_us), self._act, client)
 
     def burst(self, node: Computer, random: Random) -> None:
         self.send(-len(self.calls) - 1, node, random.choice(KEYS), [True] * 8)

@@ -45,12 +45,12 @@ class Site:
         self.boot = boot
         self.family = family(consensus)
         self.clock = Clock()
-        self.truth = Truth(self.clock)
+        self.election_us = profile.election_ticks * TICK_US
+        self.truth = Truth(self.clock, self.election_us)
         self.network = Network(self.clock, Random(f"{seed}:network"), profile, faults.network)
         self.nodes: dict[str, Computer] = {}
         self.draft = EMPTY
         self.is_healed = False
-        self.election_us = profile.election_ticks * TICK_US
         random = Random(f"{seed}:site")
         drawn: Any = self.family.draw_config(profile, faults, random)
         # As in a real node, but small enough that a few keys take several pieces and segments.

@@ -51,7 +51,7 @@ class _AsGroup:
 
 
 class ClusterNemesis(Nemesis):
-    """A change of membership is a wish here.  A third of the crashes wait for a step of a move."""
+    """A change of membership is a wish here.  Some cancels and crashes wait for a move's step."""
 
     def __init__(
         self, operator: Operator, clients: Clients, decisions: Collection[Decision]
@@ -61,6 +61,7 @@ class ClusterNemesis(Nemesis):
         group: Any = _AsGroup(self.site, clients)
         super().__init__(group, decisions)
         self._ambushes: dict[Step, tuple[str, int]] = {}
+        self._regrets: dict[Step, Random] = {}
         self.site.truth.on_step = self._spring
 
     def _crash(self, decision: Decision, random: Random) -> None:
@@ -70,6 +71,8 @@ class ClusterNemesis(Nemesis):
             self._ambushes[random.choice([*Step])] = random.choice(ROLES), decision.lasts_us
 
     def _spring(self, number: int, move: Move, step: Step) -> None:
+        if step in self._regrets:
+            self.operator.regret(self._regrets.pop(step))
         if step in self._ambushes and not self._healed:
             role, down_us = self._ambushes.pop(step)
             if node := in_role(self.site, role, number, move):
@@ -78,6 +81,8 @@ class ClusterNemesis(Nemesis):
 
     def _change(self, decision: Decision, random: Random) -> None:
         self.operator.wish(random)
+        if random.random() < 0.4:
+            self._regrets[random.choice([Step.LEARN, Step.LEARN, *Step])] = random
 
     def _snapshot(self, decision: Decision, random: Random) -> None:
         number = random.choice(sorted(self.site.truth.groups) or [0])

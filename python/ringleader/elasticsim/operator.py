@@ -110,7 +110,7 @@ class Operator:
         self.ask(requests.Join(name, _SECRET, name), start)
 
     def wish(self, random: Random) -> None:
-        """Ask for anything, sensible or not.  Sometimes regret it while it is under way."""
+        """Ask for anything, sensible or not."""
         site = self.site
         map = site.truth.map if site.truth.map.epoch else site.draft
         name = random.choice(sorted(map.nodes))
@@ -126,8 +126,6 @@ class Operator:
             self.ask(requests.Split(min(SHARDS_MAX, len(map.shards) + random.randint(1, 2))))
         else:
             self.ask(self._setting(map, name, random))
-        if random.random() < 0.3:
-            site.clock.after(random.randrange(5 * site.election_us), self._regret, random)
 
     def _setting(self, map: Map, name: str, random: Random) -> Wish:
         count = random.randint(self.fewest, self.fewest + 2)
@@ -145,7 +143,8 @@ class Operator:
         ]
         return random.choice(wishes)
 
-    def _regret(self, random: Random) -> None:
+    def regret(self, random: Random) -> None:
+        """Cancel a job, or pause for a while."""
         jobs = [id for id, job in self.site.truth.map.jobs.items() if job.state == "running"]
         if not jobs or self.site.is_healed:
             return

@@ -20,9 +20,10 @@ from ringleader.node.cluster.lives import member, node_of
 from ringleader.node.elastic import messages
 from ringleader.node.elastic.agent import PERIOD_S, Agent
 from ringleader.node.elastic.host import Kept
-from ringleader.node.elastic.map import Map, Step
+from ringleader.node.elastic.map import MAP_GROUP, Map, Step
 from ringleader.node.elastic.newborn import Newborn, hurry
 from ringleader.node.elastic.pace import Pace
+from ringleader.node.shards import resting
 from ringleader.node.shards.router import Router
 from ringleader.node.shards.shard import Shard
 from ringleader.node.store import commands
@@ -133,6 +134,14 @@ class Process:
         self._ticks = 0
         self._ticked = computer.clock.now_us // TICK_US
         self._is_ending = False
+        self.resting = resting.Resting(
+            self,
+            site.config.election_ticks,
+            site.config.heartbeat_ticks,
+            computer.random.getrandbits(62),
+            self.wire.send_data,
+            lambda: self.wal.failed is None,
+        )
         self.agent = Agent(
             self,
             msgspec.json.decode(msgspec.json.encode(computer.kept), type=Kept),
@@ -163,7 +172,10 @@ class Process:
             self.wire.give_up()
             self.wal.mark()
             for shard in [*self.shards.values()]:
-                shard.attend()
+                if shard.rests:
+                    self.truth.coverage["replicas seen at rest"] += 1
+                else:
+                    shard.attend()
                 shard.end_waits(PATIENCE_S)
 
     def _claim(self) -> None:
@@ -177,19 +189,25 @@ class Process:
         if sender not in self.map.nodes:
             self._swap_maps(self.site.nodes[sender])
             return
-        self.wire.heard_us[sender] = self.site.clock.now_us
+        now_us = self.wire.heard_us[sender] = self.site.clock.now_us
         for number, message in frame.messages:
             driver = self.drivers.get(number)
             if driver is not None and (core := driver.core).id == message.to:
                 facts = self.truth.groups[number]
-                facts.heard[core.id, message.sender] = core.now
+                facts.heard_us[core.id, sender] = now_us
                 driver.receive(message)
                 if isinstance(message, SnapshotChunk):
                     self.truth.reach(number, Step.COPY, core.id)
                 elif facts.membership.learners and core.last_applied:
                     self.truth.reach(number, Step.CATCH_UP, core.id)
         for data in frame.data:
-            self.agent.receive(sender, data)
+            if not data.startswith(resting.MARK):
+                self.agent.receive(sender, data)
+                continue
+            for number, shard in self.shards.items():
+                if shard.rests:
+                    self.truth.groups[number].heard_us[shard.core.id, sender] = now_us
+            self.resting.receive(sender, data)
         if frame.claims is not None:
             self.router.learn_claims(sender, frame.claims)
 
@@ -247,7 +265,8 @@ class Process:
         now_us = self.computer.clock.now_us
         if count := now_us // TICK_US - self._ticked:
             self._ticked += count
-            for driver in [*self.drivers.values()]:
+            self.resting.tick(count)
+            if driver := self.drivers.get(MAP_GROUP):
                 driver.tick(count)
         return now_us / 1e6
 
@@ -320,6 +339,7 @@ class Process:
                 on_unknown=self.router.unknown,
             )
             self.router.add(self.shards[group])
+            self.resting.add(self.shards[group])
         if born:
             hurry(driver)
         return driver
@@ -350,6 +370,7 @@ class Process:
             self.truth.dropped(group, driver.core.id)
             driver.close()
         if shard := self.shards.pop(group, None):
+            self.resting.remove(group)
             self.router.lose(shard)
             shard.end_waits(-1.0)
         self.wal.drop(group, done)

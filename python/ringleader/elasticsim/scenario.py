@@ -9,7 +9,7 @@ from random import Random
 from typing import Final
 
 from ringleader.elasticsim import ending
-from ringleader.elasticsim.clients import KEYS, Clients
+from ringleader.elasticsim.clients import KEYS, THINK_US, Clients
 from ringleader.elasticsim.computer import Site
 from ringleader.elasticsim.faults import ClusterNemesis, in_role
 from ringleader.elasticsim.operator import Operator
@@ -113,7 +113,8 @@ class _Killing(Elastic):
     def __init__(self, settings: Settings, kill: Kill) -> None:
         super().__init__(settings)
         self.kill = kill
-        self.site.keep_entries = 0  # so every move copies a snapshot
+        # So every move copies a snapshot.
+        self.site.keep_entries, self.clients.think_us = 0, THINK_US[0]
         self.checker.on_step = self._on_step
 
     def run(self) -> None:

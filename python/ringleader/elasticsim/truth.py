@@ -46,7 +46,7 @@ class Facts:
     cores       the last core of each life, even if its process has ended.
     entered     for each life that ever was a member: the commit index before that.
     disks       on which each life last began.
-    heard       (listener, speaker) -> the listener's tick at the last message.
+    heard_us    (member, node) -> when the member last got a message from there.
     """
 
     commit: int = 0
@@ -55,7 +55,7 @@ class Facts:
     cores: dict[NodeId, Any] = field(default_factory=dict)
     entered: dict[NodeId, int] = field(default_factory=dict)
     disks: dict[NodeId, str] = field(default_factory=dict)
-    heard: dict[tuple[NodeId, NodeId], int] = field(default_factory=dict)
+    heard_us: dict[tuple[NodeId, NodeId], int] = field(default_factory=dict)
     lives: set[int] = field(default_factory=set)
     confirmed_out: set[NodeId] = field(default_factory=set)
     steps: set[Step] = field(default_factory=set)
@@ -88,8 +88,9 @@ class Truth:
         on_step: is told when a move reaches a step for the first time.
     """
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, clock: Clock, election_us: int) -> None:
         self.clock = clock
+        self.election_us = election_us
         self.map = EMPTY
         self.groups: dict[int, Facts] = {}
         self.coverage: Counter[str] = Counter()
@@ -217,7 +218,6 @@ class Truth:
                 self.violate(5, f"{id} of {title(number)} begins again on an empty disk")
             self.coverage["lost replicas of pairs begun again"] += 1
         facts.cores[id], facts.disks[id] = core, disk
-        facts.heard = {pair: tick for pair, tick in facts.heard.items() if pair[0] != id}
 
     def after(self, number: int, core: Any) -> None:
         """An event may have changed this core."""
@@ -246,8 +246,9 @@ class Truth:
         voters = {*old.voters, *change.voters} - {*change.remove}
         if voters == {*old.voters}:
             return
-        since = core.now - SILENT_ELECTIONS * core.config.election_ticks
-        live = {id for id in voters if facts.heard.get((core.id, id), since) > since} | {core.id}
+        since_us = max(0, self.clock.now_us - SILENT_ELECTIONS * self.election_us)
+        live = {id for id in voters if facts.heard_us.get((core.id, node_of(id)), 0) > since_us}
+        live.add(core.id)
         if core.id not in voters:
             self.violate(1, f"{said}: it removes itself")
         if 2 * len(live) <= len(voters) or not live.issuperset(change.voters):
