@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import os
 import time
 import tomllib
 from collections.abc import Iterator
@@ -16,12 +17,12 @@ import click
 
 from ringleader._text import decoded
 from ringleader.cli.extras import needed
-from ringleader.cli.files.atomic import signals_unwind
-from ringleader.errors import SettingError
+from ringleader.cli.files.atomic import replacing, signals_unwind
+from ringleader.errors import OutputExists, SettingError
 from ringleader.limits import CELL_GROUP
 
 if TYPE_CHECKING:
-    from ringleader.node.backup.file import Backup, Report
+    from ringleader.node.backup.file import Backup, Report, Writer
     from ringleader.node.cluster.config import ClusterConfig
 
 PRICE = (
@@ -97,13 +98,12 @@ def backup(
         raise click.UsageError("--accept-loss, --fill-from and --allow-empty need --from-dir.")
     with needed("node", "ringleader backup"):
         from ringleader.cli.cluster.download import Download, Unavailable
-        from ringleader.node.backup.file import Backup, writing
+        from ringleader.node.backup.file import Backup
         from ringleader.node.backup.salvage import salvage
 
     with _working() as report:
         if verify:
-            made = Backup(path)
-            made.verify(report)
+            Backup(path).verify(report)
         elif file is not None:
             config = _client_config(file)
             with writing(path) as writer:
@@ -114,7 +114,7 @@ def backup(
                     asyncio.run(download.run(report))
                 except Unavailable as error:
                     raise click.ClickException(str(error)) from error
-                made = writer.finish(config.name, report)
+                writer.finish(config.name, report)
         else:
             with writing(path) as writer:
                 name = salvage(
@@ -128,7 +128,8 @@ def backup(
                 if writer.doubtful and not accept_loss:
                     advice = "Add the directories of more nodes, or give --accept-loss"
                     raise SettingError(f"{_doubts(writer.doubtful)}  {advice}")
-                made = writer.finish(name, report)
+                writer.finish(name, report)
+    made = Backup(path)
     click.echo(json.dumps(_facts(made)) if as_json else _in_words(made))
 
 
@@ -189,6 +190,24 @@ def restore(
             f"Clients may rely on their locks for {config.locks.timeout_ms_max / 1000:g} s after "
             "the old cluster has stopped, plus any lock-delay.  Do not start before that."
         )
+
+
+@contextlib.contextmanager
+def writing(path: Path) -> Iterator[Writer]:
+    """A writer of a new file that only its owner can read.  If the block fails, nothing stays."""
+    from ringleader.node.backup.file import Writer
+    from ringleader.storage import durable
+
+    _check_free(path)
+    with replacing(str(path), mode=0o600) as file:
+        yield Writer(path, file)
+        _check_free(path)
+    durable.sync_names(path.parent)
+
+
+def _check_free(path: Path) -> None:
+    if os.path.lexists(path):
+        raise OutputExists(f"{path}: exists, and a backup replaces nothing: choose another name")
 
 
 def _client_config(file: str) -> ClusterConfig:

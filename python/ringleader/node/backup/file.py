@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import os
 import struct
-import tempfile
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -17,13 +15,12 @@ import msgspec
 from msgspec import Meta
 
 from ringleader.consensus.ready import SnapshotSource
-from ringleader.errors import FormatError, OutputExists, StorageError, VersionError
+from ringleader.errors import FormatError, StorageError, VersionError
 from ringleader.limits import BACKUP_MANIFEST_BYTES_MAX, BACKUP_PIECE_BYTES, CELL_GROUP, SHARDS_MAX
 from ringleader.node.cluster.level import NEWEST
 from ringleader.node.locks.group import CellMachine
 from ringleader.node.store.keys import sweeping
 from ringleader.node.store.store import Store
-from ringleader.storage import durable
 from ringleader.storage.directory import FileReader
 
 MAGIC: Final = b"RLBACKUP"
@@ -145,11 +142,11 @@ class Backup:
 
 
 class Writer:
-    """Writes a backup; see `writing`.  For each group in order: `begin`, `add`, `end`."""
+    """Writes the `file` that will be `path`.  For each group in order: `begin`, `add`, `end`."""
 
-    def __init__(self, path: Path, draft: Path, file: IO[bytes]) -> None:
+    def __init__(self, path: Path, file: IO[bytes]) -> None:
         self.doubtful: list[int] = []
-        self._path, self._draft, self._file = path, draft, file
+        self._path, self._file = path, file
         self._began = int(time.time())
         self._parts: list[Part] = []
         self._start = file.write(_HEAD)
@@ -174,8 +171,8 @@ class Writer:
         self._parts.append(Part(group, node, index, count, size, self._digest.hexdigest()))
         self._start += size
 
-    def finish(self, cluster: str, report: Report) -> Backup:
-        """Make the file durable, read it back, and only then give it its name."""
+    def finish(self, cluster: str, report: Report) -> None:
+        """Make the file durable, and read it back."""
         shards = sum(part.group != CELL_GROUP for part in self._parts)
         manifest = Manifest(cluster, shards, self._began, self.doubtful, self._parts)
         text = msgspec.json.encode(manifest)
@@ -183,32 +180,4 @@ class Writer:
         os.fsync(self._file.fileno())
         if hasattr(os, "posix_fadvise"):  # so that the disk is read, not its cache
             os.posix_fadvise(self._file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        Backup(self._draft).verify(report)
-        _check_free(self._path)
-        self._draft.rename(self._path)
-        durable.sync_names(self._path.parent)
-        return Backup(self._path)
-
-
-def _check_free(path: Path) -> None:
-    if os.path.lexists(path):
-        raise OutputExists(f"{path}: exists, and a backup replaces nothing: choose another name")
-
-
-@contextlib.contextmanager
-def writing(path: Path) -> Iterator[Writer]:
-    """A writer of a file that only its owner can read.  Without `finish`, nothing stays.
-
-    Raises:
-        OSError: the file exists, or cannot be written.
-    """
-    _check_free(path)
-    try:
-        fd, draft = tempfile.mkstemp(".part", f".{path.name}.", path.parent)
-    except OSError as error:
-        raise StorageError(f"{path}: cannot be created: {error.strerror}") from error
-    try:
-        with open(fd, "wb") as file:
-            yield Writer(path, Path(draft), file)
-    finally:
-        Path(draft).unlink(missing_ok=True)
+        Backup(Path(self._file.name)).verify(report)
