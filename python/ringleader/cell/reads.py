@@ -16,7 +16,7 @@ from ringleader.cell.watches import Watcher, Watches
 from ringleader.errors import FormatError
 from ringleader.limits import CELL_PATH_BYTES_MAX, CELL_REPLY_BYTES_MAX
 from ringleader.locks import claims, jute
-from ringleader.locks.jute import INT, Code, Event, Op, Reader
+from ringleader.locks.jute import CONFIG, INT, Code, Event, Op, Reader
 
 #: The types of `removeWatches`, and the modes of `addWatch`.
 _TYPES = {
@@ -46,6 +46,8 @@ class Reads:
     def __init__(self, machine: Machine, table: Watches) -> None:
         self.machine = machine
         self.watches = table
+        #: If not empty, the data of `CONFIG`.  It comes from the node, not from the log.
+        self.config = b""
         self._handlers: dict[int, Callable[[int, Reader, Watcher], bytes]] = {
             Op.EXISTS: self._exists,
             Op.GET_DATA: self._get,
@@ -89,7 +91,7 @@ class Reads:
         if node is not None:
             if tree.used and (used := tree.used.get(quotas.subject(path, quotas.STATS))):
                 return replace(node, data=b"count=%d,bytes=%d" % used)
-            return node
+            return replace(node, data=self.config) if self.config and path == CONFIG else node
         if path.startswith(claims.HELD):
             return holders.held(tree, path)
         if path.startswith(claims.DELAY + b"/"):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from itertools import islice
 
 from ringleader.cell import commands as c
@@ -17,6 +18,7 @@ from ringleader.cell.tracker import Tracker
 from ringleader.cell.tree import Change
 from ringleader.cell.watches import Watches
 from ringleader.limits import CELL_NEWS_S, CELL_PIECE_ITEMS, CELL_STRANGERS_MAX, CELL_TURN_S
+from ringleader.locks.jute import CONFIG, Event
 
 
 class Cell(Observer):
@@ -68,6 +70,16 @@ class Cell(Observer):
             self.courier.on_confirmed(message)
         else:
             self.caches.on_dropped(message)
+
+    def move(self, replicas: tuple[str, ...], config: bytes) -> None:
+        """The cell is on these nodes now.  Clients read `config` at /zookeeper/config."""
+        floor = self.floor
+        floor.settings = self.caches.settings = replace(floor.settings, replicas=replicas)
+        self.unused.intersection_update(replicas)
+        if config != floor.reads.config:
+            floor.reads.config = config
+            self.watches.fire([(Event.CHANGED, CONFIG, self.machine.tree.nodes[CONFIG].acl)])
+            self.group.wake()
 
     def close_all(self, reason: str) -> None:
         for speaker in list(self.floor.speakers):

@@ -236,6 +236,10 @@ class Shard:
     # --- state ---------------------------------------------------------------------------------
 
     @property
+    def is_voter(self) -> bool:
+        return self.core.membership.is_voter(self.core.id)
+
+    @property
     def leads(self) -> bool:
         """Whether this node believes that it leads the group."""
         return bool(self.core.role_number == LEADER)
