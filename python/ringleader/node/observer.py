@@ -45,6 +45,11 @@ class Observer:
         self._replicas: dict[int, tuple[object, int]] = {}
         self._snapshots: dict[int, int] = {}
 
+    def use(self, config: ClusterConfig) -> None:
+        """Follow the cluster as it is now."""
+        self._shards = config.layout.of(self.peers.name)
+        self._leaders.use(config.groups_of(self.peers.name))
+
     def start(self, directory: Path) -> None:
         self._space.start(directory)
         self.turns.start()
@@ -103,6 +108,7 @@ class Observer:
 
     def _follow_groups(self, groups: Mapping[int, Shard]) -> None:
         replicas: dict[int, tuple[object, int]] = {}
+        self._failed.intersection_update(groups)
         for number, shard in groups.items():
             if shard.failed is not None:
                 if number not in self._failed:
@@ -123,6 +129,8 @@ class Observer:
         peers = self.peers
         if name == peers.name:
             return self._own_absence
+        if name not in peers.names:
+            return "was removed"
         if peers.draining(name):
             return "is stopping" if peers.connected(name) else "was stopped"
         if (about := peers.abouts()[name]) is None:

@@ -32,6 +32,7 @@ from ringleader.consensus.ready import (
 from ringleader.errors import OutputExists, SettingError
 from ringleader.limits import BACKUP_PIECE_BYTES, CELL_GROUP, RESTORE_AGE_S_MAX, RESTORE_SKEW_S_MAX
 from ringleader.node.backup.file import Backup, Report, pieces
+from ringleader.node.backup.gather import from_backup
 from ringleader.node.cluster import identity
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.storage import durable, examine
@@ -71,6 +72,8 @@ def restore(
             for done, spec in enumerate(specs):
                 report("restoring", done, len(specs))
                 part, source = backup.parts.get(spec.number), sources[spec.number]
+                if backup.manifest.slots and spec.number != CELL_GROUP:
+                    source = BytesSource(from_backup(spec.slots, backup).snapshot())
                 index, members = max(1, part.index if part else 0), Membership(spec.replicas)
                 snapshot = Snapshot(index, term, members, source, _checksum(source))
                 _install(wal, disk, spec.number, snapshot)

@@ -104,6 +104,14 @@ class Layout:
         )
         return cls(made, shard_table(shards))
 
+    @classmethod
+    def of_shards(cls, shards: Sequence[ShardLayout]) -> Layout:
+        """The layout with these shards, which go by number and have all slots."""
+        table: list[int] = []
+        for shard in sorted(shards, key=lambda each: each.slots.start):
+            table += [shard.number] * len(shard.slots)
+        return cls(tuple(shards), table)
+
     def of(self, node: str) -> tuple[ShardLayout, ...]:
         """The shards of which this node has a replica."""
         return tuple(shard for shard in self.shards if node in shard.priorities)
