@@ -251,6 +251,8 @@ SHARD_QUEUE_COMMANDS_MAX: Final = 2**17
 #: store's bytes. So snapshots write about DIVISOR times the bytes of the log.
 SHARD_SNAPSHOT_BYTES_MIN: Final = 2**22
 SHARD_SNAPSHOT_DIVISOR: Final = 4
+#: For so long after a shard has moved, cluster clients are redirected.
+MOVED_SECONDS: Final = 600.0
 #: Backups that a node serves at a time, and how long it keeps one that is not read.
 BACKUPS_MAX: Final = 4
 BACKUP_IDLE_S: Final = 60.0

@@ -54,6 +54,7 @@ def topology(config: ClusterConfig, router: Router, peers: Peers) -> Topology:
             )
             for shard in config.layout.shards
         ),
+        config.epoch,
     )
 
 

@@ -128,8 +128,7 @@ def _all(session: Session) -> range:
 
 def _listed(session: Session) -> range:
     """The shards whose keys this connection lists.  `cluster_commands` explains the second port."""
-    is_second = session.local_address.endswith(f":{session.service.second_port}")
-    return range(0) if is_second else _all(session)
+    return range(0) if session.is_second else _all(session)
 
 
 def all_keys(session: Session, args: list[bytes]) -> Plan:

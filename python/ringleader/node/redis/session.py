@@ -106,6 +106,7 @@ class Session:
         "_chunks",
         "_ending",
         "_execute",
+        "_gate",
         "_is_blocked",
         "_large",
         "_out",
@@ -129,6 +130,7 @@ class Session:
         "is_full",
         "is_held_up",
         "is_plain",
+        "is_second",
         "last_command",
         "last_s",
         "library",
@@ -160,6 +162,8 @@ class Session:
         self.wake = wake
         self.address = address
         self.local_address = local_address
+        self.is_second = local_address.endswith(f":{service.second_port}")
+        self._gate = service.redirects.second if self.is_second else service.redirects.first
         self.id = service.new_id()
         self._parser = RequestParser(service.limits)
         self._table: dict[bytes, Entry] = service.table
@@ -457,7 +461,7 @@ class Session:
         out = self._out
         find = self._table.get
         shards = self._shards
-        execute = self._execute
+        execute = self._gate.execute if self._gate.shards else self._execute
         origin = self.origin
         spare = self._spare
         protocol = self.protocol
@@ -658,6 +662,8 @@ class Session:
             if not self.user and not (local is not None and local.is_open):
                 return NOAUTH
             self.last_command = args[0]
+            if self._gate.shards and (moved := self._gate.reply(self.origin, command, args)):
+                raise CommandError(moved)
             if transaction is not None and not (local is not None and local.is_immediate):
                 return transaction.queue(command, local, args)
             if local is not None:

@@ -88,6 +88,8 @@ class ShardView:
 class Topology:
     nodes: tuple[NodeView, ...]
     shards: tuple[ShardView, ...]
+    #: Of the cluster map; 0 without one.
+    epoch: int = 0
     by_name: Mapping[str, NodeView] = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -131,6 +133,10 @@ class Router(Protocol):
         done; call `execute` for each."""
         ...
 
+    def known_leader(self, number: int) -> str | None:
+        """The node that leads a shard, if it is known."""
+        ...
+
     def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: Waiting) -> Reply:
         """The number of followers that hold all writes of this connection.  `PENDING` until there
         are `count`, or until the timeout (0: never)."""
@@ -156,6 +162,7 @@ class Backups(Protocol):
     """Serves CLUSTER BACKUP; see `node.backup.source`."""
 
     def begin(self, origin: Origin, group: int, password: bytes, waiter: Waiting) -> Reply: ...
+    def layout(self) -> bytes: ...
     def next(self, origin: Origin, waiter: Waiting) -> Reply: ...
 
 
