@@ -163,6 +163,8 @@ class World:
                 for driver in host.drivers.values():
                     driver.tick()
                 host.agent.tick()
+                while host.agent.has_work:
+                    host.agent.work()
             self.deliver()
 
     def until(self, holds):
