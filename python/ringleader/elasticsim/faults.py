@@ -112,6 +112,8 @@ class ClusterNemesis(Nemesis):
             return None
         for number, group in map.groups.items():
             facts = site.truth.groups[number]
+            if self.operator.fewest < 3 and (group.move or group.parent is not None):
+                return None  # a pair survives the loss of its majority only between changes
             for each in (*group.replicas, group.move.target if group.move else None):
                 if each and each.member in facts.disks:
                     is_lost = facts.disks[each.member] != site.nodes[each.node].disk_id
@@ -125,7 +127,7 @@ class ClusterNemesis(Nemesis):
         return node
 
     def _flip(self, decision: Decision, random: Random) -> None:
-        if node := self._victim(decision, random):
+        if self.operator.fewest > 2 and (node := self._victim(decision, random)):
             node.disk.flip_synced()
 
     def _lose(self, decision: Decision, random: Random) -> None:

@@ -152,7 +152,8 @@ class Agent:
             case messages.Make():
                 self.replicas.make(message)
             case messages.Ask():
-                self.member.answer(node, message)
+                group = self.map.groups.get(message.group) if self.map else None
+                self.member.answer(node, message, not group or self.census.copies(group) > 2)
             case messages.Out():
                 self.replicas.put_out(message)
             case messages.Fetch():
@@ -181,6 +182,8 @@ class Agent:
         """Use a map that this node has just committed, and spare the others the wait for it."""
         old = self.map or map
         since = self.follower.epoch
+        if map.epoch < since:
+            return  # a former coordinator has heard from a later one
         self.adopt(map)
         for node in sorted({*old.nodes, *map.nodes} - {self.host.name}):
             self.follower.serve(node, messages.Fetch(since))

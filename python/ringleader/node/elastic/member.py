@@ -101,8 +101,12 @@ class Member:
 
         confirm(driver, confirmed)
 
-    def answer(self, node: str, ask: Ask) -> None:
-        """Tell a node that its replica is out, or that it may make a lost one again."""
+    def answer(self, node: str, ask: Ask, has_third: bool) -> None:
+        """Tell a node that its replica is out, or that it may make a lost one again.
+
+        Args:
+            has_third: more than two replicas may exist.  An empty voter could elect a former one.
+        """
         driver = self._drivers.get(ask.group)
         if driver is None or driver.failed is not None:
             return
@@ -113,15 +117,21 @@ class Member:
             if not core.is_changing and asker not in core.membership.members:
                 self._send(node, Out(ask.group, ask.life))
 
+        pair = _pair(core)
         if not ask.is_lost:
+            if pair and core.leader is None and asker not in core.membership.members:
+                self._send(node, Out(ask.group, ask.life))  # no quorum can know better
             confirm(driver, confirmed)
-        elif {*core.membership.voters} == {asker, core.id} and not core.is_changing:
+        elif asker in pair and core.leader is None and not has_third:
             # Two voters have no quorum to replace one.  But every quorum included this replica, so
             # the other may begin empty, once no leader counts on its old log.  A snapshot spares it
-            # the earlier memberships.
-            is_plain = len(core.memberships) == 1 or _compacted(driver, core.last_applied)
-            if core.leader is None and is_plain:
-                self._send(node, Make(ask.group, ask.life, ask.boot, core.membership.voters))
+            # the earlier memberships, in which it may have been the only voter.
+            if len(core.memberships) > 1:
+                if not _compacted(driver, core.last_applied):
+                    return
+                if core.snapshot is not None:
+                    core.compact(core.snapshot)
+            self._send(node, Make(ask.group, ask.life, ask.boot, pair))
 
     def steer(self, map: Map) -> None:
         """Tell the cores who should lead.  During a move nobody: a new leader would copy anew."""
@@ -217,6 +227,19 @@ class Member:
         heirs = [name for name in core.membership.voters if name in live]
         heirs.sort(key=lambda name: (not _is_near(core, name), rank.get(name, len(rank))))
         return tuple(heirs)
+
+
+def _pair(core: Any) -> tuple[str, ...]:
+    """This replica and another one, if every quorum that may be in force needs both; else ()."""
+    voters: tuple[str, ...] = core.membership.voters
+    if len(voters) != 2 or core.id not in voters:
+        return ()
+    if not core.is_changing:
+        return voters
+    # After a restart, Raft may have forgotten that the end of its last change is committed.
+    since = [each for index, each in core.memberships if index > core.commit]
+    since.append(core.membership_at(core.commit))
+    return voters if core.terms_stay and all(each.voters == voters for each in since) else ()
 
 
 def _is_near(core: Any, name: NodeId) -> bool:
