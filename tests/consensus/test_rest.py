@@ -184,6 +184,10 @@ def test_under_faults(family: Any, seed: int) -> None:
     simulate(family, seed)
 
 
+def test_an_acceptor_rests_with_a_value_that_was_never_chosen() -> None:
+    simulate(paxos, 72)
+
+
 @both
 @pytest.mark.parametrize("groups", [12, 48])
 def test_messages_do_not_grow_with_groups_or_reads(family: Any, groups: int) -> None:

@@ -5,8 +5,8 @@ each. The `Echo` has the bits of the followers that still rest under it. Neither
 Before a core is used again, its `Driver` calls back, and the core learns what it missed. So leases
 go on, and followers campaign when they would have. Raft and Multi-Paxos rest alike.
 
- 1. A follower begins to rest at a `Lull` that names its leader, term and last entry. Beats repeat
-    the lull until one is echoed, so a bit never speaks of an earlier term.
+ 1. A follower begins to rest at a `Lull` that names its leader, term and commit index. Beats
+    repeat the lull until one is echoed, so a bit never speaks of an earlier term.
  2. A follower that wakes has heard its leader at the last beat. It votes for nobody for an election
     timeout after that, as after a heartbeat (dissertation §6.4.1).
  3. A lease counts from when a beat was sent, and only for the groups whose bit came back.
@@ -40,7 +40,7 @@ class Lull(NamedTuple):
     leader: str
     to: str
     term: int
-    last: int
+    commit: int
 
 
 class Beat(NamedTuple):
@@ -331,13 +331,15 @@ def _state(group: _Group) -> object:
 
 def _is_idle(group: _Group) -> bool:
     core, driver = group.core, group.driver
-    return driver.failed is None and driver.is_idle and 0 < core.last_applied == core.log.last
+    return driver.failed is None and driver.is_idle and 0 < core.last_applied == core.commit
 
 
 def _leads_idly(group: _Group) -> bool:
     """This asks for no lease: a short stall ends all leases, and the next echo renews them."""
     core = group.core
-    if core.leader != core.id or core.transferee is not None or not _is_idle(group):
+    if core.leader != core.id or core.transferee is not None:
+        return False
+    if core.commit < core.log.last or not _is_idle(group):
         return False
     heard = [peer.id for peer in core.progress.values() if peer.active]
     return len(heard) == len(core.progress) or bool(core.quorum.has_quorum([core.id, *heard]))
