@@ -98,11 +98,14 @@ NODE_MAY_IMPORT: dict[str, set[str]] = {
 NODE_ASSEMBLY = {
     "__init__",
     "certificates",
+    "groups",
     "node",
     "observer",
+    "part",
     "reload",
     "serve",
     "standby",
+    "steward",
     "views",
 }
 #: What each layer may import from outside the standard library.

@@ -89,7 +89,7 @@ class Life:
                 for shard in node.shards:
                     voters = {str(name) for name in shard.core.membership.voters}
                     self.shards[shard.number] = (voters, shard.core.term)
-                self.asks = [(each.number, each.wish) for each in node._rejoining]
+                self.asks = [(each.number, each.wish) for each in node.part._rejoining]
                 then(node)
             finally:
                 node.disk.close()
@@ -376,7 +376,7 @@ def test_no_way_back_is_promised_once_the_log_is_gone(used: Path) -> None:
 
 def test_shards_that_are_back_stay_back(used: Path) -> None:
     def joined(node: Node) -> None:
-        node._on_joined(0)
+        node.part._on_joined(0)
 
     Life(used, refetch=True).run(joined)
     later = Life(used).run()

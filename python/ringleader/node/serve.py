@@ -14,6 +14,7 @@ from pathlib import Path
 from ringleader.errors import ClusterFileError
 from ringleader.node import certificates, standby
 from ringleader.node.cluster.config import ClusterConfig
+from ringleader.node.elastic.effective import at_start
 from ringleader.node.monitor import logs
 from ringleader.node.monitor.logs import Logger
 from ringleader.node.node import Node
@@ -72,10 +73,11 @@ async def _serve(
 ) -> int:
     stop, reload = _signals()
     logger = logs.configure(config.log_level, config.log_format, node=name)
-    certificate = certificates.examined(config, name)
+    now = at_start(config, name, directory, refetch=refetch)
+    certificate = certificates.examined(now, name)
     if certificate.fatal:
         raise ClusterFileError("\n".join(certificate.fatal))
-    for warning in (*certificate.faults, *certificate.advice, *config.warnings()):
+    for warning in (*certificate.faults, *certificate.advice, *now.warnings()):
         logger.warning("advice on the cluster file", advice=warning)
     if refetch and not await standby.wait(config, name, directory, logger, stop):
         return 0
@@ -98,16 +100,18 @@ async def _serve(
         "serving",
         host=node.own.host,
         port=node.own.port,
-        shards=len(node.layout.of(name)),
+        shards=len(node.config.layout.of(name)),
         dc=node.dc,
     )
     reloader = Reloader(node, as_written)
     reloading = asyncio.create_task(reloader.follow(reload), name="reload")
+    leaving = asyncio.create_task(_stop_when_removed(node, stop), name="removal")
     try:
         await until(
             stop, lambda: reloader.latest, name, logger, lambda: node.observer.certificate_end_s
         )
         reloading.cancel()
+        leaving.cancel()
         logger.info("stopping")
         await node.stop()
     except Exception as error:  # a failure while running, not a refusal to start
@@ -117,6 +121,12 @@ async def _serve(
         return 1
     logger.info("stopped")
     return 0 if node.failed is None else 1
+
+
+async def _stop_when_removed(node: Node, stop: asyncio.Event) -> None:
+    await node.steward.removed.wait()
+    node.logger.warning("this node was removed from the cluster: its machine may go")
+    stop.set()
 
 
 def _signals() -> tuple[asyncio.Event, asyncio.Event]:

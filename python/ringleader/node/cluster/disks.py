@@ -38,7 +38,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from ringleader.limits import DISK_ID_BYTES
+from ringleader.limits import DISK_ID_BYTES, SHARDS_MAX
 from ringleader.node.cluster import identity
 from ringleader.node.cluster.refetch import Refetch
 
@@ -126,6 +126,8 @@ class Disks:
         self.strangers: set[str] = set()
         #: The disks of the peers by the cluster map.
         self._mapped: Mapping[str, bytes] = {}
+        #: The nodes that by the map share no shard and no cell with another.
+        self.loners: set[str] = set()
 
     @property
     def part(self) -> str:
@@ -188,7 +190,9 @@ class Disks:
 
     def _shares(self, peer: str) -> bool:
         """Whether the peer has a replica of one of this node's groups, or may get one."""
-        return peer in self._mapped or any(peer in replicas for replicas in self.groups)
+        if peer in self._mapped:
+            return peer not in self.loners
+        return any(peer in replicas for replicas in self.groups)
 
     def _see(self, peer: str, disk: bytes, about: About, takes_part: bool) -> None:
         """Record the peer's disk, unless another one is recorded."""
@@ -296,7 +300,9 @@ class Disks:
         """
         cure = cure[:1].lower() + cure[1:]
         if self.part == REFETCHING:
-            return f"it is fetching {len(self.refetch.shards)} shards from the other replicas"
+            count = len(self.refetch.shards - {SHARDS_MAX})
+            what = f"{count} shards" if count else "the cluster map"
+            return f"it is fetching {what} from the other replicas"
         if self.part == LOST:
             who = " and ".join(self.accusers) or "a peer"
             return (

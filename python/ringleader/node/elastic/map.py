@@ -58,6 +58,7 @@ class Head(Struct, frozen=True, omit_defaults=True):
     Attributes:
         cluster_id: never changes.
         settings: what a node needs to run without a cluster file.  The map does not read them.
+        cell_founders: the first members of the lock service.
     """
 
     name: str
@@ -66,6 +67,7 @@ class Head(Struct, frozen=True, omit_defaults=True):
     level: int = 4
     admin_key: bytes = b""
     settings: bytes = b""
+    cell_founders: tuple[str, ...] = ()
 
     def __repr__(self) -> str:
         return f"Head({self.name!r})"  # the rest may be secret
@@ -105,6 +107,7 @@ class Node(Struct, frozen=True, omit_defaults=True):
         leaving: it gets no replicas, and is forgotten once it has none.
         drained_until_ms: if not 0, it should lead nothing, and is not repaired.  The coordinator
             sets it back to 0, so readers need no clock.
+        filed: the parts of its address that follow the cluster file (`effective`).
     """
 
     name: str
@@ -121,6 +124,7 @@ class Node(Struct, frozen=True, omit_defaults=True):
     knows: int = 4
     leaving: bool = False
     drained_until_ms: Count = 0
+    filed: tuple[str, ...] = ()
 
 
 class Invitation(Struct, frozen=True, omit_defaults=True):

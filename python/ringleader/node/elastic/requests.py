@@ -38,6 +38,23 @@ class Join(_Wish, frozen=True):
     knows: int = 4
 
 
+class Describe(_Wish, frozen=True):
+    """What a node says of itself.
+
+    Attributes:
+        address: the parts that its cluster file has changed.
+        cell: for a map without a lock service: the nodes on which it has begun, or () to begin it
+            anywhere.  `cell_replicas` is then the policy.
+    """
+
+    name: str
+    disk: str
+    knows: int
+    address: dict[str, str | int] = {}
+    cell: tuple[str, ...] | None = None
+    cell_replicas: Count = 0
+
+
 class SetNode(_Wish, frozen=True):
     """Change a node.  None: as it is."""
 
@@ -111,7 +128,7 @@ class Split(_Wish, frozen=True):
 
 
 Wish = (
-    Add | Join | SetNode | SetPolicy | Drain | Remove | Replace
+    Add | Join | Describe | SetNode | SetPolicy | Drain | Remove | Replace
     | Rebalance | Pause | Resume | Cancel | Split
 )  # fmt: skip
 

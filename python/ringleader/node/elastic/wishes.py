@@ -20,7 +20,7 @@ from ringleader.node.elastic import goal, jobs, refusals, requests
 from ringleader.node.elastic.balance import Sliced, breath, in_all
 from ringleader.node.elastic.forecast import forecast
 from ringleader.node.elastic.goal import Facts
-from ringleader.node.elastic.map import MAP_GROUP, Invitation, Job, Map, Node, title
+from ringleader.node.elastic.map import MAP_GROUP, Group, Invitation, Job, Map, Node, Replica, title
 from ringleader.node.elastic.refusals import Refused as Refused
 from ringleader.node.elastic.requests import Plan, Wish
 
@@ -50,7 +50,7 @@ def decide(map: Map, wish: Wish, facts: Facts) -> Sliced[Decision]:
         invitation = draft.map.invitations[draft.invited]
         yield from future.admit(invitation.node, invitation.replaces)
     # A machine that was invited gets in.  Its replicas can wait for their groups.
-    if not isinstance(wish, requests.Join):
+    if not isinstance(wish, requests.Join | requests.Describe):
         yield from refusals.check_majorities(map, future.map, facts)
     plan = yield from forecast(map, future.map, facts)
     notes = (*draft.notes, *future.notes, *_hindrances(future.map, plan, facts))
@@ -98,6 +98,8 @@ class _Draft:
                 self._add(wish)
             case requests.Join():
                 yield from self._join(wish)
+            case requests.Describe():
+                self._describe(wish)
             case requests.SetNode():
                 yield from self._set_node(wish)
             case requests.SetPolicy():
@@ -278,9 +280,21 @@ class _Draft:
 
     # --- settings -------------------------------------------------------------------------------
 
+    def _describe(self, wish: requests.Describe) -> None:
+        node = refusals.known(self.map, wish.name)
+        address = {key: value for key, value in wish.address.items() if key in node.filed}
+        self.map = self.map.with_nodes(replace(node, disk=wish.disk, knows=wish.knows, **address))
+        if wish.cell is not None and limits.CELL_GROUP not in self.map.groups:
+            self._set(cell_replicas=wish.cell_replicas)
+            cell = Group(limits.CELL_GROUP, ())
+            names = wish.cell or goal.service_goal(self.map, cell, self.facts)
+            replicas = tuple(Replica(refusals.known(self.map, name).name) for name in names)
+            head = replace(self.map.head, cell_founders=names)
+            self.map = replace(self.map, head=head).with_groups(replace(cell, replicas=replicas))
+
     def _set_node(self, wish: requests.SetNode) -> Sliced[None]:
         old, given = refusals.known(self.map, wish.name), _given(wish, "name")
-        new = replace(old, **given)
+        new = replace(old, filed=tuple(key for key in old.filed if key not in given), **given)
         place = [key for key in given if key in ("weight", "dc", "zone")]
         if place and old.leaving:
             raise Refused(

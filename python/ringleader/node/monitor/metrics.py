@@ -87,6 +87,7 @@ class Metrics:
         self._latencies = {kind: Latencies() for kind in KINDS}
         self._outcomes: Counter[tuple[str, str]] = Counter()
         self._refused: Counter[str] = Counter()
+        self.write_counts = self._latencies["write"].counts
         self._syncs = Latencies()
         self._page = b""
         self._page_at = -math.inf
