@@ -225,7 +225,7 @@ def test_a_full_disk_is_no_reason_to_give_a_log_up(
 def test_a_newer_log_is_no_reason_to_give_it_up(
     used: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(layout, "FORMAT_VERSION", layout.FORMAT_VERSION - 1)
+    monkeypatch.setattr(layout, "FORMAT_VERSION", layout.VERSION_SHARED - 1)
     with pytest.raises(StorageError, match=r"n1/log: .*upgrade it") as raised:
         Life(used).run()
     assert "refetch" not in str(raised.value)
