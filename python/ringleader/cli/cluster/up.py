@@ -108,11 +108,12 @@ def up(directory: str, **given: Any) -> None:
         from ringleader.cli.cluster import resp  # noqa: F401  fail now if it is missing, not later
         from ringleader.cli.tables import console
         from ringleader.node.cluster import local
+        from ringleader.node.elastic import home
 
     folder = Path(directory)
     config = local.prepared(folder, local.Options(**given))
     out = console()
-    cluster = local.LocalCluster(config, folder)
+    cluster = local.LocalCluster(config, folder, home.residents(config))
     with _terminated(), cluster:
         try:
             for words in config.warnings():
@@ -150,8 +151,8 @@ async def _run(out: Console, cluster: LocalCluster) -> int:
     config = cluster.config
     begun = time.monotonic()
     out.print(
-        f"Starting {len(config.nodes)} nodes in {', '.join(config.dcs)}: {config.shards} shards by "
-        f"{config.consensus}, in {cluster.directory}"
+        f"Starting {len(cluster.names)} nodes in {', '.join(config.dcs)}: {config.shards} shards "
+        f"by {config.consensus}, in {cluster.directory}"
     )
     while True:
         if ended := cluster.ended():
@@ -222,7 +223,7 @@ def _show_end(out: Console, cluster: LocalCluster, name: str, code: int) -> None
     out.print(f"{name} ended {how}; the last lines of {cluster.log(name)}:", style="bold red")
     for line in cluster.tail(name):
         out.print(f"    {line}")
-    out.print(f"To start it again: ringleader serve --config {cluster.config.path} --node {name}")
+    out.print(f"To start it again: ringleader {' '.join(cluster.arguments(name))}")
 
 
 def _view(cluster: LocalCluster, seen: dict[str, Any], probes: Probes) -> RenderableType:

@@ -49,6 +49,8 @@ CELL = "cell"
 RESTORED = "restored"
 #: Set once the directory has a `map.json`, so that its loss is noticed.
 MAPPED = "mapped"
+#: The label of the secret with which the node joined (`node.elastic.home`).
+JOINED = "joined"
 #: The part of a node whose directory was empty at its first start.
 NEW = "new"
 #: The incarnation of the newest log; missing until the first log has begun.
@@ -147,6 +149,18 @@ def born(directory: Path) -> Identity:
     fields = read(directory)
     sets = tuple(tuple(names) for names in fields["sets"])
     return Identity(fields["cluster"], fields["consensus"], fields["shards"], sets)
+
+
+def heritage(directory: Path) -> dict[str, Any]:
+    """The fields that a node that joins takes over from this one.  Raises as `read`."""
+    shared = ("format", "layout", "cluster", "consensus", "shards", "sets", _LEVEL, RESTORED)
+    fields = {key: value for key, value in read(directory).items() if key in shared}
+    return fields | {_OLD: True} if level(directory).is_old else fields
+
+
+def inherit(directory: Path, fields: dict[str, Any]) -> None:
+    """Give a directory to a node that has joined, durably.  Raises OSError."""
+    checked.write(directory / FILE_NAME, {**fields, _MADE_AT: NEWEST})
 
 
 def contents(directory: Path) -> list[str]:

@@ -112,6 +112,11 @@ def load_config(path: str | os.PathLike[str], *, secrets: bool = True) -> Cluste
         ClusterFileError: the file is missing, is not TOML, or describes no usable cluster.  The
             message lists all errors.
     """
+    return parse_config(read_toml(path), path=os.fspath(path), secrets=secrets)
+
+
+def read_toml(path: str | os.PathLike[str]) -> dict[str, Any]:
+    """The content of a cluster file.  Raises ClusterFileError."""
     where = os.fspath(path)
     try:
         with open(where, "rb") as file:
@@ -123,7 +128,7 @@ def load_config(path: str | os.PathLike[str], *, secrets: bool = True) -> Cluste
             f"{where}: not a cluster file: larger than {limits.CLUSTER_FILE_BYTES_MAX} bytes"
         )
     try:
-        given = tomllib.loads(decoded(content))
+        return tomllib.loads(decoded(content))
     except UnicodeDecodeError as error:
         raise ClusterFileError(
             f"{where}: invalid {error.encoding.upper()} at byte {error.start}"
@@ -132,19 +137,22 @@ def load_config(path: str | os.PathLike[str], *, secrets: bool = True) -> Cluste
         raise ClusterFileError(f"{where}: invalid TOML: {error}") from None
     except RecursionError:
         raise ClusterFileError(f"{where}: not a cluster file: nested too deeply") from None
-    return parse_config(given, path=where, secrets=secrets)
 
 
 def parse_config(
-    given: Mapping[str, Any], *, path: str = "cluster.toml", secrets: bool = True
+    given: Mapping[str, Any],
+    *,
+    path: str = "cluster.toml",
+    secrets: bool = True,
+    is_local: bool = False,
 ) -> ClusterConfig:
-    """Check the content of a cluster file.
+    """Check the content of a cluster file.  `is_local`: as in `ClusterConfig`.
 
     Raises:
         ClusterFileError: as `load_config`.
     """
     faults = Faults(path)
-    made = _parsed(given, faults, path, secrets)
+    made = _parsed(given, faults, path, secrets, is_local)
     faults.raise_if_any()
     assert made is not None
     return made
@@ -160,6 +168,20 @@ def to_toml(config: ClusterConfig) -> str:
         f"leaders = {toml(list(config.leaders))}",
         f"data_dir = {toml(config.data_dir)}",
     ]
+    lines += settings_lines(config)
+    for node in config.nodes:
+        lines += ["", "[[nodes]]"]
+        lines += [
+            f"{each.name} = {toml(getattr(node, each.name))}"
+            for each in fields(node)
+            if getattr(node, each.name) != each.default
+        ]
+    return "\n".join(lines) + "\n"
+
+
+def settings_lines(config: ClusterConfig) -> list[str]:
+    """The lines of `to_toml` that say nothing about nodes and shards."""
+    lines = []
     for key in ("password_file", "password_env"):
         if value := getattr(config, key):
             lines.append(f"{key} = {toml(value)}")
@@ -186,21 +208,14 @@ def to_toml(config: ClusterConfig) -> str:
             ]
     lines += ["", "[log]", f"level = {toml(config.log_level)}"]
     lines.append(f"format = {toml(config.log_format)}")
-    for node in config.nodes:
-        lines += ["", "[[nodes]]"]
-        lines += [
-            f"{each.name} = {toml(getattr(node, each.name))}"
-            for each in fields(node)
-            if getattr(node, each.name) != each.default
-        ]
-    return "\n".join(lines) + "\n"
+    return lines
 
 
 # --- reading ------------------------------------------------------------------------------------
 
 
 def _parsed(
-    given: Mapping[str, Any], faults: Faults, path: str, secrets: bool
+    given: Mapping[str, Any], faults: Faults, path: str, secrets: bool, is_local: bool
 ) -> ClusterConfig | None:
     folder = Path(path).absolute().parent
     top = Table(given, "", faults)
@@ -214,7 +229,7 @@ def _parsed(
     )  # fmt: skip
     nodes = _nodes(top.take("nodes", needed="add a [[nodes]] table for each node"), faults)
     _check_distinct(nodes, faults, has_locks="locks" in given)
-    dcs = list(dict.fromkeys(node.dc for node in nodes))
+    dcs = [] if is_local else list(dict.fromkeys(node.dc for node in nodes))
     replicas = _replicas(top, dcs)
     leaders = _leaders(top, dcs)
     data_dir = str(folder / top.text("data_dir", "data"))
@@ -263,7 +278,7 @@ def _parsed(
         limits=bounds, tls=tls, password=password, password_file=password_file,
         password_env=password_env, protected_mode=protected_mode, data_dir=data_dir,
         log_level=log_level, log_format=log_format, auto=auto, path=path,
-        locks=locks, second_password=second,
+        locks=locks, second_password=second, is_local=is_local,
         super_password=supers[0], second_super_password=supers[1],
     )  # fmt: skip
 

@@ -117,7 +117,7 @@ class Door:
             else:
                 visit.reply(encode(Welcome(maps.encode(self._map), self._settings())))
 
-        disk = joining.disk_of(asked.token).hex()
+        disk = joining.disk_of(asked.token, visit.key).hex()
         ports = {kind: asked.ports.get(kind, 0) for kind in PORTS}
         self._enter()
         self._agent.wish(Join(name, visit.key, disk, asked.host, knows=asked.knows, **ports), done)

@@ -78,9 +78,9 @@ class Denial(Struct, tag=True):
     may_pass: bool = False
 
 
-def disk_of(token: bytes) -> bytes:
-    """The disk id of the newcomer with this token."""
-    return hashlib.sha256(token).digest()[:DISK_ID_BYTES]
+def disk_of(token: bytes, key: bytes) -> bytes:
+    """The disk id of the newcomer with this token and secret."""
+    return hashlib.sha256(key + token).digest()[:DISK_ID_BYTES]
 
 
 def decoded(data: bytes, kind: type[_T]) -> _T:

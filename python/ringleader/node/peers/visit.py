@@ -118,6 +118,8 @@ async def visit(
     except (FormatError, UnicodeError) as error:
         raise RefusedError(f"{where} is not a peer port of this cluster: {error}") from error
     except OSError as error:
+        if getattr(error, "reason", "") == "WRONG_VERSION_NUMBER":
+            raise RefusedError(f"{where} speaks no TLS: name no authority") from error
         if text := verdict(error)[1]:
             raise RefusedError(f"{where}: {text}") from error
         why = os.strerror(error.errno or 0) if isinstance(error, ConnectionRefusedError) else error
