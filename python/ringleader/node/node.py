@@ -40,7 +40,7 @@ from ringleader.node.backup.source import Source
 from ringleader.node.clock import NodeClock
 from ringleader.node.cluster import identity, level, outline
 from ringleader.node.cluster.config import ClusterConfig
-from ringleader.node.elastic import agent
+from ringleader.node.elastic import agent, home
 from ringleader.node.elastic.door import Door
 from ringleader.node.elastic.map import Map
 from ringleader.node.elastic.valve import Valve
@@ -104,6 +104,8 @@ class Node:
         on_step: Callable[[str], None] = lambda step: None,
     ) -> None:
         self.part = part = Part(config, name, directory, logger, refetch=refetch, is_new=is_new)
+        #: The settings as they were last read.  Their certificates and passwords are in use.
+        self.loaded = config
         #: The settings in force: those given, with the newest cluster map.
         self.config = config = part.config
         self.own = config.node(name)
@@ -212,7 +214,11 @@ class Node:
             self.server = self._server()
             self.steward = Steward(part, self.groups, self._use, self._schedule_turn)
             self.door = Door(
-                self.peers, self.steward.agent, self.contexts.dial, bytes, self.steward.enter
+                self.peers,
+                self.steward.agent,
+                self.contexts.dial,
+                lambda: home.settings(self.loaded, directory),
+                self.steward.enter,
             )
             self.valve = Valve(self.peers, self.metrics.write_counts)
             on_step("loading the data into memory")

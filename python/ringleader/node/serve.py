@@ -108,7 +108,7 @@ async def _serve(
     leaving = asyncio.create_task(_stop_when_removed(node, stop), name="removal")
     try:
         await until(
-            stop, lambda: reloader.latest, name, logger, lambda: node.observer.certificate_end_s
+            stop, lambda: node.loaded, name, logger, lambda: node.observer.certificate_end_s
         )
         reloading.cancel()
         leaving.cancel()

@@ -94,6 +94,7 @@ def serve(
         from ringleader.node.cluster.charter import Charter
         from ringleader.node.cluster.parse import load_config
         from ringleader.node.elastic import home
+        from ringleader.node.elastic.effective import at_start
 
     if file is not None and name is not None:
         config = load_config(file)
@@ -101,15 +102,17 @@ def serve(
         config, name = home.load(Path(directory))
     else:
         raise click.UsageError("Give --config and --node, or only --dir.")
-    node = config.node(name)
+    config.node(name)
     data = Path(directory) if directory is not None else config.directory(name)
     if check:
+        written, config = config, at_start(config, name, data)
+        node = config.node(name)
         found = certificates.examined(config, name)
         if faults := found.fatal + found.faults:
             raise ClusterFileError("\n".join(faults))
         if (data / identity.FILE_NAME).exists():
             config.check_identity(data, name)
-            Charter(data, config.cell.replicas if config.cell else ())
+            Charter.of(written, data)
         for words in (*found.advice, *config.warnings()):
             click.echo(f"warning: {words}")
         own = len(config.layout.of(name))

@@ -27,6 +27,7 @@ from ringleader.node.elastic.requests import Join, Reply
 from ringleader.node.peers import admin
 from ringleader.node.peers.peer import PeerNode
 from ringleader.node.peers.peers import Peers
+from ringleader.node.peers.seal import Seal
 from ringleader.node.peers.visit import Office, Visit, visit
 
 _MAP: Final = "map"
@@ -69,6 +70,7 @@ class Door:
         self._settings = settings
         self._enter = enter
         self._swaps: dict[str, asyncio.Task[None]] = {}
+        Seal(_MAP, b"")  # the first one loads a library: that must not hold up a turn
 
     def use(self, map: maps.Map, config: ClusterConfig) -> None:
         """Admit the holders of this map's keys."""
