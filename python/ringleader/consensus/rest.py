@@ -102,7 +102,7 @@ class Rest:
     """Ticks the drivers of one node, and lets the idle ones rest. Groups need `Config.lease`.
 
     Args:
-        election_ticks, heartbeat_ticks: as in the groups' `Config`.
+        election_ticks, heartbeat_ticks: as in the groups' `Config`. No lease depends on them.
         boot: a number that no earlier start of this node had.
         node_of: the node on which a member runs.
         send: sends to a node. It may lose, delay, duplicate or reorder.
@@ -245,7 +245,7 @@ class Rest:
 
     def _lull(self, group: _Group) -> None:
         core = group.core
-        if not _leads_idly(group):
+        if core.now < core.config.election_ticks or not _leads_idly(group):
             return
         members, rank = core.membership.members, core.config.priorities
         if core.is_changing or len({*map(self._node_of, core.membership.voters)}) < len(members):
@@ -278,7 +278,7 @@ class Rest:
         self._catch_up(group)
         core = group.core
         core.deadline = core.now + 1
-        # Tick 0 gives no lease: the core was idle for longer than one lasts.
+        # Tick 0 gives no lease: the core is older than an election timeout.
         asked = {core.id: core.now}
         for member, link in group.links.items():
             peer = core.progress[member]
@@ -310,7 +310,7 @@ class Rest:
         own = (group.number, core.leader, core.id, core.term, core.commit)
         if lull == own and core.leader != core.id and _is_idle(group):
             # The deadline may include the excuse for a stall, which must not last.
-            longest = 3 * (self._election_ticks + core.slack_ticks)
+            longest = 3 * (core.config.election_ticks + core.slack_ticks)
             group.timeout = min(core.deadline - core.heard, longest) - core.slack_ticks
             group.links = {lull.leader: link}
             self._begin(group, self._wake_follower)
@@ -319,7 +319,7 @@ class Rest:
         self._catch_up(group)
         core, (link,) = group.core, group.links.values()
         core.heard = link.proven + group.offset
-        timeout = max(group.timeout, self._election_ticks) + core.slack_ticks
+        timeout = max(group.timeout, core.config.election_ticks) + core.slack_ticks
         core.deadline = link.heard + group.offset + timeout
         self._wake(group)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import secrets
 from bisect import insort
 from collections.abc import Callable, Sequence
 from operator import attrgetter
@@ -17,6 +18,7 @@ from ringleader.limits import CELL_GROUP, DRAIN_SECONDS_MAX
 from ringleader.node.clock import NodeClock
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.cluster.layout import ShardLayout
+from ringleader.node.cluster.level import MAPPED
 from ringleader.node.cluster.lives import member
 from ringleader.node.elastic.map import MAP_GROUP
 from ringleader.node.elastic.newborn import Newborn, hurry
@@ -25,6 +27,7 @@ from ringleader.node.locks.host import Host
 from ringleader.node.peers.peers import Peers
 from ringleader.node.shards.patience import Patience
 from ringleader.node.shards.replica import ShardTransport, driver_of
+from ringleader.node.shards.resting import Resting
 from ringleader.node.shards.router import Router
 from ringleader.node.shards.shard import Meter, Shard
 from ringleader.node.store.snapshots import State
@@ -39,6 +42,7 @@ class Groups:
         running: all of them, by number.
         serving: those that clients use: all but the map's.
         shards: those of shards, in order.
+        sizes: the bytes of each serving one, as of `attended`.
     """
 
     def __init__(
@@ -66,7 +70,17 @@ class Groups:
         self._meter = meter
         self._on_dirty = on_dirty
         self._born: dict[int, Newborn] = {}
-        clock.drivers.append(Patience(self.running, wal, config.tick_ms))
+        self.sizes: dict[int, int] = {}
+        self._awake: set[int] = set()
+        self.resting = Resting(
+            clock,
+            config.election_ticks,
+            config.heartbeat_ticks,
+            secrets.randbits(62),
+            peers.send_data,
+            lambda: peers.level.in_force >= MAPPED and wal.failed is None,
+        )
+        clock.drivers += [Patience(self.running, wal, config.tick_ms), self.resting]
 
     def spec(self, number: int) -> ShardLayout:
         """Where a group is now; nowhere, if the settings do not have it."""
@@ -98,7 +112,6 @@ class Groups:
             self._pacer,
             born.recovered if born else None,
         )
-        self.clock.drivers = [*self.clock.drivers, driver]  # the clock may be inside the old list
         shard = self.running[number] = Shard(
             number,
             driver,
@@ -109,6 +122,10 @@ class Groups:
             on_unknown=self.router.unknown if is_shard else ignore,
             meter=self._meter if is_shard else None,
         )
+        if is_shard:
+            self.resting.add(shard)
+        else:
+            self.clock.drivers = [*self.clock.drivers, driver]  # it may be inside the old list
         if number != MAP_GROUP:
             self.serving[number] = shard
         if is_cell:
@@ -134,16 +151,26 @@ class Groups:
     def drop(self, group: int, done: Callable[[], None]) -> None:
         """As in `elastic.host.Host`.  Commands that wait here go to the other replicas."""
         self.serving.pop(group, None)
+        self.sizes.pop(group, None)
         if (shard := self.running.pop(group, None)) is not None:
             self.clock.drivers = [each for each in self.clock.drivers if each is not shard.driver]
             if group == CELL_GROUP:
                 self.locks.end()
             elif group != MAP_GROUP:
                 self.shards.remove(shard)
+                self.resting.remove(group)
                 self.router.lose(shard)
             shard.driver.close()
             shard.end_waits(-1.0)
         self.wal.drop(group, done)
+
+    def attended(self) -> dict[int, Shard]:
+        """The serving replicas that may have changed since the last call: the others rest."""
+        serving, before = self.serving, self._awake
+        self._awake = {number for number, shard in serving.items() if not shard.rests}
+        found = {it: serving[it] for it in sorted(before | self._awake) if it in serving}
+        self.sizes.update((number, shard.machine.size) for number, shard in found.items())
+        return found
 
     def receive(self, messages: Sequence[tuple[int, Message]]) -> None:
         """Hand out a peer's messages.  Those for another life of a replica belong to nobody."""

@@ -26,7 +26,7 @@ import msgspec
 
 from ringleader import __version__
 from ringleader.consensus.message import Message
-from ringleader.errors import LogDamagedError, RingleaderError, StorageError
+from ringleader.errors import FormatError, LogDamagedError, RingleaderError, StorageError
 from ringleader.limits import (
     ATTEND_PERIOD_S,
     CELL_GROUP,
@@ -56,7 +56,7 @@ from ringleader.node.peers.peer import Responder
 from ringleader.node.peers.peers import Peers
 from ringleader.node.redis.requests import RequestLimits
 from ringleader.node.redis.server import ClientSettings, Server
-from ringleader.node.shards import rejoin
+from ringleader.node.shards import rejoin, resting
 from ringleader.node.shards.pacer import LoopPacer
 from ringleader.node.shards.router import Router
 from ringleader.node.shards.routing import Topology
@@ -428,20 +428,21 @@ class Node:
         self.valve.attend()
         self.server.service.redirects.attend()
         self.router.work.add(sweeping())
-        used_bytes = 0
         self.router.expiry.attend(self.shards)
-        for shard in self.shards:
+        attended, sizes = self.groups.attended(), self.groups.sizes
+        for shard in attended.values():
+            if shard.number == CELL_GROUP or shard.rests:
+                continue
             shard.attend(expires=False)
             shard.end_waits(self.router.patience_s)
             shard.count_reads()
-            used_bytes += shard.machine.size
             shard.bound_log()
             if shard.failed is not None:
                 self.router.lose(shard)
         limit_bytes = self.config.limits.memory_bytes_max
-        self.router.is_full = 0 < limit_bytes <= used_bytes
+        self.router.is_full = 0 < limit_bytes <= sum(sizes.values()) - sizes.get(CELL_GROUP, 0)
         self.observer.attend(
-            self.groups.serving, is_ready=self.ready, hangs=bool(self.disk_warning)
+            attended, sizes.values(), is_ready=self.ready, hangs=bool(self.disk_warning)
         )
 
     @property
@@ -472,6 +473,10 @@ class Node:
     def _on_data(self, peer: str, data: bytes) -> None:
         if data.startswith(host.MARK):
             self.locks.receive(peer, data)
+        elif data.startswith(resting.MARK):
+            with contextlib.suppress(FormatError):
+                self.groups.resting.receive(peer, data)
+            self._schedule_turn()
         elif data.startswith(steward.MARK):
             self.steward.receive(peer, data)
         else:
@@ -534,8 +539,10 @@ class Node:
             self.wal.mark()
 
     def _bear_bulk(self, sender: str) -> None:
+        ticks = self.peers.bulk_ms // self.config.tick_ms
+        self.groups.resting.rest.bear(sender, ticks)
         for shard in self.groups.running.values():
-            shard.bear_bulk(sender, self.peers.bulk_ms // self.config.tick_ms)
+            shard.bear_bulk(sender, ticks)
 
     def _on_pressure(self, number: int) -> None:
         shard = self.groups.running.get(number)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from ringleader.errors import StorageError
@@ -58,11 +58,14 @@ class Observer:
         self._space.stop()
         self.turns.stop()
 
-    def attend(self, groups: Mapping[int, Shard], *, is_ready: bool, hangs: bool) -> None:
-        """Log what has changed, and keep disks from filling up.  Called several times a second."""
+    def attend(
+        self, groups: Mapping[int, Shard], sizes: Iterable[int], *, is_ready: bool, hangs: bool
+    ) -> None:
+        """Log what has changed, and keep disks from filling up.  Called several times a second,
+        with the groups that may have changed, and the sizes of all."""
         self._own_absence = "has a disk that hangs" if hangs else "" if is_ready else "is stopping"
         self._follow_groups(groups)
-        self._space.judge(shard.machine.size for shard in groups.values())
+        self._space.judge(sizes)
         has_failed = any(isinstance(shard.failed, StorageError) for shard in groups.values())
         self._guard_disks(has_failed=has_failed)
         was, self._part = self._part, self._own_part()

@@ -155,6 +155,7 @@ def shard_status(shard: Shard) -> ShardStatus:
         applied=replica.applied,
         lag=replica.lag,
         has_lease=replica.has_lease,
+        rests=shard.rests,
         keys=0 if shard.restoring else shard.machine.count,
         bytes=0 if shard.restoring else shard.machine.size,
         failed=None if shard.failed is None else str(shard.failed),

@@ -47,6 +47,7 @@ class ShardStatus(TypedDict, total=False):
         commit, applied: index of the last committed entry, and of the last one applied here.
         lag: for each other replica, by name, the entries that it lacks; only on the leader.
         has_lease: whether the leader can read without asking a quorum.
+        rests: it is idle, and shares its heartbeats with other shards.
         keys, bytes: number of keys, and their approximate size with values.
         failed: why the replica has stopped for good, or None.
         moving: it is still coming, or is going, so it need not know a leader.
@@ -60,6 +61,7 @@ class ShardStatus(TypedDict, total=False):
     applied: int
     lag: dict[str, int]
     has_lease: bool
+    rests: bool
     keys: int
     bytes: int
     failed: str | None
