@@ -49,12 +49,13 @@ def test_node_by_node_under_load(tmp_path: Path, consensus: str, first: Path) ->
             code, said = upgrade(cluster, "--finish")
             assert code == 1, said
             assert "eu-2 runs 0.1.0, which knows levels up to 1" in said
+            wait_until(lambda: "may restart next" in upgrade(cluster)[1], "all nodes serve")
             run("eu-1", first)  # it can be put back
             run("eu-1", None)
             run("eu-2", None)
             run("eu-3", None)
             assert levels(cluster) == {1}, "nobody has finished it"
-            code, said = upgrade(cluster)
+            code, said = upgrade(cluster, "--finish", "--dry-run", "--json")
             assert code == 1, said
             assert f"All nodes know level {NEWEST}" in said
             code, said = upgrade(cluster, "--finish")

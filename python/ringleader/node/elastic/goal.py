@@ -162,7 +162,7 @@ def service_goal(map: Map, group: Group, facts: Facts) -> tuple[str, ...]:
 def avoiding(map: Map, goals: Goals, facts: Facts) -> Sliced[Goals]:
     """The goals of all groups, with stand-ins for leaving nodes, lost nodes and absent targets,
     where there is room.  Nothing else moves."""
-    leaving = {name for name, node in map.nodes.items() if node.leaving}
+    leaving = map.leaving
     out, absent = leaving | lost(map, facts), facts.absent()
     if not out and not absent:
         return goals
@@ -273,7 +273,7 @@ def next_moves(map: Map, facts: Facts) -> list[tuple[int, str, str]]:
     most, splitting = map.policy.moves, map.splitting
     giving = Counter(move.source.node for _, move in map.moves() if move.source)
     taking = Counter(move.target.node for _, move in map.moves() if move.target)
-    down, leaving = set(facts.down), {name for name, node in map.nodes.items() if node.leaving}
+    down, leaving = set(facts.down), map.leaving
     no_source = {name for name in giving if giving[name] >= most}
     no_target = {name for name in taking if taking[name] >= most} | down
     waiting = sorted(

@@ -275,6 +275,11 @@ class Map(Struct, frozen=True, omit_defaults=True):
                 return group.parent, group.number
         return ()
 
+    @property
+    def leaving(self) -> set[str]:
+        """The names of the nodes that are leaving."""
+        return {name for name, node in self.nodes.items() if node.leaving}
+
     def moves(self) -> Iterator[tuple[Group, Move]]:
         """The moves under way."""
         return ((group, group.move) for group in self.groups.values() if group.move)

@@ -27,7 +27,7 @@ def tidy(map: Map, facts: Facts) -> Sliced[Map]:
                 names = goal.service_goal(map, group, facts)
                 map = yield from jobs.assigned(map, {group.number: names}, None, facts)
     map = yield from _arrived(map)
-    for name in [name for name, node in map.nodes.items() if node.leaving]:
+    for name in sorted(map.leaving):
         map = _forgotten(map, name, facts)
         yield
     return (yield from _finished(map, facts))
@@ -42,7 +42,7 @@ def _expired(map: Map, now_ms: int) -> Map:
 
 def _repaired(map: Map, facts: Facts) -> Sliced[Map]:
     lost = goal.lost(map, facts)
-    leaving = {name for name, node in map.nodes.items() if node.leaving}
+    leaving = map.leaving
     if not lost and not leaving and not facts.absent():
         return map
     before = {number: goal.wanted(group) for number, group in map.groups.items()}
@@ -103,6 +103,7 @@ def _forgotten(map: Map, name: str, facts: Facts) -> Map:
 
 def _finished(map: Map, facts: Facts) -> Sliced[Map]:
     """Without the running jobs that have nothing left to do."""
+    leaving = map.leaving
     for job in jobs.running(map):
         if job.kind == "split":
             if len(map.shards) < map.policy.shards or map.splitting:
@@ -111,7 +112,7 @@ def _finished(map: Map, facts: Facts) -> Sliced[Map]:
             goals = yield from goal.reordered(map)
             map = yield from jobs.assigned(map, goals, None, facts)
             map = jobs.ended(replace(map, policy=replace(map.policy, shards=0)), job, facts)
-        elif job.kind in ("remove", "replace") and job.node in map.nodes:
+        elif job.kind in ("remove", "replace") and job.node in leaving:
             continue
         elif not any(jobs.waits_for(job, group) for group in map.groups.values()):
             map = jobs.ended(map, job, facts)
