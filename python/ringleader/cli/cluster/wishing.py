@@ -16,7 +16,7 @@ from rich.text import Text
 from ringleader.cli.cluster import screens
 from ringleader.cli.tables import console
 from ringleader.errors import RefusedError, SettingError, UnreachableError
-from ringleader.node.cluster.local import FILE_NAME
+from ringleader.node.cluster import local
 from ringleader.node.elastic.report import Status
 from ringleader.node.elastic.requests import Plan, Reply, Request, Wish
 from ringleader.node.peers import admin
@@ -36,6 +36,14 @@ Pending = Callable[[Status], list[Text]]
 
 class NotYet(Exception):
     """The command ends before its wish has come true."""
+
+
+def _with_key(directory: Path) -> Path:
+    """The directory itself; for that of `ringleader up`, the node's with the newest addresses."""
+    if (directory / admin.FILE_NAME).exists() or not (directory / local.FILE_NAME).exists():
+        return directory
+    keys = list(Path(local.found(directory).data_dir).glob(f"*/{admin.FILE_NAME}"))
+    return max(keys, key=lambda path: path.stat().st_mtime).parent if keys else directory
 
 
 class Errand:
@@ -62,17 +70,12 @@ class Errand:
         self.out.print(words, style=style, soft_wrap=True)
 
     def _ask(self, request: Request, kind: type[_T]) -> _T:
-        directory = self._directory
-        if (directory / FILE_NAME).exists() and not (directory / admin.FILE_NAME).exists():
-            # It is that of `ringleader up`.  The newest key has the newest addresses.
-            keys = sorted(directory.glob(f"*/{admin.FILE_NAME}"), key=lambda p: p.stat().st_mtime)
-            directory = keys[-1].parent if keys else directory
         try:
             data = msgspec.msgpack.encode(request)
         except (OverflowError, UnicodeError):
             raise SettingError("a number is too large, or a name is not valid text") from None
         try:
-            return msgspec.msgpack.decode(admin.ask(directory, data), type=kind)
+            return msgspec.msgpack.decode(admin.ask(_with_key(self._directory), data), type=kind)
         except UnreachableError as error:
             raise NotYet(str(error)) from None
         except msgspec.DecodeError as error:
