@@ -268,7 +268,9 @@ class Node:
         self.dc = config.node(self.name).dc
         self.part.use(config)
         ids = {name: bytes.fromhex(node.disk) for name, node in map.nodes.items()}
-        self.peers.use(config, epoch=map.epoch, disks=ids, removed=map.removed)
+        self.peers.use(
+            config, epoch=map.epoch, disks=ids, removed=map.removed, admin_key=map.head.admin_key
+        )
         shards, table = config.layout.shards, config.layout.shard_of_slot
         self.router.use([it.replicas for it in shards], table, [it.generation for it in shards])
         self.clock.use(map.nodes, leads_alone=self.part.lonely() is not None)

@@ -52,6 +52,7 @@ REFETCHING: Final = "refetching"
 
 #: Stands for the disk of a node whose release has no disk ids.
 UNKNOWN: Final = bytes(DISK_ID_BYTES)
+OF_ANOTHER_CLUSTER: Final = "belongs to another cluster of the same name, founded with other disks"
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,7 +157,7 @@ class Disks:
             IdentityError, OSError: the record could not be made durable.
         """
         if self._is_of_another_cluster(peer, about):
-            return "belongs to another cluster of the same name, founded with other disks"
+            return OF_ANOTHER_CLUSTER
         disk = about.disk or UNKNOWN
         takes_part = about.part not in (NEW, LOST)
         self._see(peer, disk, about, takes_part)

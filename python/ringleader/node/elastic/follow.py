@@ -37,7 +37,8 @@ class Follower:
         old = self.map
         if new.epoch <= self.epoch:
             return
-        if old and old.head.cluster_id != new.head.cluster_id:
+        head = (old or new).head
+        if (head.cluster_id, head.admin_key) != (new.head.cluster_id, new.head.admin_key):
             raise FormatError("cluster map: it belongs to another cluster")
         if old and new.epoch == old.epoch + 1:
             self._changes.append(maps.encode(maps.difference(old, new)))

@@ -43,13 +43,14 @@ from ringleader.node.accept import TlsListener
 from ringleader.node.clock import NodeClock
 from ringleader.node.cluster.about import About
 from ringleader.node.cluster.charter import Charter
-from ringleader.node.cluster.disks import Disks
+from ringleader.node.cluster.disks import OF_ANOTHER_CLUSTER, Disks
 from ringleader.node.cluster.identity import Identity
 from ringleader.node.cluster.level import FIRST, NEWEST, Level
 from ringleader.node.handshake import names_of, reasoned, verdict
 from ringleader.node.peers import codec as c
 from ringleader.node.peers.link import Link
 from ringleader.node.peers.peer import Peer, PeerNode
+from ringleader.node.peers.seal import label
 from ringleader.node.peers.visit import Office, Visit
 
 CODECS = {"raft": RAFT, "paxos": PAXOS}
@@ -135,6 +136,7 @@ class Connections(ABC):
         self.offices: dict[str, Office] = {}
         #: Called, again and again, with a node that listens but may have another map.
         self.on_estranged: Callable[[PeerNode], None] = lambda node: None
+        self._map_label = b""
         self._removed: Collection[str] = ()
         self._visits: dict[Link[Peer], Visit] = {}
         self._own = own
@@ -235,6 +237,7 @@ class Connections(ABC):
         epoch: int,
         disks: Mapping[str, bytes],
         removed: Collection[str] = (),
+        admin_key: bytes = b"",
     ) -> None:
         """Follow a cluster map.  Calls to nodes that have left it end as "lost" or "unsent".
 
@@ -245,6 +248,7 @@ class Connections(ABC):
             config: has the map's nodes.  If this node is not among them, it has no peers.
             disks: the disk of each node, as far as the map knows.
             removed: nodes that are told so when they dial.
+            admin_key: peers whose map has another one are refused.
         """
         self.config, self.epoch, self._removed = config, epoch, removed
         nodes = {node.name: node for node in config.nodes}
@@ -259,6 +263,9 @@ class Connections(ABC):
         self._meet(nodes.values())
         for peer in gone:
             self._drop(peer, c.Bye(*self._stranger(peer.name)) if nodes else c.Bye("drain"))
+        if admin_key and not self._map_label:
+            self._map_label = label(admin_key)
+            self.announce()
         self._dial_all()
 
     def _meet(self, nodes: Collection[PeerNode]) -> None:
@@ -448,6 +455,7 @@ class Connections(ABC):
         level, disks = self.level, self.disks
         more = {} if disks is None else disks.about(peer.name)
         more |= {"no_room": self.no_room, "second_port": self._own.second_port}
+        more["map"] = self._map_label
         if self.charter is not None:
             more |= {"cell": self.charter.id, "has_cell": self.charter.is_founded}
         if self.clock is not None:
@@ -568,6 +576,8 @@ class Connections(ABC):
                 f"{peer.name!r} and {self.name!r} are not of the same restore: restore all nodes "
                 "from one backup with one token, or --refetch the odd one into an empty directory"
             )
+        if self._map_label and about.map not in (b"", self._map_label):
+            return "disk", f"{peer.name!r} {OF_ANOTHER_CLUSTER}"
         peer.about = about
         try:
             self.raise_level(about.level)
