@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 import signal
 import time
@@ -11,6 +12,7 @@ from typing import Any
 
 import msgspec
 import pytest
+import uvloop
 from certificates import Authority
 from click.testing import CliRunner, Result
 from cluster.processes import Cluster, Node, free_ports, wait_until
@@ -18,9 +20,12 @@ from cluster.processes import Cluster, Node, free_ports, wait_until
 from ringleader.cli.app import app
 from ringleader.node.cluster.config import Tls
 from ringleader.node.cluster.parse import load_config
-from ringleader.node.elastic import home, requests
+from ringleader.node.elastic import home, messages, requests
+from ringleader.node.elastic.map import Move, Replica, Step
 from ringleader.node.elastic.report import Status
 from ringleader.node.peers import admin, secret
+from ringleader.node.peers.peers import Peers
+from ringleader.node.steward import MARK
 from ringleader.storage import durable
 
 
@@ -133,6 +138,48 @@ def test_a_bad_wish_changes_nothing(one: Growing, tmp_path: Path) -> None:
     assert one.seen().epoch == epoch
 
 
+def test_an_old_coordinator_is_not_obeyed(one: Growing) -> None:
+    assert one.enter("old", one.invite("old")).exit_code == 0
+    config, name = home.load(one.nodes["old"].directory)
+    answers: list[messages.Seen] = []
+
+    def hear(peer: str, data: bytes) -> None:
+        if data.startswith(MARK) and isinstance(seen := messages.decode(data[1:]), messages.Seen):
+            answers.append(seen)
+
+    async def coordinate(peers: Peers) -> None:
+        def order(epoch: int, term: int) -> None:
+            message = messages.Order(0, epoch, term, Move(None, Replica(name, 99)))
+            peers.send_data("eu-1", MARK + messages.encode(message))
+            peers.flush()
+
+        async def look() -> messages.Seen:
+            answers.clear()
+            while not answers:
+                order(config.epoch, 0)
+                await asyncio.sleep(0.1)
+            return answers[-1]
+
+        first = await look()
+        for _ in range(3):
+            order(config.epoch - 1, first.term)
+            assert (await look()).step == Step.LEARN
+        while (await look()).step == Step.LEARN:  # only its epoch was wrong
+            order(config.epoch, first.term)
+
+    async def connected() -> None:
+        ignore = lambda *_: None  # noqa: E731
+        peers = Peers(config, name, asyncio.get_running_loop(), ignore, ignore, on_data=hear)
+        await peers.start()
+        try:
+            await asyncio.wait_for(coordinate(peers), 30)
+        finally:
+            await peers.stop()
+
+    uvloop.run(connected())
+    one.says("eu-1", "refused an old order")
+
+
 def test_a_join_goes_on_after_a_crash_at_each_write(one: Growing, monkeypatch: Any) -> None:
     made, replace, crashed = one.invite("eu-3"), durable.replace, []
     directory = one.nodes["eu-3"].directory
@@ -191,7 +238,8 @@ def test_a_join_with_tls_needs_a_certificate_for_its_name(tmp_path: Path) -> Non
         made = cluster.invite("eu-2")
         assert "TLS" in enter({}).output
         refused(enter(files("eu-9")), "must have DNS:eu-2")
-        refused(enter(files("eu-2", other)), "it ")
+        assert enter(files("eu-2", other)).exit_code != 0
+        cluster.says("eu-1", "its certificate is not accepted")
         assert cluster.seen().invited == ("eu-2",)
         assert enter(files("eu-2")).exit_code == 0
         cluster.start("eu-2")
@@ -205,7 +253,7 @@ def test_nodes_that_were_away_find_the_cluster_or_learn_that_they_are_out(tmp_pa
             cluster.call("eu-1", "SET", number, bytes(2**19))
         # It knows no node but eu-1, which will be gone when it starts.
         assert cluster.enter("away", cluster.invite("away")).exit_code == 0
-        cluster.grant(requests.SetPolicy(rate=10**6))
+        cluster.grant(requests.SetPolicy(rate=300_000))
         assert cluster.enter("eu-2", cluster.invite("eu-2", replaces="eu-1")).exit_code == 0
         assert cluster.enter("gone", cluster.invite("gone")).exit_code == 0
         cluster.start("eu-2")
@@ -215,11 +263,9 @@ def test_nodes_that_were_away_find_the_cluster_or_learn_that_they_are_out(tmp_pa
 
         wait_until(copied, "the copy has begun")
         cluster.grant(requests.Pause())
-        time.sleep(1)
-        halted = copied()
         cluster.grant(requests.SetPolicy(rate=10**8))
         time.sleep(1)
-        assert 0 < halted <= copied() < 11 * 2**19
+        assert copied(), "unless it is paused, it ends at once"
         cluster.grant(requests.Resume())
         cluster.grant(requests.Remove("gone"))
         cluster.door = "eu-2"

@@ -94,6 +94,8 @@ class Member:
         if driver is None or number not in map.groups:
             return
         self._epochs[number] = max(order.epoch, self._epochs.get(number, 0))
+        if order.epoch < self._epochs[number]:
+            self.host.log("refused an old order", coordinator=node, group=number, epoch=order.epoch)
 
         def confirmed() -> None:
             if order.epoch >= self._epochs[number] and (seen := self._step(driver, order, map)):
