@@ -587,13 +587,15 @@ class Node:
 
     def status(self) -> NodeStatus:
         """The node's status, as plain values."""
-        service = self.server.service
+        service, map = self.server.service, self.steward.agent.map
         return self.observer.status() | NodeStatus(
             name=self.name,
             dc=self.dc,
             pid=os.getpid(),
             version=__version__,
             level=self.level.in_force,
+            epoch=self.config.epoch,
+            moves=len(list(map.moves())) if map else 0,
             knows=level.NEWEST,
             host=self.own.host,
             port=self.own.port,
@@ -602,7 +604,10 @@ class Node:
             failed=self.failed,
             waiting=self.waiting,
             consensus=self.config.consensus,
-            shards=[views.shard_status(shard) for shard in self.shards],
+            shards=[
+                views.shard_status(it, self.name, self.groups.spec(it.number).replicas)
+                for it in self.shards
+            ],
             locks=self.locks.status(),
             peers={peer["name"]: peer for peer in self.peers.status()},
             clients=views.clients(service),

@@ -111,13 +111,13 @@ class Observer:
 
     def _follow_groups(self, groups: Mapping[int, Shard]) -> None:
         replicas: dict[int, tuple[object, int]] = {}
-        self._failed.intersection_update(groups)
         for number, shard in groups.items():
             if shard.failed is not None:
                 if number not in self._failed:
                     self._failed.add(number)
                     self.logger.error("replica failed", shards=label(number), why=str(shard.failed))
                 continue
+            self._failed.discard(number)  # it may have a new life
             replicas[number] = shard.leader, shard.term
             if replicas[number] != self._replicas.get(number):
                 self.logger.debug("replica", shards=label(number), **shard.status()._asdict())

@@ -143,8 +143,8 @@ def clients(service: Service) -> dict[str, Any]:
     }
 
 
-def shard_status(shard: Shard) -> ShardStatus:
-    """One replica, for the node's status."""
+def shard_status(shard: Shard, name: str, replicas: Sequence[str]) -> ShardStatus:
+    """The replica on node `name`, for its status.  The map has the shard on `replicas`."""
     replica = shard.status()
     return ShardStatus(
         id=shard.number,
@@ -159,4 +159,5 @@ def shard_status(shard: Shard) -> ShardStatus:
         keys=0 if shard.restoring else shard.machine.count,
         bytes=0 if shard.restoring else shard.machine.size,
         failed=None if shard.failed is None else str(shard.failed),
+        moving=name not in replicas,
     )

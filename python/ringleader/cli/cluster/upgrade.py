@@ -6,7 +6,6 @@ import asyncio
 import json
 import os
 import time
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -24,7 +23,7 @@ SPREAD_SECONDS = 10.0
 
 @click.command()
 @click.option(
-    "--dir", "directory", metavar="DIR", help="Data directory of a `ringleader up` cluster."
+    "--dir", "directory", metavar="DIR", help="Directory of a node, or of `ringleader up`."
 )
 @click.option("--config", "file", metavar="FILE", help="Cluster file of any other cluster.")
 @click.option(
@@ -50,13 +49,11 @@ def upgrade(
     if (directory is None) == (file is None):
         raise click.UsageError("Give --dir or --config.")
     with needed("node", "ringleader cluster"):
+        from ringleader.cli.cluster.finding import cluster_of
         from ringleader.cli.tables import console
-        from ringleader.node.cluster.local import FILE_NAME
-        from ringleader.node.cluster.parse import load_config
         from ringleader.node.monitor.watch import watch
 
-    path = Path(directory) / FILE_NAME if directory is not None else Path(file or "")
-    config = load_config(path, secrets=finish)
+    config = cluster_of(directory, file, secrets=finish)
     seen = asyncio.run(watch(config))
     newest = max((node["knows"] or 0 for node in seen["nodes"]), default=0)
     reasons = missing(seen, newest)

@@ -87,7 +87,8 @@ class _Survivor:
                     "tells more"
                 ) from error
         self.groups = {n: each.recovered() for n, each in recovery.groups.items() if each.log.last}
-        self.known = read_map(directory) or self._as_born()
+        self.born = self._as_born()
+        self.known = read_map(directory) or self.born
 
     def _as_born(self) -> Known:
         ends = [(first, last + 1) for first, last in shard_ranges(self.cluster.shards)]
@@ -135,8 +136,10 @@ def salvage(
                 raise IdentityError(f"{other.directory}, {directory}: not two nodes of one cluster")
         survivors.append(new)
     cluster = survivors[0].cluster
-    known = max((each.known for each in survivors), key=lambda it: (it.epoch, len(it.places)))
-    specs = [it.spec(n) for n, it in sorted(known.places.items()) if with_locks or n != CELL_GROUP]
+    known = max((each.known for each in survivors), key=lambda it: it.epoch)
+    # A new cell may not be in the map yet.
+    places = {n: it for each in survivors for n, it in each.born.places.items()} | {**known.places}
+    specs = [it.spec(n) for n, it in sorted(places.items()) if with_locks or n != CELL_GROUP]
     shards = [spec for spec in specs if spec.number != CELL_GROUP]
     if older is not None:
         was = older.manifest

@@ -20,7 +20,7 @@ from typing import Any
 
 from ringleader.cell.service import Cell
 from ringleader.cell.tree import CONFIG
-from ringleader.limits import BACKUP_IDLE_S, BACKUP_PIECE_BYTES, BACKUPS_MAX, CELL_GROUP, SHARDS_MAX
+from ringleader.limits import BACKUP_IDLE_S, BACKUP_PIECE_BYTES, BACKUPS_MAX, CELL_GROUP
 from ringleader.node.backup.file import name_of
 from ringleader.node.cluster import outline
 from ringleader.node.cluster.config import ClusterConfig
@@ -87,8 +87,7 @@ class Source:
             raise CommandError("ERR this connection has not read its last backup to the end")
         if len(self._transfers) >= BACKUPS_MAX:
             raise CommandError(f"TRYAGAIN this node serves {BACKUPS_MAX} backups already")
-        # The group of the cluster map has secrets that are not for clients.
-        if group == SHARDS_MAX or (shard := self._groups.get(group)) is None:
+        if (shard := self._groups.get(group)) is None:
             raise CommandError(f"TRYAGAIN this node runs no replica of {name_of(group)}")
         until_s = self._loop.time() + self._config.limits.patience_ms / 1000
         transfer = self._transfers[origin] = _Transfer(waiter, until_s)

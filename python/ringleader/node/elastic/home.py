@@ -108,13 +108,18 @@ def load(directory: Path, *, secrets: bool = True) -> tuple[ClusterConfig, str]:
     return at_start(config, fields["node"], directory), fields["node"]
 
 
-def residents(config: ClusterConfig) -> list[str]:
-    """The nodes that belong in this cluster file's `data_dir`, by the newest map there."""
-    names = [node.name for node in config.nodes]
+def newest_map(config: ClusterConfig) -> Map | None:
+    """Of the nodes in this cluster file's `data_dir`."""
     maps = []
     for file in Path(config.data_dir).glob(f"*/{identity.FILE_NAME}"):
         with contextlib.suppress(OSError, RingleaderError):  # that node says it when it starts
             if map := last_map(file.parent):
                 maps.append(map)
-    nodes = max(maps, key=lambda map: map.epoch).nodes if maps else names
+    return max(maps, key=lambda map: map.epoch, default=None)
+
+
+def residents(config: ClusterConfig) -> list[str]:
+    """The nodes that belong in this cluster file's `data_dir`, by the newest map there."""
+    names = [node.name for node in config.nodes]
+    nodes = map.nodes if (map := newest_map(config)) else names
     return [name for name in nodes if name in names or config.directory(name).exists()]

@@ -120,6 +120,7 @@ class Host:
             self._opening = asyncio.create_task(self._open())
 
     async def _open(self) -> None:
+        self._own = self.config.node(self.peers.name)  # a port that was taken may have been changed
         try:
             await self.port.start(self._own.listen, self._own.locks_port, self._context)
             self._deaf = None
