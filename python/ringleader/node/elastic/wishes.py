@@ -49,8 +49,8 @@ def decide(map: Map, wish: Wish, facts: Facts) -> Sliced[Decision]:
     if draft.invited:
         invitation = draft.map.invitations[draft.invited]
         yield from future.admit(invitation.node, invitation.replaces)
-    # A machine that was invited gets in.  Its replicas can wait for their groups.
-    if not isinstance(wish, requests.Join | requests.Describe):
+    # A new machine gets in, also while others are still starting.  Its replicas can wait.
+    if not isinstance(wish, requests.Add | requests.Join | requests.Describe):
         yield from refusals.check_majorities(map, future.map, facts)
     plan = yield from forecast(map, future.map, facts)
     notes = (*draft.notes, *future.notes, *_hindrances(future.map, plan, facts))
