@@ -101,7 +101,8 @@ def _drain(errand: Errand, node: str, time: str) -> str:
         return [Text(f"{node} still leads {led}")]
 
     seconds = settings.seconds("--for", time)
-    plan = errand.wish(requests.Drain(node, seconds), is_about_moves=False)
+    would = f"keep leads and repair from {node} for {about(seconds)}"
+    plan = errand.wish(requests.Drain(node, seconds), would if seconds else f"let {node} lead")
     if not seconds:
         return f"{node} may lead again"
     errand.watch(pending)
@@ -146,7 +147,7 @@ def _plan(errand: Errand) -> str:
 
 
 def _pause(errand: Errand) -> str:
-    errand.wish(requests.Pause(), is_about_moves=False)
+    errand.wish(requests.Pause(), "halt all moves, splits and repairs")
     halted = [move for move in errand.watch().moves if move.step != "waits"]
     for line in screens.move_lines(halted):
         errand.out.print(line)
@@ -158,7 +159,7 @@ def _resume(errand: Errand) -> str:
 
 
 def _cancel(errand: Errand, job: int) -> str:
-    errand.wish(requests.Cancel(job), is_about_moves=False)
+    errand.wish(requests.Cancel(job), f"end job {job}, and drop its copies under way")
     status = errand.watch(lambda now: screens.move_lines([m for m in now.moves if m.job == job]))
     found = errand.result["job"] = next((each for each in status.jobs if each.id == job), None)
     if found and found.kind == "split":
@@ -171,11 +172,11 @@ def _cancel(errand: Errand, job: int) -> str:
 
 
 def _split(errand: Errand, shards: int) -> str:
-    before = errand.status().shards
-    plan = errand.wish(requests.Split(shards), is_about_moves=False)
+    before = counted(errand.status().shards, "shard")
+    would = f"split {before} into {shards}, one at a time; no data leaves its node"
+    plan = errand.wish(requests.Split(shards), would)
     if not plan.job:
         return f"already there: {counted(shards, 'shard')}"
-    errand.say(f"{before} > {shards} shards, one at a time; no data leaves its node")
     errand.follow(plan.job)
     return f"there are {shards} shards now"
 

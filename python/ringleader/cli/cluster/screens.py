@@ -11,11 +11,12 @@ from rich.text import Text
 
 from ringleader.cli.rings.amounts import bytes_in_words, seconds_in_words
 from ringleader.cli.tables import TABLE_STYLE
+from ringleader.node.elastic.forecast import MOVE_SECONDS
 from ringleader.node.elastic.map import MAP_GROUP, Policy, title
 from ringleader.node.elastic.report import JobStatus, MoveStatus, Status
 from ringleader.node.elastic.requests import Plan, Planned, Survives
 
-BAR_WIDTH: Final = 20
+BAR_WIDTH: Final = 16
 #: Moves listed under a job, beside those that are stuck.  --json has all.
 MOVES_SHOWN: Final = 6
 #: Shards named in a row of a plan.
@@ -99,19 +100,22 @@ def _nodes_table(status: Status) -> Table:
 
 def job_lines(status: Status, job: JobStatus) -> list[Text]:
     """A job with its bar, then its moves."""
-    lines = [Text.assemble((f"job {job.id}  {job.title}", "bold"), "  ", _progress(status, job))]
+    lines = [Text.assemble((f"job {job.id}  {job.title}", "bold"))]
+    if job.state == "running":
+        lines.append(Text(f"  {_progress(status, job)}"))
+    else:
+        lines[0].append(f"  {job.state}")
     if job.note:
         lines.append(Text(f"  {job.note}", "yellow"))
     return lines + move_lines([move for move in status.moves if move.job == job.id])
 
 
 def _progress(status: Status, job: JobStatus) -> str:
-    if job.state != "running":
-        return job.state
-    share = job.moves_done / job.moves if job.moves else 0.0
+    move_bytes = MOVE_SECONDS * status.policy.rate  # an empty shard takes its time, too
+    done = job.bytes_done + job.moves_done * move_bytes
+    share = done / (job.bytes + job.moves * move_bytes or 1)
     parts = [f"{job.moves_done}/{job.moves} {'splits' if job.kind == 'split' else 'moves'}"]
     if job.bytes:
-        share = (share + job.bytes_done / job.bytes) / 2
         parts.append(f"{bytes_in_words(job.bytes_done)} of {bytes_in_words(job.bytes)}")
     if status.policy.paused:
         parts.append("paused")

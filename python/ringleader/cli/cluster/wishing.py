@@ -86,8 +86,11 @@ class Errand:
         self.seen = self._ask(Request(), Status)
         return self.seen
 
-    def wish(self, wish: Wish, *, is_about_moves: bool = True) -> Plan:
+    def wish(self, wish: Wish, would: str = "") -> Plan:
         """Make a wish, and print its plan.
+
+        Args:
+            would: for a wish that plans no moves: what a dry run says instead.
 
         Raises:
             RefusedError: nothing has changed.
@@ -102,7 +105,10 @@ class Errand:
             raise RefusedError(reply.reason)
         plan, self._epoch = reply.plan, reply.epoch
         self.result |= {"dry_run": self.dry_run, "epoch": reply.epoch, "plan": plan}
-        if is_about_moves:
+        if would:
+            if self.dry_run and plan.changes:
+                self.say(f"this would {would}")
+        else:
             if self.dry_run and plan.moves:
                 self.out.print(screens.plan_table(plan), "")
             for line in screens.plan_lines(plan):

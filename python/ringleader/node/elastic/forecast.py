@@ -14,7 +14,7 @@ from ringleader.node.elastic.map import MAP_GROUP, Map
 from ringleader.node.elastic.requests import Plan, Planned, Survives
 
 #: What a move takes beside its copy.
-MOVE_SECONDS: Final = 2.0
+MOVE_SECONDS: Final = 1.0
 
 
 def forecast(old: Map, new: Map, facts: Facts) -> Sliced[Plan]:

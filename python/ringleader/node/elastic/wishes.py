@@ -53,16 +53,16 @@ def decide(map: Map, wish: Wish, facts: Facts) -> Sliced[Decision]:
     if not isinstance(wish, requests.Add | requests.Join | requests.Describe):
         yield from refusals.check_majorities(map, future.map, facts)
     plan = yield from forecast(map, future.map, facts)
-    notes = (*draft.notes, *future.notes, *_hindrances(future.map, plan, facts))
+    notes = (*draft.notes, *future.notes, *_hindrances(future.map, plan, facts, map.policy.paused))
     job = draft.job if draft.job in draft.map.jobs else 0
     plan = replace(plan, changes=draft.map != map, job=job, invited=draft.invited, notes=notes)
     return Decision(draft.map, plan)
 
 
-def _hindrances(map: Map, plan: Plan, facts: Facts) -> Iterator[str]:
+def _hindrances(map: Map, plan: Plan, facts: Facts, was_paused: bool) -> Iterator[str]:
     if down := sorted({move.target for move in plan.moves} & facts.down.keys()):
         yield f"some moves wait for nodes that are down: {listed(down)}"
-    if plan.moves and map.policy.paused:
+    if plan.moves and was_paused and map.policy.paused:
         yield "nothing moves until `ringleader cluster resume`"
 
 
