@@ -122,7 +122,7 @@ OUTSIDE: dict[str, set[str]] = {
     "node.elastic": {"msgspec"},
     "node.monitor": {"msgspec", "prometheus_client", "structlog"},
     "node.peers": {"cryptography", "msgspec", "structlog"},
-    "node.shards": {"structlog"},
+    "node.shards": {"msgspec", "structlog"},
     "node.store": {"msgspec"},
     "node.redis": {"hiredis"},
     "node.replies": {"msgspec"},
@@ -155,7 +155,16 @@ CYCLES: list[tuple[str, str]] = [
     ("sim", "cluster groups nemesis workload"),
 ]
 #: Whoever may look into a core or a driver: they are its users, or its tests.
-KNOW_CORES = ("consensus/", "node/shards/", "sim/", "shardsim/", "cellsim/", "elasticsim/")
+KNOW_CORES = (
+    "consensus/",
+    "node/shards/",
+    "node/elastic/",
+    "node/groups.py",
+    "sim/",
+    "shardsim/",
+    "cellsim/",
+    "elasticsim/",
+)
 LINES_MAX = 800
 #: Files that were longer before there was a limit, and their length: they may only shrink.
 LONG: dict[str, int] = {

@@ -197,6 +197,7 @@ class Cluster:
         settings: more of the configuration's top level.
         network: where the nodes live; None: on 127.0.0.1.
         environment: more of the nodes' environment.
+        has_map: False keeps the cluster at level 3, as before `upgrade --finish`.
     """
 
     directory: Path
@@ -205,6 +206,7 @@ class Cluster:
     network: Network | None = None
     environment: Mapping[str, str] = field(default_factory=dict)
     nodes: dict[str, Node] = field(default_factory=dict)
+    has_map: bool = True
 
     def __post_init__(self) -> None:
         _living.append(self)
@@ -298,8 +300,13 @@ class Cluster:
     def command(self, node: Node) -> list[str]:
         if node.has_joined:
             return [sys.executable, "-m", "ringleader", "serve", "--dir", str(node.directory)]
+        held_back = (
+            "from ringleader.node.cluster import level; level.NEWEST = 3; "
+            "from ringleader.cli.app import app; app()"
+        )
+        program = ("-m", "ringleader") if self.has_map else ("-c", held_back)
         return [
-            *(sys.executable, "-m", "ringleader", "serve", "--config", str(self.config)),
+            *(sys.executable, *program, "serve", "--config", str(self.config)),
             *("--node", node.name),
         ]
 

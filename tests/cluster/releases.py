@@ -12,6 +12,8 @@ from cluster.processes import ROOT
 
 #: What counts as released: its data open, and its nodes work with those of today.
 FIRST = "7056923"
+#: The last one without a cluster map: it knows level 3.
+THIRD = "cedc895"
 
 
 def unpack(archive: bytes, folder: Path) -> None:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from operator import attrgetter
 from typing import Any
 
-from ringleader.consensus.driver import StateMachine
+from ringleader.consensus.driver import Driver, StateMachine
 from ringleader.consensus.message import Message
 from ringleader.consensus.pacing import Pacer
 from ringleader.errors import RingleaderError
@@ -140,6 +140,12 @@ class Groups:
     def _store(self) -> Store:
         level = self.peers.level
         return Store(lambda: level.in_force, self.config.limits.client_output_bytes_max)
+
+    def run(
+        self, group: int, life: int, founders: Sequence[str], machine: StateMachine | None
+    ) -> Driver:
+        """As `elastic.host.Host.begin`."""
+        return self.begin(group, founders, life, machine).driver
 
     def bear(
         self, group: int, members: Sequence[str], seed: State, done: Callable[[], None]

@@ -131,7 +131,8 @@ class Part:
         if (lonely := self.lonely()) is not None:
             raise SettingError(
                 f"{self.name} cannot fetch {lonely}: it has no other replicas; restore the "
-                "cluster from a backup"
+                "cluster from a backup.  If it has got some since the cluster file was written, "
+                "use `ringleader cluster replace`"
             )
         numbers = [number for number in self.specs if has_cell or number != CELL_GROUP]
         self.refetch.begin(numbers + [MAP_GROUP] * (self.level.in_force >= level.MAPPED))

@@ -25,6 +25,10 @@ _RELOADED: Final = frozenset(
 )
 #: The fields that come from the cluster map, if there is no cluster file.
 _MAPPED: Final = ("shards", "replicas", "leaders", "epoch", "moved", "mapped")
+_UNDO: Final = (
+    "restore it: nodes, replicas and shards change by `ringleader cluster add`, `remove`, `set` "
+    "and `split`"
+)
 
 
 class Reloader:
@@ -65,7 +69,13 @@ class Reloader:
         logs.set_level(config.log_level)
         for words in certificate.advice:
             logger.warning("advice on the cluster file", advice=words)
-        if others := _other_changes(self._first, config):
+        node.steward.advise(config)
+        others = _other_changes(self._first, config)
+        if node.config.epoch:
+            others = [name for name in others if name not in _MAPPED]
+            if config.identity() != self._first.identity():
+                logger.warning("this node would not start with the cluster file", advice=_UNDO)
+        if others:
             logger.warning("these changes need a restart", settings=", ".join(others))
         await asyncio.to_thread(self._copy, config)
         count = bool(config.password) + bool(config.second_password)
@@ -76,6 +86,7 @@ class Reloader:
         first = self._first
         config = home.load(self._node.directory)[0] if first.is_local else load_config(first.path)
         config.node(self._node.name)
+        config.identity()  # takes long for many shards, and is kept
         # Ports and open connections were set up for one or the other.
         for what, before, now in (
             ("the password", bool(first.password), bool(config.password)),

@@ -11,12 +11,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
 from ringleader import __version__
-from ringleader.consensus.driver import Driver, StateMachine
 from ringleader.errors import FormatError, RingleaderError
 from ringleader.limits import CELL_GROUP
 from ringleader.node.cluster import disks, identity, level
@@ -56,7 +55,8 @@ class Steward:
     ) -> None:
         self.name = part.name
         self.now_s, self.wall_ms = groups.clock.now_s, groups.clock.wall_ms
-        self.is_up, self.bear, self.drop = groups.is_up, groups.bear, groups.drop
+        self.begin, self.bear, self.drop = groups.run, groups.bear, groups.drop
+        self.is_up = groups.is_up
         self.removed = asyncio.Event()
         self._part = part
         self._groups = groups
@@ -136,6 +136,11 @@ class Steward:
 
     # --- from the cluster file to the map -------------------------------------------------------
 
+    def advise(self, written: ClusterConfig) -> None:
+        """Log what a cluster file says in vain."""
+        for words in overruled(written, self.agent.map) if self.agent.map else ():
+            self._part.logger.warning("the cluster map overrules the cluster file", advice=words)
+
     def _enrol(self) -> bool:
         part, map = self._part, self.agent.map
         # Before a disk votes in the map group, those who would know an earlier one have their say.
@@ -206,9 +211,9 @@ class Steward:
             return
         left = {n for n, group in map.groups.items() if self.name in group.nodes} - self._fetched
         for number in left & self._groups.running.keys():
-            shard = self._groups.running[number]
-            if any(each.member == shard.core.id for each in map.groups[number].replicas):
-                shard.when_current(partial(self._fetched.add, number))
+            life = self.agent.replicas.held[number].life
+            if Replica(self.name, life) in map.groups[number].replicas:
+                self._groups.running[number].when_current(partial(self._fetched.add, number))
         self._part.still_fetches(left, is_paused=map.policy.paused)
 
     # --- what the agent calls -------------------------------------------------------------------
@@ -219,8 +224,7 @@ class Steward:
         part = self._part
         if not self._has_advised:
             self._has_advised = True
-            for words in overruled(part.written, map):
-                part.logger.warning("the cluster map overrules the cluster file", advice=words)
+            self.advise(part.written)
         if CELL_GROUP in map.groups and CELL_GROUP not in self.agent.replicas.held:
             self._join_cell(map)
         cell = part.cell if part.charter.is_founded else None
@@ -230,11 +234,6 @@ class Steward:
         if self._peers.connected(node):
             self._peers.send_data(node, MARK + data)
             self._wake()
-
-    def begin(
-        self, group: int, life: int, founders: Sequence[str], machine: StateMachine | None
-    ) -> Driver:
-        return self._groups.begin(group, founders, life, machine).driver
 
     def size(self, group: int) -> int:
         return self._groups.running[group].machine.size

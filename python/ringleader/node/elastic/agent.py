@@ -153,7 +153,9 @@ class Agent:
                 self.replicas.make(message)
             case messages.Ask():
                 group = self.map.groups.get(message.group) if self.map else None
-                self.member.answer(node, message, not group or self.census.copies(group) > 2)
+                # Before the first map, the map group has only its founders.
+                has_third = self.census.copies(group) > 2 if group else message.group != MAP_GROUP
+                self.member.answer(node, message, has_third)
             case messages.Out():
                 self.replicas.put_out(message)
             case messages.Fetch():

@@ -21,6 +21,7 @@ from ringleader.node.cluster.config import LOCKS_PORT, ClusterConfig, Locks, Map
 from ringleader.node.cluster.identity import Identity
 from ringleader.node.cluster.layout import Layout, ShardLayout
 from ringleader.node.elastic import kept
+from ringleader.node.elastic.balance import in_all
 from ringleader.node.elastic.map import Group, Map, Node
 from ringleader.node.elastic.refusals import PORTS
 
@@ -104,7 +105,8 @@ def at_start(
             f"{directory}: {name} was removed from {map.head.name}.  To use this machine again, "
             "empty the directory, and run `ringleader cluster add` on a node of the cluster"
         )
-    return effective(config, map, born)
+    has_cell = not config.is_local and identity.CELL in identity.read(directory)
+    return effective(config, map, born, config.cell if has_cell else None)
 
 
 def overruled(config: ClusterConfig, map: Map) -> Iterator[str]:
@@ -116,6 +118,13 @@ def overruled(config: ClusterConfig, map: Map) -> Iterator[str]:
         wish = ",".join(config.leaders) or '""'
         yield say("leaders", list(map.policy.leaders), f"set leaders {wish}")
     cell = map.groups.get(CELL_GROUP)
+    if cell and not config.locks:
+        yield "locks: the cluster has a lock service: add [locks], or it has default settings here"
+    if in_all(config.replicas) == 1 < in_all(map.policy.replicas):
+        yield (
+            "replicas: start this node with `ringleader serve --dir` alone: by this file, it could "
+            "take a missing disk for a new cluster"
+        )
     if cell and config.locks and config.locks.replicas not in (0, len(cell.replicas)):
         wish = f"set lock-replicas {config.locks.replicas}"
         yield say("locks.replicas", len(cell.replicas), wish)

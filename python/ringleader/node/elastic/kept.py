@@ -15,7 +15,7 @@ from ringleader.storage import durable
 
 FILE_NAME: Final = "map.json"
 #: An older copy would not do: it may name other lives than the log has.
-CURE: Final = "start this node with --refetch, or use `ringleader cluster replace`"
+CURE: Final = "start this node with --config and --refetch, or use `ringleader cluster replace`"
 
 
 class _File(msgspec.Struct):
