@@ -134,6 +134,8 @@ def test_pipelines_get_the_replies_of_a_shard_that_is_not_split(seed: int, conse
     clients = {name: Client(group, name) for name in ([NAMES[seed % 3]] if is_alone else NAMES)}
     steps = [group.propose, *(partial(group.tell, name) for name in NAMES)]
     due = dict(zip(random.sample(range(10, 35), len(steps)), steps, strict=True))
+    if seed % 5 < 2:
+        due.setdefault(next(iter(due)) + random.randint(1, 6), partial(group.parent.transfer, "b"))
     sent: dict[str, list[str]] = defaultdict(list)
     for turn in range(2000):
         due.get(turn, group.bear)()
