@@ -27,7 +27,7 @@ assert slot_of(b"b") < MIDDLE <= slot_of(b"a")
 
 class Client:
     def __init__(self, group: NodeGroup, name: str) -> None:
-        cluster: Any = SimpleNamespace(level=SimpleNamespace(in_force=4))
+        cluster: Any = SimpleNamespace(name=name, level=SimpleNamespace(in_force=4))
         self.group = group
         self.session = Session(Service(group[name].router, cluster), lambda session: None)
 
@@ -198,7 +198,7 @@ def test_a_read_that_waits_for_a_quorum_follows_the_split(group: Splitting) -> N
     assert client.replies() == "$1 2"
 
 
-def test_two_batches_behind_the_split_come_back_in_order(group: Splitting) -> None:
+def test_batches_behind_the_split_and_the_queue_come_back_in_order(group: Splitting) -> None:
     client, node = Client(group, "a"), group["a"]
     group.propose()
     for tail in "xy":
@@ -206,12 +206,13 @@ def test_two_batches_behind_the_split_come_back_in_order(group: Splitting) -> No
         client.send(f"APPEND {HIGH} {tail}")
         node.turn()
     assert group.parent.inflight == 2
+    client.send(f"APPEND {HIGH} z")
     while group.messages:
         _, message = group.messages.pop(0)
         group[message.to].shards[0].receive([message])
         node.router.tick()
     group.split()
-    assert client.ask(f"GET {HIGH}") == ":2 :3 $3 2xy"
+    assert client.ask(f"GET {HIGH}") == ":2 :3 :4 $4 2xyz"
 
 
 @pytest.mark.parametrize("key", [LOW, HIGH])
@@ -300,3 +301,20 @@ def test_a_replica_that_no_leader_talks_to_holds_up_nobody(mode: str) -> None:
     group.hosts = [()]
     group["c"].router.add(group["c"]._shard(0))
     assert Client(group, "c").ask(mode, "SET k v", "GET k") == "+OK +OK $1 v"
+
+
+def test_the_queue_does_not_overtake_the_second_of_two_lost_batches() -> None:
+    group = NodeGroup()
+    shard, node = group.lead("a"), group["a"]
+    group.cut("a")
+    replies = []
+    for tail in "xy":
+        replies.append(node.ask("APPEND", "k", tail))
+        group.tick()
+    replies.append(node.ask("APPEND", "k", "z"))
+    node.dirty.clear()  # its turn does not come
+    group.tick(45)
+    assert (shard.inflight, shard.queued) == (2, 1)
+    group.cuts.clear()
+    group.tick(20)
+    assert replies == [[1], [2], [3]]

@@ -132,6 +132,8 @@ class _Batch:
         given_back: list[_Batch] = []
         batches = shard._batches
         while batches and batches[0].ended:
+            if batches[0].is_given_back and shard.inflight:
+                break  # the queue goes back with it, and must not overtake later batches
             batch = batches.popleft()
             shard.settled = batch.last
             if batch.is_given_back:
@@ -213,7 +215,7 @@ class Shard:
         self._commands: list[Args] = []
         self._waiters: list[Waiter] = []
         self._origins: list[Origin | None] = []
-        #: A batch was refused.  It is reported when all earlier batches have ended.
+        #: A batch was refused.  It is reported when all other batches have ended.
         self._is_giving_back = False
         #: A time of the store, and `now_s` at that moment; used while the wall clock is behind.
         self._reached_ms = 0
@@ -573,10 +575,7 @@ class Shard:
         commands, self._commands = self._commands, []
         waiters, self._waiters = self._waiters, []
         origins, self._origins = self._origins, []
-        if self._batches:
-            self._batches[-1].last = self.sequence
-        else:
-            self.settled = self.sequence
+        self.settled = self.sequence
         self.meter.commands("write", "refused", len(commands))
         since_s = self._arrivals.of(self.sequence - len(commands) + 1, self.clock.now_s())
         self.on_refused(self, commands, waiters, origins, since_s)
@@ -702,7 +701,7 @@ class Shard:
         old_s = now_s - patience_s
         self._arrivals.note(self.sequence, now_s, self.settled)
         while self._batches and self._arrivals.of(self.settled + 1, now_s) < old_s:
-            self._batches[0].done(Outcome("unknown"))
+            next(each for each in self._batches if not each.ended).done(Outcome("unknown"))
         if self._arrivals.of(self.settled + 1, now_s) < old_s:
             self._give_back([])
         if self._waiting and self._waiting_s[0] < old_s:
