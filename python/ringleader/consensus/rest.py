@@ -307,7 +307,7 @@ class Rest:
     def _on_lull(self, group: _Group, link: _Link, lull: Lull) -> None:
         self._wake(group)
         core = group.core
-        own = (group.number, core.leader, core.id, core.term, core.commit)
+        own = Lull(group.number, core.leader, core.id, core.term, core.commit)
         if lull == own and core.leader != core.id and _is_idle(group):
             # The deadline may include the excuse for a stall, which must not last.
             longest = 3 * (core.config.election_ticks + core.slack_ticks)
