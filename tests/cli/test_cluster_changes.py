@@ -9,6 +9,7 @@ from node.elastic.agents import World
 from ringleader.cli.cluster import wishing
 from ringleader.cli.cluster.settings import wish_of
 from ringleader.errors import UnreachableError
+from ringleader.node.cluster import local
 from ringleader.node.elastic.agent import PERIOD_S
 from ringleader.node.elastic.requests import SetNode, SetPolicy
 from ringleader.node.peers import admin, secret
@@ -56,6 +57,13 @@ def test_a_node_comes_and_another_goes(cluster, world):
     assert "b" in world.map.removed
     assert "removed already" in cluster("remove b")
     assert cluster("remove c --json", 2)["outcome"] == "refused"
+
+
+def test_the_key_of_a_local_cluster_is_found(refused, tmp_path):
+    directory = local.prepared(tmp_path, local.Options()).directory("us-1")
+    directory.mkdir(parents=True)
+    (directory / admin.FILE_NAME).write_text("{}")
+    assert "us-1/admin.key: damaged" in refused("cluster", "status", "--dir", ".")
 
 
 def test_dry_runs_change_nothing(cluster, world):

@@ -20,6 +20,10 @@ def cluster_of(directory: str | None, file: str | None, *, secrets: bool = False
     if (folder / identity.FILE_NAME).exists() and not (folder / local.FILE_NAME).exists():
         return home.load(folder, secrets=secrets)[0]
     config = local.found(folder)
-    config = load_config(config.path) if secrets else config
+    return as_it_is(load_config(config.path) if secrets else config)
+
+
+def as_it_is(config: ClusterConfig) -> ClusterConfig:
+    """A local cluster after all changes.  Its file says only how it began."""
     map = home.newest_map(config)
     return effective(config, map) if map else config
