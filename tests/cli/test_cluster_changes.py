@@ -80,6 +80,8 @@ def test_work_that_is_not_done_gives_exit_code_1(cluster, world):
     cluster("pause")
     assert "job 1 is paused" in cluster("set replicas 1", 1)
     assert "[................]  0/4 moves  paused" in cluster("status")
+    assert "job 1 is paused" in cluster("set a weight=1", 1)
+    cluster("set rate 1MB/s")
     assert "would end job 1" in cluster("cancel 1 --dry-run")
     assert "nothing has moved" in cluster("cancel 1")
     cluster("resume")

@@ -86,7 +86,9 @@ def _invitation(errand: Errand, name: str, made: str, leaving: str = "") -> str:
 def _set(errand: Errand, words: Sequence[str]) -> str:
     wish = settings.wish_of(words)
     plan = errand.wish(wish)
-    errand.follow(plan.job)
+    placing = ("replicas", "cell_replicas", "weight", "dc", "zone")
+    if any(getattr(wish, key, None) is not None for key in placing):
+        _follow_all(errand, plan.job)
     return f"{'set' if plan.changes or plan.job else 'already set'}: {' '.join(words)}"
 
 
@@ -134,11 +136,15 @@ def _rebalance(errand: Errand) -> str:
         return "already there: nothing moves"
     if errand.dry_run:
         return "`ringleader cluster rebalance` does this" if plan.changes else "this is under way"
-    # Earlier jobs may do a part of it, or all.
-    running = {job.id for job in errand.watch().jobs if job.state == "running"}
-    for id in sorted(running | {plan.job}):
-        errand.follow(id)
+    _follow_all(errand, plan.job)
     return "the cluster is balanced"
+
+
+def _follow_all(errand: Errand, own: int) -> None:
+    """Watch a job, and the earlier ones: they may do a part of its work, or all."""
+    running = {job.id for job in errand.watch().jobs if job.state == "running"}
+    for id in sorted(running | {own}):
+        errand.follow(id)
 
 
 def _plan(errand: Errand) -> str:
