@@ -266,7 +266,7 @@ class Node:
         """Hand a cluster map to all parts of the node."""
         self.config = self.groups.config = config
         self.dc = config.node(self.name).dc
-        self.part.use(config)
+        self.part.use(map, config)
         ids = {name: bytes.fromhex(node.disk) for name, node in map.nodes.items()}
         self.peers.use(
             config, epoch=map.epoch, disks=ids, removed=map.removed, admin_key=map.head.admin_key

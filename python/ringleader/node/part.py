@@ -22,7 +22,7 @@ from ringleader.node.cluster.refetch import Refetch
 from ringleader.node.elastic import kept
 from ringleader.node.elastic.effective import at_start, last_map
 from ringleader.node.elastic.host import Kept
-from ringleader.node.elastic.map import MAP_GROUP, title
+from ringleader.node.elastic.map import MAP_GROUP, Map, title
 from ringleader.node.groups import Groups
 from ringleader.node.monitor.logs import Logger
 from ringleader.node.shards import rejoin
@@ -102,12 +102,13 @@ class Part:
         self._take_part(self.specs.values())
         self._follow_disks()
 
-    def use(self, config: ClusterConfig) -> None:
+    def use(self, map: Map, config: ClusterConfig) -> None:
         """Follow the cluster map."""
         self.config = config
         groups = [*config.layout.shards, *([config.cell] if config.cell else [])]
         sharing = {name for group in groups if len(group.replicas) > 1 for name in group.replicas}
-        self.disks.loners = {node.name for node in config.nodes} - sharing
+        self.disks.fixed = {name for name, node in map.nodes.items() if node.has_joined}
+        self.disks.loners = map.nodes.keys() - sharing - self.disks.fixed
 
     def step(self) -> None:
         """Call it every `rejoin.PERIOD_S`."""

@@ -59,6 +59,7 @@ class Steward:
         self.is_up = groups.is_up
         self.removed = asyncio.Event()
         self._part = part
+        self._disk = part.disks.id.hex()
         self._groups = groups
         self._peers = groups.peers
         self._on_map = on_map
@@ -116,7 +117,7 @@ class Steward:
             return
         if (map := self.agent.map) is None:
             self._found()
-        elif self.name in map.nodes:
+        elif map.has(self.name, self._disk):
             self._describe(map)
             self._follow_refetch(map)
         self.agent.tick()
@@ -183,7 +184,7 @@ class Steward:
         part, node, own = self._part, map.nodes[self.name], self._groups.config.node(self.name)
         edits = {k: getattr(own, k) for k in node.filed if getattr(own, k) != getattr(node, k)}
         cell = None if CELL_GROUP in map.groups else part.wanted_cell()
-        disk = part.disks.id.hex()
+        disk = self._disk
         differs = edits or cell is not None or (node.disk, node.knows) != (disk, level.NEWEST)
         if differs and self.now_s() >= self._describe_due_s:
             self._describe_due_s = self.now_s() + AGAIN_S
@@ -219,7 +220,7 @@ class Steward:
     # --- what the agent calls -------------------------------------------------------------------
 
     def use(self, map: Map) -> None:
-        if self.name not in map.nodes:
+        if not map.has(self.name, self._disk):
             return  # it stops as soon as that is saved
         part = self._part
         if not self._has_advised:
@@ -262,7 +263,7 @@ class Steward:
         if not self._is_closed:
             self.enter()
             done()
-            if state.map and self.name not in state.map.nodes:
+            if state.map and not state.map.has(self.name, self._disk):
                 self.removed.set()
 
     def _write(self, state: Kept) -> None:

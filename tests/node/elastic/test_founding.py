@@ -7,6 +7,7 @@ import random
 import shutil
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -14,13 +15,15 @@ from msgspec.structs import replace
 from ringleader.errors import IdentityError
 from ringleader.limits import CELL_GROUP
 from ringleader.node.cluster import identity
+from ringleader.node.cluster.about import About
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.cluster.parse import parse_config
 from ringleader.node.elastic import founding, goal, kept, wishes
 from ringleader.node.elastic.effective import at_start, effective, overruled
 from ringleader.node.elastic.host import Held, Kept
 from ringleader.node.elastic.map import Map
-from ringleader.node.elastic.requests import Describe, SetNode, SetPolicy, Wish
+from ringleader.node.elastic.requests import Add, Describe, Join, SetNode, SetPolicy, Wish
+from ringleader.node.part import Part
 
 STORED = Path(__file__).parents[2] / "vectors" / "map-1.json"
 HELD = {0: Held(0, ("n1", "n2", "n3")), 1: Held(7, is_out=True)}
@@ -103,6 +106,24 @@ def test_a_cell_that_has_begun_counts_before_the_map_has_it(tmp_path: Path) -> N
     assert at_start(config, "n1", tmp_path).cell is None
     identity.note(tmp_path, {identity.CELL: ["n1", "n2", "n3"]})
     assert at_start(config, "n1", tmp_path).cell == config.cell
+
+
+def test_a_removed_node_stays_out_when_its_name_is_used_again(tmp_path: Path) -> None:
+    config, new, old = file(4), b"n" * 16, b"o" * 16
+    joins = Add("n4", b"secret"), Join("n4", b"secret", new.hex(), "127.0.0.9", 1, 2, 3)
+    with pytest.raises(wishes.Refused, match="another machine"):
+        founded(file(), *joins, Describe("n4", old.hex(), 4))
+    map = founded(file(), *joins)
+    config.check_identity(tmp_path / "n4", "n4")
+    kept.write(tmp_path / "n4", Kept(map))
+    with pytest.raises(IdentityError, match="n4 was removed"):
+        at_start(config, "n4", tmp_path / "n4")
+    peer = Part(config, "n1", tmp_path / "n1", Mock(), refetch=False, is_new=False)
+    peer.use(map, effective(config, map))
+    peer.disks.on_word = Mock()
+    peer.disks.expect({"n4": new})
+    assert "another disk" in peer.disks.hear("n4", About(disk=old, refetched=True))
+    assert not peer.disks.hear("n4", About(disk=new))
 
 
 def test_the_stored_file_opens(tmp_path: Path) -> None:

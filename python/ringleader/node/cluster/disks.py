@@ -127,7 +127,9 @@ class Disks:
         self.strangers: set[str] = set()
         #: The disks of the peers by the cluster map.
         self._mapped: Mapping[str, bytes] = {}
-        #: The nodes that by the map share no shard and no cell with another.
+        #: The nodes that by the map never get another disk.
+        self.fixed: set[str] = set()
+        #: The others that share no shard and no cell with another.
         self.loners: set[str] = set()
 
     @property
@@ -202,7 +204,7 @@ class Disks:
         if disk == UNKNOWN and known is not None:
             return  # the peer runs a release without disk ids for a while
         is_free = known is None or (known == UNKNOWN and takes_part)
-        if known != disk and not is_free and not about.refetched:
+        if known != disk and not is_free and (peer in self.fixed or not about.refetched):
             self.strangers.add(peer)
             if takes_part and not self._shares(peer):
                 # They share no shard, so accept the new disk.  Report it until the next start.

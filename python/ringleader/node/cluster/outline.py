@@ -46,6 +46,8 @@ class Outline(msgspec.Struct, frozen=True):
         """These settings, with the nodes and shards of the outline."""
         shards = tuple(it.spec(number) for number, it in enumerate(self.shards))
         cell = self.cell.spec(CELL_GROUP) if self.cell else None
+        if not cell and config.cell and {*config.cell.replicas} <= {it.name for it in self.nodes}:
+            cell = config.cell  # a map has it only some time after it has begun
         mapped = Mapped(Layout.of_shards(shards), cell, config.identity())
         return replace(
             config, epoch=self.epoch, nodes=self.nodes, shards=len(shards), mapped=mapped

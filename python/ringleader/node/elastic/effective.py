@@ -100,12 +100,13 @@ def at_start(
         return config
     born = identity.born(directory) if config.is_local else config.identity()
     born.claim(directory, name)
-    if name not in map.nodes:
+    fields = identity.read(directory)
+    if not map.has(name, fields[identity.DISK]):
         raise IdentityError(
             f"{directory}: {name} was removed from {map.head.name}.  To use this machine again, "
             "empty the directory, and run `ringleader cluster add` on a node of the cluster"
         )
-    has_cell = not config.is_local and identity.CELL in identity.read(directory)
+    has_cell = not config.is_local and identity.CELL in fields
     return effective(config, map, born, config.cell if has_cell else None)
 
 

@@ -33,7 +33,7 @@ def draft(config: ClusterConfig, disks: Mapping[str, bytes], admin_key: bytes) -
         Node(
             node.name,
             disk=disks.get(node.name, b"").hex(),
-            filed=ADDRESS,
+            filed=("name", *ADDRESS),
             **{key: getattr(node, key) for key in ADDRESS + PLACE},
         )
         for node in config.nodes

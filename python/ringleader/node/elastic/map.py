@@ -57,7 +57,6 @@ class Head(Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         cluster_id: never changes.
-        settings: what a node needs to run without a cluster file.  The map does not read them.
         cell_founders: the first members of the lock service.
     """
 
@@ -66,7 +65,6 @@ class Head(Struct, frozen=True, omit_defaults=True):
     consensus: str = "raft"
     level: int = 4
     admin_key: bytes = b""
-    settings: bytes = b""
     cell_founders: tuple[str, ...] = ()
 
     def __repr__(self) -> str:
@@ -107,7 +105,7 @@ class Node(Struct, frozen=True, omit_defaults=True):
         leaving: it gets no replicas, and is forgotten once it has none.
         drained_until_ms: if not 0, it should lead nothing, and is not repaired.  The coordinator
             sets it back to 0, so readers need no clock.
-        filed: the parts of its address that follow the cluster file (`effective`).
+        filed: the fields that follow the cluster file (`effective`).  A founder's name always does.
     """
 
     name: str
@@ -125,6 +123,11 @@ class Node(Struct, frozen=True, omit_defaults=True):
     leaving: bool = False
     drained_until_ms: Count = 0
     filed: tuple[str, ...] = ()
+
+    @property
+    def has_joined(self) -> bool:
+        """Whether it is no founder.  Then another disk under its name is an earlier node's."""
+        return not self.filed
 
 
 class Invitation(Struct, frozen=True, omit_defaults=True):
@@ -279,6 +282,11 @@ class Map(Struct, frozen=True, omit_defaults=True):
     def leaving(self) -> set[str]:
         """The names of the nodes that are leaving."""
         return {name for name, node in self.nodes.items() if node.leaving}
+
+    def has(self, name: str, disk: str) -> bool:
+        """Whether this node is in the cluster.  A removed node's name may be in use again."""
+        node = self.nodes.get(name)
+        return node is not None and (node.disk == disk or not node.has_joined)
 
     def moves(self) -> Iterator[tuple[Group, Move]]:
         """The moves under way."""

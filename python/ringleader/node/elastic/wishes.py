@@ -282,6 +282,8 @@ class _Draft:
 
     def _describe(self, wish: requests.Describe) -> None:
         node = refusals.known(self.map, wish.name)
+        if not self.map.has(wish.name, wish.disk):
+            raise Refused(f"another machine has joined as {wish.name}")
         address = {key: value for key, value in wish.address.items() if key in node.filed}
         self.map = self.map.with_nodes(replace(node, disk=wish.disk, knows=wish.knows, **address))
         if wish.cell is not None and limits.CELL_GROUP not in self.map.groups:
