@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
 from cluster.processes import Cluster, wait_until
 
 from ringleader.node.elastic import kept
@@ -29,6 +31,8 @@ def write(cluster: Cluster, name: str, stop: threading.Event) -> list[str]:
 
 
 def test_all_founders_are_replaced(tmp_path: Path, consensus: str) -> None:
+    if consensus == "paxos" and "RINGLEADER_NEMESIS_SECONDS" not in os.environ:
+        pytest.skip("only in long runs: set RINGLEADER_NEMESIS_SECONDS")
     stop = threading.Event()
     settings = {"consensus": consensus}
     with Cluster(tmp_path, settings=settings) as cluster, ThreadPoolExecutor(1) as pool:
