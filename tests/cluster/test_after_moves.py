@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import redis
 from click.testing import CliRunner
-from cluster.cells import LONG_S, CellCluster
+from cluster.cells import LONG_S, CellCluster, Client
 from cluster.processes import free_ports, wait_until
 from cluster.test_backup import call, restore, run
 
@@ -42,17 +42,31 @@ def admin(cluster: local.LocalCluster, *command: object) -> Any:
     return run("cluster", *command, "--dir", cluster.directory)
 
 
-def test_a_lock_outlives_the_only_node_that_its_client_knew(tmp_path: Path, consensus: str) -> None:
+def test_a_lock_outlives_the_only_node_that_its_client_knew(
+    tmp_path: Path, consensus: str, request: pytest.FixtureRequest
+) -> None:
     with running(tmp_path, nodes_per_dc=1, shards=1, consensus=consensus) as cluster:
         hosts = run("status", "--dir", tmp_path, "--wait", 60)["locks"]["hosts"]
+        kazoo = Client(hosts, LONG_S)
+        kazoo.start(LONG_S)
+        request.addfinalizer(kazoo.end)
+        other = kazoo.take("/other")
+
+        def follow(data: bytes, stat: object) -> None:
+            if data:
+                kazoo.set_hosts([line.partition(";")[2] for line in data.decode().split()])
+
+        kazoo.DataWatch("/zookeeper/config", follow)
         with locks.connect(hosts, timeout=LONG_S) as cell, cell.lock("/lock") as held:
             cluster.join("eu-2", admin(cluster, "replace", "eu-1", "eu-2")["secret"])
             assert wait_until(cluster.ended, "the founder has gone") == {"eu-1": 0}
             cell.check(held.sequencer, "/lock")
             cell.create("/after")
+            wait_until(lambda: kazoo.connected, "kazoo has followed")
+            assert kazoo.holds(other)
             home = cluster.config.directory("eu-2")
             seen = run("status", "--dir", home, "--wait", 60)["locks"]
-            assert (seen["replicas"], seen["sessions"]) == (["eu-2"], 1)
+            assert (seen["replicas"], seen["sessions"]) == (["eu-2"], 2)
             assert run("backup", tmp_path / "b", "--dir", home)["znodes"] == seen["znodes"]
             listed = CliRunner().invoke(app, ["cell", "ls", "/", "--dir", str(tmp_path)])
             assert "after" in listed.output

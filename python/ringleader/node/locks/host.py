@@ -112,7 +112,7 @@ class Host:
             return
         names = tuple(sorted({*self.charter.replicas, self._coming} - {""}))
         nodes = [self.config.node(name) for name in names if self._has_moved]
-        self.cell.move(names, _listed(nodes))
+        self.cell.move(names, _listed(nodes), self.config.epoch)
         # The cell's own log comes first: the map may stand still in the middle of a move.
         is_whole = self._coming != self.peers.name or self.shard.is_voter
         self.port.cell = self.cell if is_whole else self.port.cell
