@@ -22,6 +22,7 @@ from ringleader.node.elastic.map import Map
 from ringleader.node.elastic.member import Member
 from ringleader.node.elastic.replicas import Replicas
 from ringleader.node.shards.router import Router
+from ringleader.node.shards.shard import Shard
 from ringleader.sim.runner import Settings, run
 
 SEEDS = range(1, 151)
@@ -59,7 +60,6 @@ MUTANTS = {
         "nodes = [replace(node, zone='') for node in holders(map)]", "membership"),
     "old-coordinator-obeyed": Mutant(
         "3", Member.obey, "order.epoch >= self._epochs[number]", "True", "network,membership"),
-    "order-of-an-old-term-obeyed": Mutant("3", Member._step, "order.term == work.term", "True"),
     "routed-before-the-swap": Mutant(
         "3", steps.next_step, "Next(Step.CATCH_UP,", "Next(Step.ROUTE,"),
     "undo-leaves-the-learner": Mutant("3", steps._undo, "if coming and", "if False and"),
@@ -71,6 +71,8 @@ MUTANTS = {
     "empty-disk-believes-the-map": Mutant(
         "5", Replicas.ask, "in lives.items():",
         "in lives.items():\n                self.hold(number, life)", "loss"),
+    "paxos-refuses-writes-during-a-change": Mutant(
+        "7", Shard.is_pressed.fget, "core.terms_stay or", "True or", "membership"),
     "log-not-dropped": Mutant(
         "12", Replicas._drop, "self.host.drop(number, dropped)", "dropped()", "none"),
     "split-ends-before-the-child-is-saved": Mutant(

@@ -45,6 +45,10 @@ def test_the_invariants_hold_and_everything_happens() -> None:
     assert total.coverage["operations checked"] > 100 * total.runs
 
 
+def test_no_command_is_refused_for_a_move() -> None:
+    sound(settings(recorded()["paxos-refuses-writes-during-a-change"], faults="membership"))
+
+
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("role", ROLES)
 @pytest.mark.parametrize("step", Step, ids=lambda step: step.name)

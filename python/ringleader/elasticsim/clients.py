@@ -14,7 +14,7 @@ from ringleader.elasticsim.computer import Computer, Site
 from ringleader.elasticsim.truth import Truth
 from ringleader.node.cluster.slots import slot_of
 from ringleader.node.replies import ReplyError
-from ringleader.node.shards.router import UNCERTAIN
+from ringleader.node.shards.router import UNANSWERED, UNCERTAIN
 from ringleader.node.shards.routing import PENDING, Origin
 from ringleader.node.store import commands
 from ringleader.sim.linearizability import Operation, RegisterModel, check
@@ -130,6 +130,8 @@ class Clients:
                     history.append(self._operation(call, ("append", call.word), length))
             elif call.is_ok:
                 history.append(self._operation(call, ("get",), call.reply))
+            if not call.is_ok and call.returned_us is not None:
+                self._check_error(call)
             before = call.after
             if (
                 before
@@ -142,6 +144,13 @@ class Clients:
         verdict = check(history, RegisterModel())
         if not verdict.ok:
             truth.violate(13, str(verdict))
+
+    def _check_error(self, call: Call) -> None:
+        site = self.site
+        site.truth.coverage[f"replies -{call.reply.text.split()[0]}"] += 1
+        is_founded = call.invoked_us > 3 * site.election_us
+        if site.is_calm and is_founded and call.reply not in (UNCERTAIN, UNANSWERED):
+            site.truth.violate(7, f"{call} is refused")
 
     def _operation(self, call: Call, what: tuple[object, ...], result: object) -> Operation:
         returned_us = call.returned_us if call.is_ok else self.site.clock.now_us

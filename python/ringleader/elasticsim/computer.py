@@ -29,6 +29,7 @@ class Site:
     Attributes:
         boot: makes a computer's `process.Process`.
         draft: the first map.
+        is_calm: nothing fails in this run.
     """
 
     def __init__(
@@ -51,6 +52,7 @@ class Site:
         self.nodes: dict[str, Computer] = {}
         self.draft = EMPTY
         self.is_healed = False
+        self.is_calm = {*faults.parts} <= {"membership"}
         random = Random(f"{seed}:site")
         drawn: Any = self.family.draw_config(profile, faults, random)
         # As in a real node, but small enough that a few keys take several pieces and segments.

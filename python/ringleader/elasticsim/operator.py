@@ -73,7 +73,8 @@ class Operator:
 
         def answered(data: bytes) -> None:
             reply = msgspec.msgpack.decode(data, type=Reply)
-            if reply.outcome != "later" and self.open.pop(id, None):
+            if reply.outcome != "later" and id in self.open:
+                del self.open[id]
                 truth.note(wish, reply.outcome, reply.reason)
                 truth.coverage[f"wishes {reply.outcome}: {type(wish).__name__}"] += 1
                 if reply.outcome == "done":

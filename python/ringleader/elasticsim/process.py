@@ -366,12 +366,13 @@ class Process:
         return machine
 
     def drop(self, group: int, done: Callable[[], None]) -> None:
-        if driver := self.drivers.pop(group, None):
-            self.truth.dropped(group, driver.core.id)
-            driver.close()
         if shard := self.shards.pop(group, None):
             self.resting.remove(group)
             self.router.lose(shard)
+        if driver := self.drivers.pop(group, None):
+            self.truth.dropped(group, driver.core.id)
+            driver.close()
+        if shard:
             shard.end_waits(-1.0)
         self.wal.drop(group, done)
 

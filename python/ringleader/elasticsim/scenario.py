@@ -113,6 +113,7 @@ class _Killing(Elastic):
     def __init__(self, settings: Settings, kill: Kill) -> None:
         super().__init__(settings)
         self.kill = kill
+        self.site.is_calm = False
         # So every move copies a snapshot.
         self.site.keep_entries, self.clients.think_us = 0, THINK_US[0]
         self.checker.on_step = self._on_step

@@ -25,6 +25,7 @@ INVARIANTS: Final = {
     4: "a replica is deleted only after its group has confirmed that it is out",
     5: "no life is used twice, and no member comes back with an empty disk",
     6: "a term has one leader, and a shard's replicas end with the same keys: those of its slots",
+    7: "if nothing fails, clients get no errors but those of a change of leader",
     12: "after healing, the goal is reached, nothing is left over, and every client is answered",
     13: "the history is linearizable, and a connection's commands take effect in order",
     14: "nothing raises",

@@ -302,6 +302,7 @@ class Shard:
             self.leads
             and core.transferee is None
             and core.commit >= core.term_start
+            and (core.terms_stay or not core.is_changing)  # Multi-Paxos fills its window then
             and self.driver.failed is None
         )
 
