@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from node.peers.test_peers import (  # noqa: F401
     ByHand,
     cluster,
@@ -155,6 +156,18 @@ def test_a_node_without_the_key_is_not_believed(run: Any) -> None:
                 await visit(made.addresses["eu-1"], None, "admin", KEY, b"")
 
     run(test)
+
+
+def test_the_frames_of_a_visit_are_frozen(monkeypatch: Any) -> None:
+    private = X25519PrivateKey.from_private_bytes(KEY)
+    monkeypatch.setattr(X25519PrivateKey, "generate", lambda: private)
+    seal = Seal("admin", KEY)
+    seal.meet(seal.knock, is_visitor=True)
+    assert (c.frame(c.KNOCK, seal.knock) + c.frame(c.SEALED, seal.close(b"text"))).hex() == (
+        "524c5046010800003b00000000000000b65d192093a561646d696ec410c69b1e6a02825ab48289002ae1"
+        "03a053c4208f40c5adb68f25624ae5b214ea767a6ec94d829d3d7b5e1ad1ba6f3e2138285f524c504601"
+        "0900001600000000000000cd5b05e0c4146a1888aa1d212d835e69d36dbdcf8f980efdc9fe"
+    )
 
 
 def test_damaged_frames_of_a_visit_open_nothing() -> None:

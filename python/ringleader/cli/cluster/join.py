@@ -22,9 +22,9 @@ _FILE = click.Path(exists=True, dir_okay=False)
 
 def _address(context: click.Context, parameter: click.Parameter, text: str) -> tuple[str, int]:
     host, _, port = text.rpartition(":")
-    if not host.strip("[]"):
+    if not host.strip("[]") or not port.isdecimal():
         raise click.BadParameter("write HOST:PEER_PORT, as `ringleader cluster add` prints it")
-    return host.strip("[]"), _PORT.convert(port, parameter, context)
+    return host.strip("[]"), _PORT.convert(int(port), parameter, context)
 
 
 @click.command()

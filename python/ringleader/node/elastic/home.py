@@ -110,12 +110,12 @@ def load(directory: Path, *, secrets: bool = True) -> tuple[ClusterConfig, str]:
 
 def newest_map(config: ClusterConfig) -> Map | None:
     """Of the nodes in this cluster file's `data_dir`."""
-    maps = []
+    maps: list[Map] = []
     for file in Path(config.data_dir).glob(f"*/{identity.FILE_NAME}"):
         with contextlib.suppress(OSError, RingleaderError):  # that node says it when it starts
-            if map := last_map(file.parent):
-                maps.append(map)
-    return max(maps, key=lambda map: map.epoch, default=None)
+            if found := last_map(file.parent):
+                maps.append(found)
+    return max(maps, key=lambda each: each.epoch, default=None)
 
 
 def residents(config: ClusterConfig) -> list[str]:
