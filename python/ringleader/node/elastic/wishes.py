@@ -18,7 +18,7 @@ from ringleader import limits
 from ringleader.node.cluster.tables import listed
 from ringleader.node.elastic import goal, jobs, refusals, requests
 from ringleader.node.elastic.balance import Sliced, breath, in_all
-from ringleader.node.elastic.forecast import forecast
+from ringleader.node.elastic.forecast import forecast, split_pause_s
 from ringleader.node.elastic.goal import Facts
 from ringleader.node.elastic.map import MAP_GROUP, Group, Invitation, Job, Map, Node, Replica, title
 from ringleader.node.elastic.refusals import Refused as Refused
@@ -347,6 +347,9 @@ class _Draft:
         if shards > there:
             self.map = self.map.with_jobs(job)
             self._set(shards=shards)
+            pause_s = split_pause_s(self.facts)
+            risk = ": commands fail after limits.patience_ms" if pause_s > 1 else ""
+            self.notes.append(f"each shard pauses for up to about {pause_s:.1f} s{risk}")
             self.notes.append("a MULTI or MSETNX over keys without a common {tag} may now fail")
             widths = [len(shard.slots) for shard in self.map.shards]
             # The count at which all are as narrow as the narrowest, or half of that, and so on.
