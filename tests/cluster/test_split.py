@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster.processes import Cluster, wait_until
+from cluster.processes import Cluster
 
 KEYS = 96
 
@@ -32,12 +30,9 @@ def test_nothing_is_lost_and_no_command_fails(tmp_path: Path) -> None:
     stop = threading.Event()
     with Cluster(tmp_path, settings=settings) as cluster, ThreadPoolExecutor() as pool:
         cluster.start()
-        directory = cluster.nodes["eu-1"].directory
-        wait_until((directory / "admin.key").exists, "the map is founded")
         writers = [pool.submit(count_up, cluster, name, stop) for name in cluster.nodes]
         try:
-            words = ["cluster", "split", "--shards=5", f"--dir={directory}", "--wait=60s"]
-            subprocess.run([sys.executable, "-m", "ringleader", *words], check=True)
+            cluster.admin("eu-1", "split", "--shards=5")
         finally:
             stop.set()
         counts = {key: b"%d" % n for each in writers for key, n in each.result().items()}

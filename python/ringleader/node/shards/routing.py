@@ -104,7 +104,7 @@ class Router(Protocol):
     """
 
     shard_count: int
-    shard_of_slot: Sequence[int]
+    shard_of_slot: list[int]
     work: Work
 
     def execute(
