@@ -177,7 +177,8 @@ class Splitter:
                 if store.generation == group.generation and number not in self._map.splitting:
                     self._propose(number, halves.head(halves.RELEASE, store.generation))
             elif not self._map.policy.shards:  # until then, children need the disk more
-                if store.released > (driver.core.snapshot.index if driver.core.snapshot else 0):
+                saved = driver.core.snapshot
+                if store.released > (saved.index if saved else 0):
                     driver.take_snapshot()  # or a move would copy the upper half too
 
     def _store(self, number: int) -> Store | None:
