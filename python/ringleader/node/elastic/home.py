@@ -121,5 +121,5 @@ def newest_map(config: ClusterConfig) -> Map | None:
 def residents(config: ClusterConfig) -> list[str]:
     """The nodes that belong in this cluster file's `data_dir`, by the newest map there."""
     names = [node.name for node in config.nodes]
-    nodes = map.nodes if (map := newest_map(config)) else names
+    nodes = found.nodes if (found := newest_map(config)) else names
     return [name for name in nodes if name in names or config.directory(name).exists()]
