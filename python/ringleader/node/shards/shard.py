@@ -239,7 +239,7 @@ class Shard:
 
     @property
     def is_voter(self) -> bool:
-        return self.core.membership.is_voter(self.core.id)
+        return bool(self.core.membership.is_voter(self.core.id))
 
     @property
     def leads(self) -> bool:
