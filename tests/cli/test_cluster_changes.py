@@ -115,6 +115,7 @@ def test_settings(words, wish):
     [
         ("set replica eu=3", "did you mean 'replicas'"),
         ("set eu-1 wieght=2", "did you mean 'weight'"),
+        ("set eu-1 wieght 2", "did you mean 'weight'"),
         ("set weight=2", "name the node first"),
         ("set shards 24", "split --shards"),
         ("set moves", "exactly one value"),

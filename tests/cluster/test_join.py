@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 import signal
+import socket
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -244,6 +245,40 @@ def test_a_join_with_tls_needs_a_certificate_for_its_name(tmp_path: Path) -> Non
         assert enter(files("eu-2")).exit_code == 0
         cluster.start("eu-2")
         assert cluster.call("eu-2", "SET", "k", "v") == b"OK"
+        assert "without any shard" not in cluster.logs()
+
+        # The commands follow a certificate that is renewed under another path.
+        cluster.door, file = "eu-2", cluster.nodes["eu-2"].directory / "node.toml"
+        (tmp_path / "ca").rename(tmp_path / "renewed")
+        file.write_text(file.read_text().replace("/ca/", "/renewed/"))
+        cluster.signal("eu-2", signal.SIGHUP)
+        cluster.says("eu-2", '"reloaded"')
+        assert cluster.seen().epoch
+
+
+def test_a_wrong_address_can_be_corrected(tmp_path: Path) -> None:
+    settings = {"shards": 1, "limits": {"patience_ms": 500}}
+    with (
+        Growing(tmp_path / "c", {"eu": 3}, settings) as cluster,
+        socket.create_server(("127.0.0.1", 0)) as taken,
+    ):
+        cluster.begin()
+        wait_until(lambda: not cluster.seen().problems, "all are up")
+        node, where = cluster.nodes["eu-3"], ("--dir", cluster.nodes["eu-1"].directory)
+        assert "over 500 ms" in run("cluster", "split", "--shards=2", "--dry-run", *where).output
+        cluster.grant(requests.SetNode("eu-3", peer_port=taken.getsockname()[1]))
+        assert "eu-3 has a new address: restart it" in cluster.seen().problems
+        refused(run("cluster", "set", "eu-2", "port=1", "--dry-run", *where), "first restart eu-3")
+        check = ("serve", "--config", cluster.config, "--node", "eu-3", "--check")
+        wait_until(lambda: "cluster set eu-3 peer_port=" in run(*check).output, "it knows")
+        cluster.kill("eu-3")
+        cluster.grant(requests.SetNode("eu-3", peer_port=node.peer_port))
+        cluster.launch("eu-3")
+        assert node.process is not None
+        assert node.process.wait(30) == 1
+        assert "start it again" in node.log.read_text()
+        cluster.start("eu-3")
+        wait_until(lambda: not cluster.seen().problems, "it is back")
 
 
 def test_nodes_that_were_away_find_the_cluster_or_learn_that_they_are_out(tmp_path: Path) -> None:

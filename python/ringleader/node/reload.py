@@ -39,12 +39,13 @@ class Reloader:
         self._first = node.loaded = first
 
     def _copy(self, config: ClusterConfig) -> None:
-        """Keep the settings for a start without the cluster file."""
-        if not config.is_local:
-            try:
+        """Keep the settings for `ringleader cluster`, and for a start without the cluster file."""
+        try:
+            self._node.steward.use_tls(config.tls)
+            if not config.is_local:
                 own.copy(self._node.directory, config, self._node.name)
-            except OSError as error:
-                self._node.logger.warning(f"cannot write {own.FILE_NAME}", why=str(error))
+        except OSError as error:
+            self._node.logger.warning("cannot save the settings", why=str(error))
 
     async def follow(self, asked: asyncio.Event) -> None:
         """Reload whenever asked.  A request during a reload causes one more."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import gc
 import os
 import signal
@@ -92,7 +93,7 @@ async def _serve(
         gc.set_threshold(GC_THRESHOLD, 20, 20)
         on_step("opening the ports")
         try:
-            await node.start()
+            await _start(node)
         except BaseException:
             await node.stop()
             raise
@@ -121,6 +122,18 @@ async def _serve(
         return 1
     logger.info("stopped")
     return 0 if node.failed is None else 1
+
+
+async def _start(node: Node) -> None:
+    try:
+        await node.start()
+    except OSError as error:
+        # Its address may have been corrected while it was down, and nobody can dial it to say so.
+        await node.door.ask_around()
+        if node.config.node(node.name) != node.own:
+            words = f"{node.name} has learnt its new address: start it again"
+            raise OSError(errno.EAGAIN, words) from error
+        raise
 
 
 async def _stop_when_removed(node: Node, stop: asyncio.Event) -> None:

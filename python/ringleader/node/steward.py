@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
+import threading
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -19,10 +20,10 @@ from ringleader import __version__
 from ringleader.errors import FormatError, RingleaderError
 from ringleader.limits import CELL_GROUP
 from ringleader.node.cluster import disks, identity, level
-from ringleader.node.cluster.config import ClusterConfig
+from ringleader.node.cluster.config import ClusterConfig, Tls
 from ringleader.node.elastic import founding, kept, messages
 from ringleader.node.elastic.agent import Agent
-from ringleader.node.elastic.effective import effective, overruled
+from ringleader.node.elastic.effective import ADDRESS, effective, overruled
 from ringleader.node.elastic.host import Held, Kept
 from ringleader.node.elastic.map import MAP_GROUP, Map, Replica
 from ringleader.node.elastic.requests import Describe, Reply
@@ -75,8 +76,18 @@ class Steward:
         found = kept.read(part.directory)
         part.is_enrolled = found is not None
         election_s = groups.config.election_ms / 1000
+        own = groups.config.node(self.name)
+        address = {key: getattr(own, key) for key in ADDRESS}
+        setup = messages.Setup(address, groups.config.limits.patience_ms)
+        self._tls = groups.config.tls
+        self._key_lock = threading.Lock()
         self.agent = Agent(
-            self, found or Kept(), boot=self._boot, election_s=election_s, version=__version__
+            self,
+            found or Kept(),
+            boot=self._boot,
+            election_s=election_s,
+            version=__version__,
+            setup=setup,
         )
 
     def start(self) -> None:
@@ -270,9 +281,16 @@ class Steward:
         kept.write(self._part.directory, state)
         self._write_key(state.map)
 
+    def use_tls(self, tls: Tls) -> None:
+        """Name these files in `admin.key`.  Any thread may call it.  Raises OSError."""
+        self._tls = tls
+        if self._part.is_enrolled:
+            self._write_key(self.agent.map)
+
     def _write_key(self, map: Map | None) -> None:
         if map is not None:
             config = self._groups.config
             nodes = sorted(config.nodes, key=lambda node: node.name != self.name)
             addresses = [(node.host, node.peer_port) for node in nodes if node.name in map.nodes]
-            admin.write_key(self._part.directory, map.head.admin_key, addresses, config.tls)
+            with self._key_lock:
+                admin.write_key(self._part.directory, map.head.admin_key, addresses, self._tls)

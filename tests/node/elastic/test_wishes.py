@@ -189,6 +189,7 @@ def test_pause_and_cancel():
         (ask.SetNode("n1", weight=0), "needs 3 nodes"),
         (ask.SetNode("n1", port=0), "port: 0"),
         (ask.SetNode("n1", host="a b"), "invalid host"),
+        (ask.SetNode("n1", host="0.0.0.0"), "nobody can reach"),
         (ask.SetPolicy(replicas={"eu": 4}), "needs 4 nodes in eu"),
         (ask.SetPolicy(replicas={}), "replicas: 0"),
         (ask.SetPolicy(leaders=("us",)), "no node is in datacenter 'us'"),
@@ -302,3 +303,54 @@ def test_damaged_bytes_give_a_valid_map_or_none():
         maps.check(machine.map)
     with pytest.raises(FormatError, match="not listed"):
         maps.check(msgspec.structs.replace(old, nodes={}))
+
+
+def notes(cluster, wish, **facts):
+    return " ".join(finish(decide(cluster.map, wish, Facts(**facts))).plan.notes)
+
+
+def test_an_address_changes_only_while_it_could_be_corrected():
+    move = ask.SetNode("n1", host="typo")
+    for cluster, wish, facts, words in (
+        (Cluster("a", replicas=1), move, {}, "no majority without n1"),
+        (Cluster("ab", replicas=1), move, {}, "no majority without n1"),
+        (Cluster(), move, {"down": {"n2": 1}}, "no majority without n1"),
+        (Cluster(), move, {"misplaced": ["n2"]}, "first restart n2"),
+        (Cluster(replicas=1), ask.Remove("n1"), {"misplaced": ["n2"]}, "first restart n2"),
+    ):
+        with pytest.raises(Refused, match=words):
+            notes(cluster, wish, **facts)
+    assert "restart n1" in notes(Cluster(), move, misplaced=["n1"], down={"n2": 1})
+
+
+def test_a_split_warns_of_a_pause_that_commands_may_not_outlast():
+    for size, patience_ms, warns in ((10**9, 5000, True), (10**8, 5000, False), (0, 200, True)):
+        said = notes(Cluster(), ask.Split(24), sizes={3: size}, patience_ms=patience_ms)
+        assert ("-CLUSTERDOWN" in said) == warns
+    assert "6144" not in notes(Cluster(), ask.Split(4096))
+
+
+def test_a_plan_counts_the_lock_service():
+    cluster = Cluster()
+    cluster.wish(ask.Describe("n1", "", 4, cell=()))
+    plan = cluster.wish(ask.SetPolicy(cell_replicas=1))
+    assert (plan.before.nodes, plan.after.nodes) == (1, 0)
+    assert "the lock service will be on n1:" in plan.notes[0]
+
+
+def test_a_pause_makes_no_drain_unsafe():
+    cluster = Cluster()
+    cluster.wish(ask.Pause())
+    cluster.add("n4")
+    assert not notes(cluster, ask.Drain("n2"))
+
+
+def test_leaders_can_be_set_again_after_a_cancel():
+    cluster = Cluster()
+    assert "new datacenter" in notes(cluster, ask.Add("n4", b"key", "us"))
+    cluster.wish(ask.SetPolicy(leaders=("eu",)))
+    cluster.add("n4", dc="us")
+    cluster.run()
+    cluster.wish(ask.Cancel(cluster.wish(ask.SetPolicy({"us": 1}, ("us",))).job))
+    cluster.wish(ask.SetPolicy(leaders=("us",)))
+    assert {shard.nodes[0] for shard in cluster.map.shards} == {"n4"}

@@ -88,6 +88,8 @@ def set_() -> None:
     Of a node, as in `set eu-1 weight=2 zone=eu-c`:
       weight, dc, zone    replicas move to match
       host, port, peer-port, http-port, locks-port, second-port
+                          one node at a time: restart it next.  If that fails,
+                          correct the address, and start it again
 
     \b
     Of the cluster, as in `set replicas eu=3,us=2`:

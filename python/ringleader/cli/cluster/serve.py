@@ -94,7 +94,7 @@ def serve(
         from ringleader.node.cluster.charter import Charter
         from ringleader.node.cluster.parse import load_config
         from ringleader.node.elastic import home
-        from ringleader.node.elastic.effective import at_start
+        from ringleader.node.elastic.effective import at_start, last_map, overruled
 
     if file is not None and name is not None:
         config = load_config(file)
@@ -113,7 +113,8 @@ def serve(
         if (data / identity.FILE_NAME).exists():
             config.check_identity(data, name)
             Charter.of(written, data)
-        for words in (*found.advice, *config.warnings()):
+        in_vain = overruled(written, map) if (map := last_map(data)) else ()
+        for words in (*found.advice, *config.warnings(), *in_vain):
             click.echo(f"warning: {words}")
         own = len(config.layout.of(name))
         click.echo(

@@ -86,7 +86,7 @@ def wish_of(words: Sequence[str]) -> SetNode | SetPolicy:
         raise SettingError("shards: use `ringleader cluster split --shards N`")
     # A node may have the name of a setting, and a datacenter may be called "dc".
     is_of_node = second in _NODE and (first, second) != ("replicas", "dc")
-    is_misspelt = not nearest(first, _POLICY) and "=" in "".join(words)
+    is_misspelt = not nearest(first, _POLICY) and ("=" in "".join(words) or len(words) == 3)
     if "=" not in words[0] and (is_of_node or is_misspelt):
         return SetNode(words[0], **_values(words[1:], _NODE))
     if first in _NODE:

@@ -93,7 +93,8 @@ def _check(backup: Backup, config: ClusterConfig, directory: Path, token: int) -
     if config.shards != backup.manifest.shards:
         raise SettingError(
             f"{backup.path}: has {backup.manifest.shards} shards, but {config.path} has "
-            f"{config.shards}: a restore cannot change their number"
+            f"{config.shards}: a restore cannot change their number: "
+            f"write shards = {backup.manifest.shards}"
         )
     if not -RESTORE_SKEW_S_MAX <= int(time.time()) - token <= RESTORE_AGE_S_MAX:
         raise SettingError(

@@ -399,7 +399,7 @@ class ClusterConfig:
             if not any(self._dc_of(name) == dc for s in self.layout.shards for name in s.replicas):
                 found.append(f"leaders: no shard has a replica in {dc!r}")
         idle = [node.name for node in self.nodes if not self.layout.of(node.name)]
-        if idle:
+        if idle and not self.epoch:  # with a map, their shards may be on the way
             found.append(f"nodes: without any shard, only forwarding commands: {listed(idle)}")
         expected = self.round_trips or self.wan
         if expected and (warning := self._timing_warning(self._expected_ms(), "there are")):
@@ -414,7 +414,7 @@ class ClusterConfig:
         if open_hosts and not self.tls.peers:
             found.append(
                 "tls.peers: off: turn it on, or keep the peer ports in a private network: nodes "
-                "trust everybody who reaches them"
+                "trust everybody who reaches them, even with the passwords"
             )
         if self.tls.clients and not self.tls.ca:
             found.append(

@@ -48,7 +48,14 @@ class Agent:
     """
 
     def __init__(
-        self, host: Host, kept: Kept, *, boot: int, election_s: float, version: str = ""
+        self,
+        host: Host,
+        kept: Kept,
+        *,
+        boot: int,
+        election_s: float,
+        version: str = "",
+        setup: messages.Setup | None = None,
     ) -> None:
         self.host = host
         self.follower = Follower(kept.map, self._send, self._use)
@@ -60,6 +67,7 @@ class Agent:
         self.coordinator: Coordinator | None = None
         self._boot = boot
         self._version = version
+        self._setup = setup
         self._draft: Map | None = None
         self._sequence = 0
         self._has_news = True
@@ -228,6 +236,7 @@ class Agent:
             replicas.lost(),
             replicas.deleted(),
             self.splitter.born(),
+            self._setup,
         )
         self.census.hear(host.name, own)
         data = messages.encode(own)

@@ -57,6 +57,23 @@ class Census:
             if name not in up
         }
 
+    def misplaced(self, map: Map) -> list[str]:
+        """The nodes that are up, but have not restarted since they got another address."""
+        return sorted(
+            name
+            for name, report in self.up().items()
+            if report.setup and name in map.nodes
+            # A locks_port of 0 stands for the default.
+            if any(
+                getattr(map.nodes[name], k, 0) not in (0, v)
+                for k, v in report.setup.address.items()
+            )
+        )
+
+    def patience_ms(self) -> int:
+        """The least of any node; 0: unknown."""
+        return min((it.setup.patience_ms for it in self.reports.values() if it.setup), default=0)
+
     def copies(self, group: Group) -> int:
         """A group's replicas, and the former ones that are not known to be deleted."""
         return len(group.replicas) + sum(

@@ -67,7 +67,14 @@ class Coordinator:
 
     def facts(self, map: Map) -> goal.Facts:
         """What plans are made from."""
-        return goal.Facts(self.host.wall_ms(), self._census.down(map), dict(self._census.sizes))
+        census = self._census
+        return goal.Facts(
+            self.host.wall_ms(),
+            census.down(map),
+            dict(census.sizes),
+            census.misplaced(map),
+            census.patience_ms(),
+        )
 
     def tick(self, draft: Map | None) -> None:
         """One round.  `draft` becomes the first map, if there is none."""

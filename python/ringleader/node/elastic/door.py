@@ -3,6 +3,9 @@
 Maps usually spread over the connections between peers.  But a node that was away may know none of
 today's nodes or addresses, and a removed one is nobody's peer.  Then the side that can reach the
 other one visits it with the admin key, and both end up with the newer map.
+
+Only `tls.peers` keeps the keys secret: without it, the map travels readably.  Hiding them there
+would protect nothing: whoever reaches such a port can pose as a peer, and invite itself.
 """
 
 from __future__ import annotations
@@ -130,12 +133,18 @@ class Door:
 
     # --- nodes with another map -----------------------------------------------------------------
 
+    async def ask_around(self) -> None:
+        """Swap maps with all nodes that answer.  It needs no port of this node."""
+        if self._peers.offices:
+            others = [node for node in self._config.nodes if node.name != self._peers.name]
+            await asyncio.gather(*(self._swap(node, pause_s=0) for node in others))
+
     def _on_estranged(self, node: PeerNode) -> None:
         if node.name not in self._swaps:
             task = self._swaps[node.name] = self._peers.loop.create_task(self._swap(node))
             task.add_done_callback(lambda _: self._swaps.pop(node.name))
 
-    async def _swap(self, node: PeerNode) -> None:
+    async def _swap(self, node: PeerNode, pause_s: float = _SWAP_AGAIN_S) -> None:
         async def offer(own: _Swap) -> _Swap:
             address, key = (node.host, node.peer_port), self._map.head.admin_key
             return self._answer(await visit(address, self._context, _MAP, key, encode(own)))
@@ -145,7 +154,7 @@ class Door:
             answer = await offer(_Swap(self._map.epoch))
             if answer.map:
                 await offer(answer)
-        await asyncio.sleep(_SWAP_AGAIN_S)
+        await asyncio.sleep(pause_s)
 
     def _serve_map(self, visit: Visit, request: bytes) -> None:
         visit.reply(encode(self._answer(request)))

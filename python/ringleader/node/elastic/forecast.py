@@ -10,7 +10,7 @@ from typing import Final
 from ringleader.node.elastic import goal
 from ringleader.node.elastic.balance import Sliced, breath
 from ringleader.node.elastic.goal import Facts
-from ringleader.node.elastic.map import MAP_GROUP, Map
+from ringleader.node.elastic.map import MAP_GROUP, Group, Map
 from ringleader.node.elastic.requests import Plan, Planned, Survives
 
 #: What a move takes beside its copy.
@@ -49,12 +49,16 @@ def forecast(old: Map, new: Map, facts: Facts) -> Sliced[Plan]:
     rounds = max(longest, math.ceil(max(turns.values(), default=0) / policy.moves))
     copies = sent.total() / max(1, len(moves)) * rounds
     seconds = max([copies, *sent.values()]) / policy.rate + rounds * MOVE_SECONDS
-    before = yield from survives(old, [shard.nodes for shard in old.shards])
-    after = yield from survives(new, [goal.wanted(shard) for shard in new.shards])
+    before = yield from survives(old, [group.nodes for group in _serving(old)])
+    after = yield from survives(new, [goal.wanted(group) for group in _serving(new)])
     return Plan(
         moves=tuple(moves), leads=leads, bytes=sent.total(), seconds=round(seconds, 1),
         rate=policy.rate, before=before, after=after,
     )  # fmt: skip
+
+
+def _serving(map: Map) -> list[Group]:
+    return [group for number, group in map.groups.items() if number != MAP_GROUP]
 
 
 def survives(map: Map, sets: Sequence[tuple[str, ...]]) -> Sliced[Survives]:

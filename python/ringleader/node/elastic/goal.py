@@ -36,11 +36,14 @@ class Facts:
     Attributes:
         down: for each node that does not answer, the ms since it last did.
         sizes: the bytes that a copy of each group takes.
+        misplaced, patience_ms: see `Census`.
     """
 
     now_ms: int = 0
     down: Mapping[str, float] = field(default_factory=dict)
     sizes: Mapping[int, int] = field(default_factory=dict)
+    misplaced: Collection[str] = ()
+    patience_ms: int = 0
 
     def has_majority(self, nodes: Collection[str]) -> bool:
         """Whether most of these nodes are up."""

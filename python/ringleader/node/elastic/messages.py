@@ -45,6 +45,17 @@ class Seen(_Message, frozen=True):
     copies: Count = 0
 
 
+class Setup(Struct, frozen=True, omit_defaults=True):
+    """What a node has started with.
+
+    address     its host and ports, by the fields of `map.Node`.
+    patience_ms as in its limits; 0: unknown.
+    """
+
+    address: dict[str, str | int] = {}
+    patience_ms: Count = 0
+
+
 class Report(_Message, frozen=True):
     """Each node to all others, periodically and when there is news.
 
@@ -67,6 +78,7 @@ class Report(_Message, frozen=True):
     lost: dict[int, int] = {}
     deleted: list[tuple[int, int]] = []
     born: dict[int, bool] = {}
+    setup: Setup | None = None
 
 
 class Make(_Message, frozen=True):

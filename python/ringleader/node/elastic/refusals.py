@@ -12,7 +12,7 @@ from ringleader.node.cluster.tables import listed, nearest
 from ringleader.node.elastic import goal
 from ringleader.node.elastic.balance import Sliced, breath, in_all
 from ringleader.node.elastic.goal import Facts
-from ringleader.node.elastic.map import Map, Node, title
+from ringleader.node.elastic.map import MAP_GROUP, Map, Node, title
 from ringleader.node.elastic.requests import SetPolicy
 
 PORTS: Final = ("port", "peer_port", "http_port", "locks_port", "second_port")
@@ -71,6 +71,8 @@ def check_address(map: Map, node: Node, but: str = "") -> None:
         return  # a simulated cluster
     if not names.HOST.fullmatch(node.host) or not names.is_host(node.host):
         raise Refused(f"invalid host {node.host[:80]!r}: use a name or address, without a port")
+    if node.host in ("0.0.0.0", "::"):
+        raise Refused(f"nobody can reach the host {node.host}: it is an address for `bind`")
     taken: dict[int, str] = {}
     beside = [each for each in map.nodes.values() if each.name not in (node.name, but)]
     for each in (*beside, node):
@@ -81,6 +83,27 @@ def check_address(map: Map, node: Node, but: str = "") -> None:
             if port and each is node and port in taken:
                 raise Refused(f"{kind}: {node.host}:{port} is already {taken[port]}")
             taken[port] = f"{each.name}'s {kind}"
+
+
+def check_way_back(map: Map, node: Node, facts: Facts) -> None:
+    """A node's new address can be corrected.  Only its restart will show whether it works."""
+    if node.name in facts.down or node.name in facts.misplaced:
+        return
+    check_restarted(facts)
+    group = map.groups[MAP_GROUP]
+    for voters in (group.nodes, goal.wanted(group)):
+        if 2 * len(set(voters) - {node.name, *facts.down}) <= len(voters):
+            way = "edit the cluster file" if "host" in node.filed else "replace it"
+            raise Refused(
+                f"the map has no majority without {node.name}, so a wrong address could not be "
+                f"corrected: start or add nodes, or {way}"
+            )
+
+
+def check_restarted(facts: Facts) -> None:
+    """No node has an untried address."""
+    if facts.misplaced:
+        raise Refused(f"first restart {listed(facts.misplaced)} at the new address, or set it back")
 
 
 def check_policy(map: Map, wish: SetPolicy) -> None:
@@ -125,6 +148,8 @@ def check_room(map: Map) -> None:
 
 def check_majorities(old: Map, new: Map, facts: Facts) -> Sliced[None]:
     """The groups that get other nodes can decide that, and can decide afterwards."""
+    if set(goal.wanted(new.groups[MAP_GROUP])) != set(goal.wanted(old.groups[MAP_GROUP])):
+        check_restarted(facts)
     for at, (number, group) in enumerate(new.groups.items() if facts.down else ()):
         if group.goal and set(group.goal) != set(goal.wanted(old.groups[number])):
             for nodes, verb in ((group.nodes, "has"), (group.goal, "would have")):

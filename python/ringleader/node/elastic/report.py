@@ -125,6 +125,7 @@ def status(
         tally.add(group, census.sizes.get(group.number, 0), track, now_s)
         yield from breath(at)
     problems = [f"{name} is down" for name in sorted(down)]
+    problems += [f"{name} has a new address: restart it" for name in census.misplaced(map)]
     if progress is None:
         problems.append("no coordinator answers: the cluster serves, but cannot change")
     led = {number for report in up.values() for number in report.leads}

@@ -150,7 +150,7 @@ class Planned(Struct, frozen=True, gc=False):
 
 
 class Survives(Struct, frozen=True):
-    """How many places of one kind may be lost, whichever they are, while all shards serve."""
+    """How many places of one kind may be lost, whichever they are, while shards and locks serve."""
 
     nodes: int = 0
     zones: int = 0

@@ -6,10 +6,10 @@ changes nothing, and names the same job: so it may be repeated when its answer w
 
 from __future__ import annotations
 
+import dataclasses
 import hmac
 import math
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Any, Final, assert_never
 
 from msgspec.structs import asdict, replace
@@ -29,7 +29,7 @@ INVITATION_MS: Final = 3_600_000
 LEADS_MIN: Final = 2
 
 
-@dataclass(frozen=True, slots=True)
+@dataclasses.dataclass(frozen=True, slots=True)
 class Decision:
     """The map to propose, unless it is a dry run, and what to tell the operator."""
 
@@ -53,10 +53,22 @@ def decide(map: Map, wish: Wish, facts: Facts) -> Sliced[Decision]:
     if not isinstance(wish, requests.Add | requests.Join | requests.Describe):
         yield from refusals.check_majorities(map, future.map, facts)
     plan = yield from forecast(map, future.map, facts)
-    notes = (*draft.notes, *future.notes, *_hindrances(future.map, plan, facts, map.policy.paused))
+    notes = (*draft.notes, *future.notes)
+    if not isinstance(wish, requests.Drain):  # its notes say that a stop is not safe
+        notes += (
+            *_lock_hosts(map, future.map),
+            *_hindrances(future.map, plan, facts, map.policy.paused),
+        )
     job = draft.job if draft.job in draft.map.jobs else 0
     plan = replace(plan, changes=draft.map != map, job=job, invited=draft.invited, notes=notes)
     return Decision(draft.map, plan)
+
+
+def _lock_hosts(old: Map, new: Map) -> Iterator[str]:
+    if limits.CELL_GROUP in old.groups:
+        before, after = (sorted(goal.wanted(it.groups[limits.CELL_GROUP])) for it in (old, new))
+        if before != after:
+            yield f"the lock service will be on {listed(after)}: update ZooKeeper clients' hosts"
 
 
 def _hindrances(map: Map, plan: Plan, facts: Facts, was_paused: bool) -> Iterator[str]:
@@ -142,6 +154,11 @@ class _Draft:
         self._invite(Node(wish.name, dc, wish.zone, weight=wish.weight), wish.secret)
         if wish.dc is None and len(dcs) > 1:
             raise Refused(f"name its datacenter with --dc: there are {listed(dcs)}")
+        if dc not in dcs and isinstance(self.map.policy.replicas, int):
+            self.notes.append(
+                f"{dc!r} is a new datacenter, and shards will spread to it: to prevent that, first "
+                "`set replicas` by datacenter"
+            )
         zones = sorted({node.zone for node in self.map.nodes.values() if node.dc == dc})
         if not wish.zone and zones and all(zones):
             self.notes.append(f"without --zone, it counts as a zone beside {listed(zones)}")
@@ -188,7 +205,7 @@ class _Draft:
         self.map = replace(self.map.with_nodes(node), removed=removed)
         # A name that is used again has not been down for as long as its former bearer.
         down = {name: ms for name, ms in self.facts.down.items() if name != node.name}
-        self.facts = Facts(self.facts.now_ms, down, self.facts.sizes)
+        self.facts = dataclasses.replace(self.facts, down=down)
         if replaces in self.map.nodes and not self.map.nodes[replaces].leaving:
             yield from self._hand_over(self.map.nodes[replaces], node)
             return
@@ -229,7 +246,10 @@ class _Draft:
             return
         old = refusals.known(self.map, wish.old)
         if wish.old == wish.new:
-            raise Refused(f"to keep its name, start {old.name} with `ringleader serve --refetch`")
+            unless = ", unless its directory is lost" if old.has_joined else ""
+            raise Refused(
+                f"choose another name, or start {old.name} with `serve --refetch`{unless}"
+            )
         if old.leaving:
             job = self._leaving_job(old.name)
             if job.title != f"replace {old.name} by {wish.new}":
@@ -310,6 +330,7 @@ class _Draft:
         self.map = self.map.with_nodes(new)
         differing = {key for key in given if getattr(old, key) != given[key]}
         if differing.difference(place):
+            refusals.check_way_back(self.map, old, self.facts)
             self.notes.append(f"restart {new.name}, so that it listens at its new address")
         said = " ".join(f"{key}={_shown(given[key])}" for key in place)
         job = self._job("set", f"set {new.name} {said}", new.name)
@@ -328,7 +349,7 @@ class _Draft:
             yield from self._balance(replace(job, before=old.replicas))
             if (count := in_all(new.replicas)) % 2 == 0:
                 self.notes.append(f"{count} replicas survive no more lost nodes than {count - 1}")
-        elif (new.leaders, new.cell_replicas) != (old.leaders, old.cell_replicas):
+        elif wish.leaders is not None or new.cell_replicas != old.cell_replicas:
             refusals.check_room(self.map)
             goals = yield from goal.reordered(self.map)
             for group in goal.services(self.map):
@@ -348,13 +369,18 @@ class _Draft:
             self.map = self.map.with_jobs(job)
             self._set(shards=shards)
             pause_s = split_pause_s(self.facts)
-            risk = ": commands fail after limits.patience_ms" if pause_s > 1 else ""
-            self.notes.append(f"each shard pauses for up to about {pause_s:.1f} s{risk}")
+            self.notes.append(f"each shard pauses for up to about {pause_s:.1f} s")
+            # The pause is only an estimate.
+            if 0 < self.facts.patience_ms < (advised_ms := round(2000 * pause_s)):
+                self.notes.append(
+                    f"commands that wait over {self.facts.patience_ms} ms get -CLUSTERDOWN: to "
+                    f"prevent that, first raise limits.patience_ms to {advised_ms} on all nodes"
+                )
             self.notes.append("a MULTI or MSETNX over keys without a common {tag} may now fail")
             widths = [len(shard.slots) for shard in self.map.shards]
             # The count at which all are as narrow as the narrowest, or half of that, and so on.
             even = sum(1 << round(math.log2(width / min(widths))) for width in widths)
-            if (even := _doubled(even, shards)) != shards:
+            if shards < (even := _doubled(even, shards)) <= limits.SHARDS_MAX:
                 self.notes.append(f"shards are split in halves: {even} would be of equal size")
             if down := sorted(self.facts.down):
                 self.notes.append(f"shards wait for their nodes that are down: {listed(down)}")

@@ -696,7 +696,10 @@ class Connections(ABC):
         if len(self._logged) >= 1000:
             self._logged.clear()
         self._logged[key] = now
-        self._log.error(event, peer=where, reason=reason, why=c.printable(text))
+        # A map reaches the nodes one by one: that is part of each join and removal.
+        is_usual = self.epoch and reason.removeprefix("by peer: ") in ("removed", "unknown")
+        log = self._log.info if is_usual and last is None else self._log.error
+        log(event, peer=where, reason=reason, why=c.printable(text))
 
 
 def _address(link: Link[Peer]) -> str:
