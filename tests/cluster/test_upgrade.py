@@ -30,6 +30,8 @@ def levels(cluster: Cluster) -> set[int]:
 
 def grow(cluster: Cluster) -> None:
     """A fourth node gets its share."""
+    at_once = ["cluster", "plan", "--dir", str(cluster.nodes["eu-1"].directory)]
+    assert (done := CliRunner().invoke(app, at_once)).exit_code != 2, done.output
     cluster.join("eu-4", "eu-1")
     wait_until(lambda: status(cluster, "eu-4")["shards"], "it gets a shard")
     cluster.admin("eu-1", "rebalance")

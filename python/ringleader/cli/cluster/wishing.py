@@ -16,7 +16,7 @@ from rich.text import Text
 from ringleader.cli.cluster import screens
 from ringleader.cli.tables import console
 from ringleader.errors import RefusedError, SettingError, UnreachableError
-from ringleader.node.cluster import local
+from ringleader.node.cluster import identity, level, local
 from ringleader.node.elastic.report import Status
 from ringleader.node.elastic.requests import Plan, Reply, Request, Wish
 from ringleader.node.peers import admin
@@ -44,6 +44,17 @@ def _with_key(directory: Path) -> Path:
         return directory
     keys = list(Path(local.found(directory).data_dir).glob(f"*/{admin.FILE_NAME}"))
     return max(keys, key=lambda path: path.stat().st_mtime).parent if keys else directory
+
+
+def _await_key(directory: Path) -> None:
+    """A node writes its key soon after `upgrade --finish`, with the first map."""
+    until = time.monotonic() + COORDINATOR_S
+    while not (directory / admin.FILE_NAME).exists() and (directory / identity.FILE_NAME).exists():
+        if identity.level(directory).in_force < level.MAPPED:
+            return
+        if time.monotonic() > until:
+            raise NotYet(f"{directory} has no {admin.FILE_NAME} yet: see `ringleader status`")
+        time.sleep(POLL_S)
 
 
 class Errand:
@@ -74,6 +85,7 @@ class Errand:
             data = msgspec.msgpack.encode(request)
         except (OverflowError, UnicodeError):
             raise SettingError("a number is too large, or a name is not valid text") from None
+        _await_key(self._directory)
         try:
             return msgspec.msgpack.decode(admin.ask(_with_key(self._directory), data), type=kind)
         except UnreachableError as error:
