@@ -113,7 +113,8 @@ def serve(
         if (data / identity.FILE_NAME).exists():
             config.check_identity(data, name)
             Charter.of(written, data)
-        in_vain = overruled(written, map) if (map := last_map(data)) else ()
+        last = last_map(data)
+        in_vain = overruled(written, last) if last else ()
         for words in (*found.advice, *config.warnings(), *in_vain):
             click.echo(f"warning: {words}")
         own = len(config.layout.of(name))
