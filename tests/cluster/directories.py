@@ -19,7 +19,6 @@ from typing import Any
 if __name__ == "__main__":
     sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from cluster import releases
 from cluster.processes import Cluster, Node
 
 DATA = Path(__file__).resolve().with_name("data")
@@ -31,7 +30,8 @@ LATER_MS = 4_102_444_800_000
 
 def unpack(name: str, folder: Path) -> dict[str, Any]:
     """The directories of an archive into `folder`; what they hold."""
-    releases.unpack((DATA / f"{name}.tar.xz").read_bytes(), folder)
+    with tarfile.open(DATA / f"{name}.tar.xz") as archive:
+        archive.extractall(folder, filter="data")
     expected: dict[str, Any] = json.loads((folder / "expected.json").read_text())
     return expected
 

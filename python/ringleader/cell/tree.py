@@ -24,10 +24,9 @@ from ringleader.cell.commands import (
 )
 from ringleader.errors import FormatError
 from ringleader.limits import CELL_CONTAINER_MS, CELL_PIECE_ITEMS
-from ringleader.locks import jute
 from ringleader.locks.jute import STAT, Code, Event
 
-CONFIG: Final = jute.CONFIG
+CONFIG: Final = b"/zookeeper/config"
 #: Every tree has these znodes.
 BUILT_IN: Final = (b"/", b"/zookeeper", CONFIG, quotas.ROOT)
 #: What a name takes in a list of children, besides its own bytes.

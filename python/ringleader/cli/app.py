@@ -35,7 +35,6 @@ MODULES = {
     "cluster": "cluster.cluster",
     "compare": "rings.compare",
     "demo": "cluster.demo",
-    "join": "cluster.join",
     "lock": "locks.lock",
     "plan": "rings.plan",
     "plot": "rings.look",

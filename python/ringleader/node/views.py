@@ -54,7 +54,6 @@ def topology(config: ClusterConfig, router: Router, peers: Peers) -> Topology:
             )
             for shard in config.layout.shards
         ),
-        config.epoch,
     )
 
 
@@ -143,8 +142,8 @@ def clients(service: Service) -> dict[str, Any]:
     }
 
 
-def shard_status(shard: Shard, name: str, replicas: Sequence[str]) -> ShardStatus:
-    """The replica on node `name`, for its status.  The map has the shard on `replicas`."""
+def shard_status(shard: Shard) -> ShardStatus:
+    """One replica, for the node's status."""
     replica = shard.status()
     return ShardStatus(
         id=shard.number,
@@ -155,9 +154,7 @@ def shard_status(shard: Shard, name: str, replicas: Sequence[str]) -> ShardStatu
         applied=replica.applied,
         lag=replica.lag,
         has_lease=replica.has_lease,
-        rests=shard.rests,
         keys=0 if shard.restoring else shard.machine.count,
         bytes=0 if shard.restoring else shard.machine.size,
         failed=None if shard.failed is None else str(shard.failed),
-        moving=name not in replicas,
     )

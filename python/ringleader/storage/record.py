@@ -54,8 +54,7 @@ MARK = 6
 ASIDE = 7
 FORGET = 8
 GROUP = 9
-DROP = 10
-_KINDS = frozenset(range(SEGMENT, DROP + 1))
+_KINDS = frozenset((SEGMENT, HARD_STATE, BLOCK, SNAPSHOT, CHUNK, MARK, ASIDE, FORGET, GROUP))
 
 
 class LogIdentity:

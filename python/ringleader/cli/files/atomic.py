@@ -23,11 +23,10 @@ if sys.platform != "win32":
 
 
 @contextmanager
-def replacing(path: str, *, mode: int = 0o666) -> Iterator[BinaryIO]:
+def replacing(path: str) -> Iterator[BinaryIO]:
     """A new file that replaces `path` if the block succeeds.  Otherwise, it is deleted.
 
     It gets the mode of the file that it replaces, and its owner as far as this user may set it.
-    If there is none, it gets `mode`.  Its `name` is where it can be read meanwhile.
     """
     target = Path(os.path.realpath(path))  # a link stays a link
     stem = os.fsdecode(os.fsencode(target.name)[:200].decode(errors="ignore").encode())
@@ -36,11 +35,11 @@ def replacing(path: str, *, mode: int = 0o666) -> Iterator[BinaryIO]:
     with signals_unwind(), ExitStack() as locked:
         try:
             try:
-                descriptor = _create(partial, 0o600 if target.exists() else mode, locked)
+                descriptor = _create(partial, 0o600 if target.exists() else 0o666, locked)
             except OSError as error:
                 error.filename = path
                 raise
-            with open(partial, "wb", opener=lambda *_: descriptor) as file:
+            with os.fdopen(descriptor, "wb") as file:
                 yield file
                 file.flush()
                 _inherit(descriptor, target)
@@ -49,9 +48,7 @@ def replacing(path: str, *, mode: int = 0o666) -> Iterator[BinaryIO]:
         except BaseException as error:
             with suppress(OSError):
                 partial.unlink()
-            # Our own errors have no `strerror`, and a name would replace their words.
-            unnamed = None, str(partial)
-            if isinstance(error, OSError) and error.strerror and error.filename in unnamed:
+            if isinstance(error, OSError) and error.filename in (None, str(partial)):
                 error.filename = path
             raise
 

@@ -45,7 +45,6 @@ from ringleader._text import decoded
 from ringleader.errors import ClusterFileError, RingleaderError
 from ringleader.node.cluster.config import LOCKS_PORT, ClusterConfig, Limits, Locks, NodeConfig, Tls
 from ringleader.node.cluster.layout import Layout
-from ringleader.node.cluster.names import DC, DC_RULE, HOST, NAME, NAME_RULE, WEIGHT_MAX, is_host
 from ringleader.node.cluster.password import plain_text
 from ringleader.node.cluster.slots import SLOTS
 from ringleader.node.cluster.tables import Faults, Table, kind_of, listed, nearest, toml
@@ -69,6 +68,9 @@ AUTO = "auto"
 PEER_PORT_OFFSET = 10_000
 HTTP_PORT_OFFSET = 20_000
 
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
+_DC = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
+_HOST = re.compile(r"[A-Za-z0-9_.:%-]{1,255}")
 _ENV = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
 #: Commands that wait for a leader are retried at each tick.
@@ -112,11 +114,6 @@ def load_config(path: str | os.PathLike[str], *, secrets: bool = True) -> Cluste
         ClusterFileError: the file is missing, is not TOML, or describes no usable cluster.  The
             message lists all errors.
     """
-    return parse_config(read_toml(path), path=os.fspath(path), secrets=secrets)
-
-
-def read_toml(path: str | os.PathLike[str]) -> dict[str, Any]:
-    """The content of a cluster file.  Raises ClusterFileError."""
     where = os.fspath(path)
     try:
         with open(where, "rb") as file:
@@ -128,7 +125,7 @@ def read_toml(path: str | os.PathLike[str]) -> dict[str, Any]:
             f"{where}: not a cluster file: larger than {limits.CLUSTER_FILE_BYTES_MAX} bytes"
         )
     try:
-        return tomllib.loads(decoded(content))
+        given = tomllib.loads(decoded(content))
     except UnicodeDecodeError as error:
         raise ClusterFileError(
             f"{where}: invalid {error.encoding.upper()} at byte {error.start}"
@@ -137,22 +134,19 @@ def read_toml(path: str | os.PathLike[str]) -> dict[str, Any]:
         raise ClusterFileError(f"{where}: invalid TOML: {error}") from None
     except RecursionError:
         raise ClusterFileError(f"{where}: not a cluster file: nested too deeply") from None
+    return parse_config(given, path=where, secrets=secrets)
 
 
 def parse_config(
-    given: Mapping[str, Any],
-    *,
-    path: str = "cluster.toml",
-    secrets: bool = True,
-    is_local: bool = False,
+    given: Mapping[str, Any], *, path: str = "cluster.toml", secrets: bool = True
 ) -> ClusterConfig:
-    """Check the content of a cluster file.  `is_local`: as in `ClusterConfig`.
+    """Check the content of a cluster file.
 
     Raises:
         ClusterFileError: as `load_config`.
     """
     faults = Faults(path)
-    made = _parsed(given, faults, path, secrets, is_local)
+    made = _parsed(given, faults, path, secrets)
     faults.raise_if_any()
     assert made is not None
     return made
@@ -168,20 +162,6 @@ def to_toml(config: ClusterConfig) -> str:
         f"leaders = {toml(list(config.leaders))}",
         f"data_dir = {toml(config.data_dir)}",
     ]
-    lines += settings_lines(config)
-    for node in config.nodes:
-        lines += ["", "[[nodes]]"]
-        lines += [
-            f"{each.name} = {toml(getattr(node, each.name))}"
-            for each in fields(node)
-            if getattr(node, each.name) != each.default
-        ]
-    return "\n".join(lines) + "\n"
-
-
-def settings_lines(config: ClusterConfig) -> list[str]:
-    """The lines of `to_toml` that say nothing about nodes and shards."""
-    lines = []
     for key in ("password_file", "password_env"):
         if value := getattr(config, key):
             lines.append(f"{key} = {toml(value)}")
@@ -208,28 +188,35 @@ def settings_lines(config: ClusterConfig) -> list[str]:
             ]
     lines += ["", "[log]", f"level = {toml(config.log_level)}"]
     lines.append(f"format = {toml(config.log_format)}")
-    return lines
+    for node in config.nodes:
+        lines += ["", "[[nodes]]"]
+        lines += [
+            f"{each.name} = {toml(getattr(node, each.name))}"
+            for each in fields(node)
+            if getattr(node, each.name) != each.default
+        ]
+    return "\n".join(lines) + "\n"
 
 
 # --- reading ------------------------------------------------------------------------------------
 
 
 def _parsed(
-    given: Mapping[str, Any], faults: Faults, path: str, secrets: bool, is_local: bool
+    given: Mapping[str, Any], faults: Faults, path: str, secrets: bool
 ) -> ClusterConfig | None:
     folder = Path(path).absolute().parent
     top = Table(given, "", faults)
     name = top.text(
-        "name", "", needed='name the cluster, such as name = "orders"', pattern=NAME, of=NAME_RULE
+        "name", "", needed='name the cluster, such as name = "orders"', pattern=_NAME, of=_NAMES
     )
     consensus = top.text("consensus", "raft", among=CONSENSUS)
     shards = top.number(
         "shards", 1, 1, min(limits.SHARDS_MAX, SLOTS),
-        needed="set it, for example to 12; shards can be split later, but not merged",
+        needed="set it, for example to 24; it cannot change later",
     )  # fmt: skip
     nodes = _nodes(top.take("nodes", needed="add a [[nodes]] table for each node"), faults)
     _check_distinct(nodes, faults, has_locks="locks" in given)
-    dcs = [] if is_local else list(dict.fromkeys(node.dc for node in nodes))
+    dcs = list(dict.fromkeys(node.dc for node in nodes))
     replicas = _replicas(top, dcs)
     leaders = _leaders(top, dcs)
     data_dir = str(folder / top.text("data_dir", "data"))
@@ -278,9 +265,13 @@ def _parsed(
         limits=bounds, tls=tls, password=password, password_file=password_file,
         password_env=password_env, protected_mode=protected_mode, data_dir=data_dir,
         log_level=log_level, log_format=log_format, auto=auto, path=path,
-        locks=locks, second_password=second, is_local=is_local,
+        locks=locks, second_password=second,
         super_password=supers[0], second_super_password=supers[1],
     )  # fmt: skip
+
+
+_NAMES = "up to 64 letters, digits, '_', '-' and '.', with a letter or digit first"
+_DC_NAMES = "up to 64 letters, digits, '_' and '-', with a letter or digit first"
 
 
 def _nodes(given: Any, faults: Faults) -> tuple[NodeConfig, ...]:
@@ -305,27 +296,36 @@ def _nodes(given: Any, faults: Faults) -> tuple[NodeConfig, ...]:
                 table.fault(key, f"set it: its default, {value}, is not a valid port")
         nodes.append(
             NodeConfig(
-                name=table.text("name", "", needed="name the node", pattern=NAME, of=NAME_RULE),
-                dc=table.text("dc", "", pattern=DC, of=DC_RULE),
-                zone=table.text("zone", "", pattern=NAME, of=NAME_RULE),
+                name=table.text("name", "", needed="name the node", pattern=_NAME, of=_NAMES),
+                dc=table.text("dc", "", pattern=_DC, of=_DC_NAMES),
+                zone=table.text("zone", "", pattern=_NAME, of=_NAMES),
                 host=table.text(
                     "host", "", needed="set the address at which others reach the node",
-                    pattern=HOST, of="use a host name or address, without a port",
+                    pattern=_HOST, of="use a host name or address, without a port",
                 ),
                 port=port,
                 peer_port=peer_port,
                 http_port=http_port,
                 locks_port=table.number("locks_port", LOCKS_PORT, 1, 65_535),
                 second_port=table.number("second_port", 0, 1, 65_535),
-                weight=table.real("weight", 1.0, 0.0, WEIGHT_MAX),
-                bind=table.text("bind", "", pattern=HOST, of="use the address to listen on"),
+                weight=table.real("weight", 1.0, 0.0, 10**6),
+                bind=table.text("bind", "", pattern=_HOST, of="use the address to listen on"),
             )
         )  # fmt: skip
         for key in ("host", "bind"):
-            if not is_host(host := getattr(nodes[-1], key)):
+            if not _is_host(host := getattr(nodes[-1], key)):
                 table.fault(key, f"invalid host name {host!r}: 1 to 63 characters between dots")
         table.done()
     return tuple(nodes)
+
+
+def _is_host(name: str) -> bool:
+    """Whether this can be a host name."""
+    try:
+        name.encode("idna")
+    except UnicodeError:
+        return False
+    return True
 
 
 def _check_distinct(nodes: Iterable[NodeConfig], faults: Faults, *, has_locks: bool) -> None:

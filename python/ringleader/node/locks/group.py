@@ -20,7 +20,6 @@ class CellMachine(Machine):
     cell reads by itself, and nothing in it expires without a command."""
 
     answering = False
-    generation = 0
     expires = ()
     next_due_ms = None
 
