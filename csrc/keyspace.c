@@ -195,6 +195,22 @@ int rl_keyspace_put(rl_keyspace *space, rl_key key, const void *value, uint32_t 
     return 0;
 }
 
+int rl_keyspace_share(rl_keyspace *space, uint64_t hash, rl_entry *entry) {
+    rl_path path;
+    if (rl_pool_reserve() != 0 || rl_tree_count(space->table.by_hash) == UINT32_MAX) return -1;
+    if (seek(&space->table, (rl_key){entry->bytes, entry->key_bytes, hash}, &path) != NULL) return 0;
+    entry->refs++;
+    account(space, entry, 1);
+    enlist(&space->table, entry);
+    rl_tree_insert(&space->table.by_hash, &path, hash, entry, 1);
+    if (space->slots != NULL) {
+        space->slots[slot_of(entry)]++;
+    } else if (space->table.by_hash->total == SLOTS_FROM) {
+        begin_slots(space);
+    }
+    return 0;
+}
+
 int rl_keyspace_remove(rl_keyspace *space, rl_key key) {
     rl_path path, alone;
     if (rl_pool_reserve() != 0) return -1;

@@ -67,6 +67,9 @@ int rl_keyspace_sweep(size_t work);
  * `expiry` may be RL_NO_NUMBER or RL_SAME_NUMBER. */
 int rl_keyspace_put(rl_keyspace *space, rl_key key, const void *value, uint32_t size, uint64_t expiry);
 
+/* Adds an entry of another keyspace without copying it, unless its key is there. */
+int rl_keyspace_share(rl_keyspace *space, uint64_t hash, rl_entry *entry);
+
 /* These return whether the key was there. */
 int rl_keyspace_remove(rl_keyspace *space, rl_key key);
 int rl_keyspace_expire(rl_keyspace *space, rl_key key, uint64_t expiry);

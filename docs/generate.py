@@ -7,10 +7,7 @@ diagram of roles is a file of its own.  A test fails when any of it is out of da
 from __future__ import annotations
 
 import argparse
-import dataclasses
-import inspect
 import json
-import re
 from collections.abc import Callable, Iterable, Sequence
 from html import escape
 from pathlib import Path
@@ -20,10 +17,7 @@ from ringleader.availability import better
 from ringleader.cli.rings.compare import COLUMNS
 from ringleader.cli.rings.compare_consensus import load
 from ringleader.cli.rings.comparison import ALGORITHMS, Measured
-from ringleader.consensus.config import CoreConfig
-from ringleader.consensus.paxos import Config as PaxosConfig
 from ringleader.consensus.paxos import core as paxos
-from ringleader.consensus.raft import Config
 from ringleader.consensus.raft import core as raft
 from ringleader.sim import profiles
 from ringleader.sim.comparison.algorithms import MAJORITY
@@ -94,50 +88,11 @@ def roles_svg(core: ModuleType = raft) -> str:
     return "\n".join([*parts, "</svg>", ""])
 
 
-# --- settings ---------------------------------------------------------------------------------
-
-
-def settings() -> str:
-    """The attributes of `Config` as the docstring of what cores share explains them."""
-    return _settings(Config, CoreConfig)
-
-
-def _settings(config: type[CoreConfig], described_by: type, without: type | None = None) -> str:
-    described: dict[str, str] = {}
-    text = (inspect.getdoc(described_by) or "").split("Attributes:")[1]
-    for names, what in re.findall(r"^    ([a-z_, ]+): (.*(?:\n        .*)*)", text, re.MULTILINE):
-        described[names] = re.sub(r"\s+", " ", what)
-    named = {field.name for field in dataclasses.fields(config)}
-    if without is not None:
-        named -= {field.name for field in dataclasses.fields(without)}
-    made = config()
-    defaults = {name: getattr(made, name) for name in named}
-    rows = []
-    for names, what in described.items():
-        values = [_value(defaults.pop(name)) for name in names.split(", ")]
-        rows.append((", ".join(f"`{name}`" for name in names.split(", ")), ", ".join(values), what))
-    assert not defaults, f"not described: {defaults}"
-    return table(("setting", "default", ""), rows)
-
-
-def paxos_settings() -> str:
-    """Those that Multi-Paxos has besides."""
-    return _settings(PaxosConfig, PaxosConfig, CoreConfig)
-
-
-def _value(value: object) -> str:
-    if isinstance(value, int) and value >= 1024 and value & (value - 1) == 0:
-        return f"2^{value.bit_length() - 1}"
-    if isinstance(value, type):
-        return value.__name__
-    return "none" if value == {} else str(value)
-
-
 # --- the simulator ----------------------------------------------------------------------------
 
 
 def invariants() -> str:
-    return "\n".join(f"{each.number}. **{each.name}**: {each.text}" for each in INVARIANTS)
+    return "\n".join(f"{each.number}. {each.name}" for each in INVARIANTS)
 
 
 def profile_table() -> str:
@@ -282,10 +237,9 @@ def keep_compared(path: str) -> None:
 PARTS: dict[str, dict[str, Callable[[], str]]] = {
     "howto/availability.md": {"better": better_placements},
     "howto/choose.md": {"comparison": comparison},
-    "design/raft.md": {"roles": roles, "settings": settings},
+    "design/raft.md": {"roles": roles},
     "design/paxos.md": {
         "roles": lambda: roles(paxos),
-        "settings": paxos_settings,
         "compared": compared,
     },
     "design/simulator.md": {

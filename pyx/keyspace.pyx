@@ -263,6 +263,26 @@ cdef class Keyspace(Table):
         """Remove all keys.  O(1): see `sweep`."""
         c.rl_keyspace_clear(&self._space)
 
+    def divide(
+        self, size_t position, size_t count, int64_t size, uint32_t slot,
+        Keyspace lower not None, Keyspace upper not None
+    ):
+        """Visit keys like `walk`.  Add those below `slot` to `lower`, and the others to `upper`,
+        unless they are there.  Nothing is copied.  Returns the next position."""
+        cdef rl_path path
+        cdef c.rl_keyspace *half
+        cdef rl_entry *entry = c.rl_tree_at(self._space.table.by_hash, position, &path)
+        while entry != NULL and count > 0 and size > 0:
+            half = &upper._space
+            if c.rl_redis_slot(entry.bytes, entry.key_bytes) < slot:
+                half = &lower._space
+            _done(c.rl_keyspace_share(half, c.rl_path_item(&path).rank, entry))
+            position += 1
+            count -= 1
+            size -= entry.key_bytes
+            entry = c.rl_tree_next(&path)
+        return position
+
     def is_hash(self, key):
         cdef rl_entry *entry = self._find(key)
         return entry != NULL and c.rl_entry_is_hash(entry)

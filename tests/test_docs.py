@@ -46,11 +46,10 @@ def test_every_transition_is_drawn(generate: ModuleType, core: ModuleType) -> No
     assert len(generate.roles(core).splitlines()) == len(core.TRANSITIONS)
 
 
-def test_every_setting_is_described(generate: ModuleType) -> None:
-    described = generate.settings()
-    assert all(f"`{name}`" in described for name in Config.__dataclass_fields__)
-    described += generate.paxos_settings()
-    assert all(f"`{name}`" in described for name in PaxosConfig.__dataclass_fields__)
+@pytest.mark.parametrize("config", [Config, PaxosConfig])
+def test_every_setting_is_described(config: type[CoreConfig]) -> None:
+    heads = re.findall(r"^ +([a-z_, ]+): ", f"{CoreConfig.__doc__}{config.__doc__}", re.M)
+    assert set(config.__dataclass_fields__) <= set(", ".join(heads).split(", "))
 
 
 def run_examples(path: Path) -> None:

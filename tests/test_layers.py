@@ -51,6 +51,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     },
     "shardsim": {"limits", "consensus", "sim", "node"},
     "cellsim": {"errors", "limits", "consensus", "sim", "shardsim", "node", "cell", "locks"},
+    "elasticsim": {"errors", "limits", "consensus", "storage", "sim", "shardsim", "node"},
     "availability": {"errors", "limits", "placement"},
     "cli": {
         "_text",
@@ -67,6 +68,7 @@ MAY_IMPORT: dict[str, set[str]] = {
         "node",
         "shardsim",
         "cellsim",
+        "elasticsim",
         "locks",
         "__init__",
     },
@@ -85,10 +87,11 @@ NODE_MAY_IMPORT: dict[str, set[str]] = {
     "cluster": set(),
     "tls": {"cluster", "handshake"},
     "monitor": {"cluster"},
-    "peers": {"clock", "cluster", "accept", "handshake", "replies", "work"},
+    "peers": {"clock", "cluster", "accept", "handshake", "replies", "tls", "work"},
     "shards": {"cluster", "peers", "replies", "streams", "work"},
     "start": {"cluster", "monitor"},
     "store": {"replies", "streams"},
+    "elastic": {"cluster", "peers", "store", "tls"},
     "locks": {"cluster", "shards", "peers", "monitor", "accept"},
     "backup": {"cluster", "shards", "store", "locks", "replies"},
     "redis": {"cluster", "shards", "store", "accept", "replies", "streams", "work"},
@@ -96,11 +99,14 @@ NODE_MAY_IMPORT: dict[str, set[str]] = {
 NODE_ASSEMBLY = {
     "__init__",
     "certificates",
+    "groups",
     "node",
     "observer",
+    "part",
     "reload",
     "serve",
     "standby",
+    "steward",
     "views",
 }
 #: What each layer may import from outside the standard library.
@@ -110,11 +116,13 @@ OUTSIDE: dict[str, set[str]] = {
     "_reference": {"numpy", "pyarrow", "typing_extensions", "msgspec"},
     "locks": set(),
     "cell": {"msgspec"},
+    "elasticsim": {"msgspec"},
     "node.backup": {"msgspec"},
     "node.cluster": {"msgspec"},
+    "node.elastic": {"msgspec"},
     "node.monitor": {"msgspec", "prometheus_client", "structlog"},
-    "node.peers": {"msgspec", "structlog"},
-    "node.shards": {"structlog"},
+    "node.peers": {"cryptography", "msgspec", "structlog"},
+    "node.shards": {"msgspec", "structlog"},
     "node.store": {"msgspec"},
     "node.redis": {"hiredis"},
     "node.replies": {"msgspec"},
@@ -123,6 +131,16 @@ OUTSIDE: dict[str, set[str]] = {
     "node.serve": {"uvloop"},
     "node": set(),
     "cli.files": {"numpy", "pyarrow", "openpyxl"},
+    "cli.cluster": {
+        "numpy",
+        "click",
+        "rich",
+        "matplotlib",
+        "msgspec",
+        "hiredis",
+        "redis",
+        "uvloop",
+    },
     "cli": {"numpy", "click", "rich", "pyarrow", "matplotlib", "hiredis", "redis", "uvloop"},
 }
 #: Modules that import each other, if only in functions or for type checkers.  None may be added.
@@ -137,7 +155,16 @@ CYCLES: list[tuple[str, str]] = [
     ("sim", "cluster groups nemesis workload"),
 ]
 #: Whoever may look into a core or a driver: they are its users, or its tests.
-KNOW_CORES = ("consensus/", "node/shards/", "sim/", "shardsim/", "cellsim/")
+KNOW_CORES = (
+    "consensus/",
+    "node/shards/",
+    "node/elastic/",
+    "node/groups.py",
+    "sim/",
+    "shardsim/",
+    "cellsim/",
+    "elasticsim/",
+)
 LINES_MAX = 800
 #: Files that were longer before there was a limit, and their length: they may only shrink.
 LONG: dict[str, int] = {

@@ -230,6 +230,14 @@ class LocalClusterError(RingleaderError, RuntimeError):
     """A cluster on this machine cannot be started. The message says why and what to do."""
 
 
+class RefusedError(RingleaderError, RuntimeError):
+    """A cluster refused a request. Nothing was changed."""
+
+
+class UnreachableError(RingleaderError, ConnectionError):
+    """A cluster did not answer. The request may have arrived."""
+
+
 class IdentityError(RingleaderError, RuntimeError):
     """A data directory belongs to another node or cluster, or has another number of shards."""
 

@@ -167,6 +167,13 @@ PEER_REQUESTS_TOGETHER: Final = 16
 PEER_STRANGERS_MAX: Final = 64
 #: A connection that sends no HELLO within this time is closed.
 PEER_HANDSHAKE_SECONDS: Final = 5.0
+#: How long a visitor that has proved its key may stay, and the bytes of its request or the reply.
+PEER_VISIT_SECONDS: Final = 30.0
+PEER_VISIT_BYTES_MAX: Final = 2**25
+#: Bytes of snapshots for moves that leave in one turn.
+MOVE_BURST_BYTES: Final = 2**20
+#: Slow commands bring the rate of moves down to this many bytes per second.
+MOVE_RATE_MIN: Final = 10**6
 PEER_PING_SECONDS: Final = 0.25
 #: After this many pings without any data back, a peer counts as silent.
 PEER_QUIET_TICKS: Final = 3
@@ -244,6 +251,8 @@ SHARD_QUEUE_COMMANDS_MAX: Final = 2**17
 #: store's bytes. So snapshots write about DIVISOR times the bytes of the log.
 SHARD_SNAPSHOT_BYTES_MIN: Final = 2**22
 SHARD_SNAPSHOT_DIVISOR: Final = 4
+#: For so long after a shard has moved, cluster clients are redirected.
+MOVED_SECONDS: Final = 600.0
 #: Backups that a node serves at a time, and how long it keeps one that is not read.
 BACKUPS_MAX: Final = 4
 BACKUP_IDLE_S: Final = 60.0
@@ -259,6 +268,10 @@ SHARD_KEEP_BYTES: Final = 2**21
 #: Period in which a shard looks for expired keys, and a node announces the shards that it leads.
 ATTEND_PERIOD_S: Final = 0.1
 CLAIM_PERIOD_S: Final = 0.25
+#: A group rests after this many election timeouts without a write. At each heartbeat, a node looks
+#: at no more than REST_VISITS_MAX groups for that.
+REST_TIMEOUTS: Final = 4
+REST_VISITS_MAX: Final = 256
 #: If the disk finishes nothing for this time and for an election timeout, the node reports that the
 #: disk hangs, and transfers its leaderships.
 DISK_SILENT_S: Final = 1.0
@@ -445,6 +458,8 @@ SLOT_DUE_KEYS_MAX: Final = 2**15
 
 # --- a cluster's file and layout ---------------------------------------------------------------
 CLUSTER_NODES_MAX: Final = 127
+#: An encoded cluster map, or a change of it.
+MAP_BYTES_MAX: Final = 2**24
 CLUSTER_FILE_BYTES_MAX: Final = 2**20
 #: Errors of one file that are reported at a time.
 CLUSTER_FILE_FAULTS_MAX: Final = 20

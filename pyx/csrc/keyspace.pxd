@@ -60,6 +60,7 @@ cdef extern from "keyspace.h":
     int rl_keyspace_put(
         rl_keyspace *space, rl_key key, const void *value, uint32_t size, uint64_t expiry
     ) noexcept
+    int rl_keyspace_share(rl_keyspace *space, uint64_t hash, rl_entry *entry) noexcept
     int rl_keyspace_remove(rl_keyspace *space, rl_key key) noexcept
     int rl_keyspace_expire(rl_keyspace *space, rl_key key, uint64_t expiry) noexcept
     int rl_keyspace_field(

@@ -72,7 +72,7 @@ class Mutant(NamedTuple):
     @contextmanager
     def put_in(self) -> Iterator[None]:
         function, sound = self.function, self.function.__code__
-        source = inspect.getsource(function)
+        source = inspect.getsource(function).removeprefix("    @property\n")
         assert source.count(self.old) == 1, f"{source.count(self.old)} times in {function}"
         source = textwrap.dedent(source.replace(self.old, self.new))
         made: dict[str, Any] = {}

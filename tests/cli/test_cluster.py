@@ -379,7 +379,7 @@ def test_upgrade_tells_who_is_missing(
         assert "us-1 does not answer" in result.stdout
         assert "Not yet: level 1 needs all nodes." in result.stdout
     assert "Give --dir or --config" in refused("cluster", "upgrade")
-    assert "No such file" in refused("cluster", "upgrade", "--dir", "none")
+    assert "create a cluster" in refused("cluster", "upgrade", "--dir", "none")
 
 
 def test_status_of_nothing(run: Run, refused: Refused, tmp_path: Path, base_port: int) -> None:

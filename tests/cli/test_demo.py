@@ -66,7 +66,9 @@ def test_the_cluster_loses_a_datacenter_and_no_write(
     assert "Loaded 600 file paths with redis-py" in text
     assert "kill -9 of eu-1" in text
     assert "Writes from us and ap go on" in text
-    assert text.count("all are there") == 2
+    assert text.count("all are there") == 3
+    assert "eu-1 > eu-2" in text
+    assert "eu-2 has its share of the shards" in text
     assert "Stopped cleanly" in text
     assert os.listdir() == ["ringleader-demo.png"]
     assert Path("ringleader-demo.png").read_bytes().startswith(b"\x89PNG")

@@ -19,6 +19,7 @@ from typing import Any
 if __name__ == "__main__":
     sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
+from cluster import releases
 from cluster.processes import Cluster, Node
 
 DATA = Path(__file__).resolve().with_name("data")
@@ -30,8 +31,7 @@ LATER_MS = 4_102_444_800_000
 
 def unpack(name: str, folder: Path) -> dict[str, Any]:
     """The directories of an archive into `folder`; what they hold."""
-    with tarfile.open(DATA / f"{name}.tar.xz") as archive:
-        archive.extractall(folder, filter="data")
+    releases.unpack((DATA / f"{name}.tar.xz").read_bytes(), folder)
     expected: dict[str, Any] = json.loads((folder / "expected.json").read_text())
     return expected
 

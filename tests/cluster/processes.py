@@ -27,8 +27,10 @@ from types import TracebackType
 from typing import Any, Protocol
 
 import hiredis
+from click.testing import CliRunner
 
 import ringleader
+from ringleader.cli.app import app
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 LAUNCH = Path(__file__).resolve().with_name("launch.py")
@@ -76,6 +78,8 @@ class Node:
     lives: int = 0
     #: Another release that it runs: the folder of its Python code, which was never compiled.
     release: Path | None = None
+    #: It is in no cluster file.
+    has_joined: bool = False
 
     @property
     def is_running(self) -> bool:
@@ -165,6 +169,13 @@ def wait_until(
         time.sleep(step)
 
 
+def _run(*words: object) -> str:
+    """What a command prints.  It runs in this process, which saves an interpreter's start."""
+    result = CliRunner().invoke(app, [str(word) for word in words], catch_exceptions=False)
+    assert result.exit_code == 0, result.output
+    return result.stdout
+
+
 def _toml(value: object) -> str:
     if isinstance(value, Mapping):
         inner = ", ".join(f"{json.dumps(str(key))} = {_toml(item)}" for key, item in value.items())
@@ -186,6 +197,7 @@ class Cluster:
         settings: more of the configuration's top level.
         network: where the nodes live; None: on 127.0.0.1.
         environment: more of the nodes' environment.
+        has_map: False keeps the cluster at level 3, as before `upgrade --finish`.
     """
 
     directory: Path
@@ -194,6 +206,7 @@ class Cluster:
     network: Network | None = None
     environment: Mapping[str, str] = field(default_factory=dict)
     nodes: dict[str, Node] = field(default_factory=dict)
+    has_map: bool = True
 
     def __post_init__(self) -> None:
         _living.append(self)
@@ -233,7 +246,7 @@ class Cluster:
         }
         lines = [f"{key} = {_toml(value)}" for key, value in top.items()]
         newer = ["locks_port"] if "locks" in top else []  # earlier releases refuse the key
-        for node in self.nodes.values():
+        for node in (each for each in self.nodes.values() if not each.has_joined):
             lines += ["", "[[nodes]]"]
             for key in ("name", "dc", "host", "port", "peer_port", "http_port", *newer):
                 lines.append(f"{key} = {_toml(getattr(node, key))}")
@@ -268,9 +281,32 @@ class Cluster:
                     pass_fds=[namespace] if namespace >= 0 else [],
                 )
 
+    def admin(self, name: str, *words: str) -> Any:
+        """The JSON of `ringleader cluster WORDS`, run on this node's directory."""
+        directory = self.nodes[name].directory
+        wait_until((directory / "admin.key").exists, f"{name} has a map")
+        return json.loads(_run("cluster", *words, "--dir", directory, "--json"))
+
+    def join(self, name: str, through: str) -> None:
+        """Invite a node into the datacenter of `through`, and launch it.  Only on 127.0.0.1."""
+        dc, directory = self.nodes[through].dc, self.directory / name
+        invited = self.admin(through, "add", name, "--dc", dc)
+        ports, log = free_ports(4), self.directory / f"{name}.log"
+        self.nodes[name] = Node(name, dc, "127.0.0.1", *ports, directory, log, has_joined=True)
+        options = ("--secret", invited["secret"], "--dir", directory, "--port", ports[0])
+        _run("join", invited["address"], *options, "--no-serve")
+        self.launch(name)
+
     def command(self, node: Node) -> list[str]:
+        if node.has_joined:
+            return [sys.executable, "-m", "ringleader", "serve", "--dir", str(node.directory)]
+        held_back = (
+            "from ringleader.node.cluster import level; level.NEWEST = 3; "
+            "from ringleader.cli.app import app; app()"
+        )
+        program = ("-m", "ringleader") if self.has_map else ("-c", held_back)
         return [
-            *(sys.executable, "-m", "ringleader", "serve", "--config", str(self.config)),
+            *(sys.executable, *program, "serve", "--config", str(self.config)),
             *("--node", node.name),
         ]
 

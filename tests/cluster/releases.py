@@ -12,6 +12,15 @@ from cluster.processes import ROOT
 
 #: What counts as released: its data open, and its nodes work with those of today.
 FIRST = "7056923"
+#: The last one without a cluster map: it knows level 3.
+THIRD = "cedc895"
+
+
+def unpack(archive: bytes, folder: Path) -> None:
+    with tarfile.open(fileobj=io.BytesIO(archive)) as opened:
+        # Debian 12 has Python 3.11.2, which knows no filters.
+        opened.extraction_filter = getattr(tarfile, "data_filter", None)
+        opened.extractall(folder)
 
 
 def release(commit: str, folder: Path) -> Path:
@@ -22,6 +31,5 @@ def release(commit: str, folder: Path) -> Path:
         ).stdout
     except (OSError, subprocess.CalledProcessError) as error:
         pytest.skip(f"the history has no {commit}: {getattr(error, 'stderr', error)!r}")
-    with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
-        archive.extractall(folder, filter="data")
+    unpack(packed, folder)
     return folder / "python"

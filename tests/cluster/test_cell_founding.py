@@ -120,7 +120,8 @@ def test_either_of_two_nodes_can_lose_its_disk(tmp_path: Path) -> None:
 
 
 def test_a_refetch_without_the_table_makes_no_voter(tmp_path: Path) -> None:
-    with CellCluster(tmp_path / "c") as cluster:
+    """With a map, the node would learn of the cell, and fetch it at once."""
+    with CellCluster(tmp_path / "c", has_map=False) as cluster:
         cluster.write_config(locks={})
         a, b, c = cluster.whole()
         sequencer = cluster.client(a, c).take("/job")

@@ -18,6 +18,7 @@ from cluster.history import read_all
 from cluster.processes import Cluster, wait_until
 
 from ringleader.cli.app import app
+from ringleader.node.cluster import identity, level
 
 KEYS = [f"k{number}" for number in range(50)]
 
@@ -114,10 +115,13 @@ def test_a_disk_that_is_lost_in_a_healthy_cluster(tmp_path: Path, consensus: str
         write(cluster, b, ["more"])
 
 
-def test_one_of_two_replicas(tmp_path: Path, consensus: str) -> None:
+@pytest.mark.parametrize(
+    ("consensus", "has_map"), [("raft", True), ("paxos", True), ("raft", False)]
+)
+def test_one_of_two_replicas(tmp_path: Path, consensus: str, has_map: bool) -> None:
     """There is no quorum of the others; but the other one has everything."""
     settings = {"consensus": consensus, "shards": 2, "replicas": 2}
-    with Cluster(tmp_path / "c", dcs={"eu": 2}, settings=settings) as cluster:
+    with Cluster(tmp_path / "c", dcs={"eu": 2}, settings=settings, has_map=has_map) as cluster:
         a, b = cluster.nodes
         cluster.start()
         write(cluster, a, KEYS)
@@ -133,6 +137,11 @@ def test_one_of_two_replicas(tmp_path: Path, consensus: str) -> None:
         # It is as good as the other one was.
         cluster.kill(a)
         shutil.rmtree(cluster.nodes[a].directory)
+        if not has_map:  # now the level has just risen, and the first map needs both
+            cluster.kill(b)
+            identity.level(cluster.nodes[b].directory).rise(level.MAPPED)
+            cluster.has_map = True
+            cluster.launch(b)
         cluster.launch(a, options=["--refetch"])
         cluster.wait_ready()
         assert read_all(cluster, a, KEYS) == [f"v of {key}".encode() for key in KEYS]

@@ -31,7 +31,8 @@ def damage(directory: Path) -> str:
 def test_a_node_that_lost_its_log_becomes_a_voter_again(
     tmp_path: Path, consensus: str, loss: str
 ) -> None:
-    with Cluster(tmp_path / "c", settings={"consensus": consensus}) as cluster:
+    has_map = loss != "emptied"  # without one, a replica leaves and joins under its old name
+    with Cluster(tmp_path / "c", settings={"consensus": consensus}, has_map=has_map) as cluster:
         cluster.start()
         for number in range(50):
             assert cluster.call("eu-1", "SET", f"k{number}", f"v{number}") == b"OK"

@@ -1,7 +1,8 @@
-"""A cluster of the first release is upgraded node by node, under load, and every write stays."""
+"""A cluster of an earlier release is upgraded node by node, under load, and every write stays."""
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -9,15 +10,11 @@ from click.testing import CliRunner
 from cluster.directories import SHARDS, contents, unpack
 from cluster.history import Load
 from cluster.processes import Cluster, wait_until
-from cluster.releases import FIRST, release
+from cluster.releases import FIRST, THIRD, release
+from cluster.test_lost_disk import status
 
 from ringleader.cli.app import app
 from ringleader.node.cluster.level import NEWEST
-
-
-@pytest.fixture(scope="module")
-def first(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return release(FIRST, tmp_path_factory.mktemp("first"))
 
 
 def upgrade(cluster: Cluster, *options: str) -> tuple[int, str]:
@@ -31,11 +28,26 @@ def levels(cluster: Cluster) -> set[int]:
     return {cluster.call(name, "CLUSTER", "LEVEL") for name in cluster.nodes}
 
 
-def test_node_by_node_under_load(tmp_path: Path, consensus: str, first: Path) -> None:
+def grow(cluster: Cluster) -> None:
+    """A fourth node gets its share."""
+    at_once = ["cluster", "plan", "--dir", str(cluster.nodes["eu-1"].directory)]
+    assert (done := CliRunner().invoke(app, at_once)).exit_code != 2, done.output
+    cluster.join("eu-4", "eu-1")
+    wait_until(lambda: status(cluster, "eu-4")["shards"], "it gets a shard")
+    cluster.admin("eu-1", "rebalance")
+    cluster.wait_ready()
+
+
+@pytest.mark.parametrize(
+    ("consensus", "commit", "level"), [("raft", FIRST, 1), ("paxos", FIRST, 1), ("raft", THIRD, 3)]
+)
+def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, level: int) -> None:
+    first = release(commit, tmp_path / "first")
     with Cluster(tmp_path / "c", settings={"consensus": consensus, "shards": 2}) as cluster:
         for node in cluster.nodes.values():
             node.release = first
         cluster.start()
+        wait_until(lambda: level == 1 or levels(cluster) == {level}, "its level is in force")
 
         def run(name: str, code: Path | None) -> None:
             assert cluster.stop(name) == {name: 0}
@@ -48,32 +60,38 @@ def test_node_by_node_under_load(tmp_path: Path, consensus: str, first: Path) ->
             run("eu-1", None)
             code, said = upgrade(cluster, "--finish")
             assert code == 1, said
-            assert "eu-2 runs 0.1.0, which knows levels up to 1" in said
+            assert re.search(rf"eu-2 runs \S+, which knows levels up to {level}", said)
+            wait_until(lambda: "may restart next" in upgrade(cluster)[1], "all nodes serve")
             run("eu-1", first)  # it can be put back
             run("eu-1", None)
             run("eu-2", None)
             run("eu-3", None)
-            assert levels(cluster) == {1}, "nobody has finished it"
-            code, said = upgrade(cluster)
+            assert levels(cluster) == {level}, "nobody has finished it"
+            assert not list(cluster.directory.glob("*/map.json"))
+            code, said = upgrade(cluster, "--finish", "--dry-run", "--json")
             assert code == 1, said
             assert f"All nodes know level {NEWEST}" in said
             code, said = upgrade(cluster, "--finish")
             assert code == 0, said
             assert levels(cluster) == {NEWEST}
+            if commit == THIRD:  # the next test grows those of the first release
+                grow(cluster)
             load.wait_for_progress()
         load.verify()
-        # And now the first release refuses these data, instead of misreading them.
+        # And now the earlier release refuses these data, instead of misreading them.
         cluster.stop("eu-3")
         cluster.nodes["eu-3"].release = first
         cluster.launch("eu-3")
         process = cluster.nodes["eu-3"].process
         assert process is not None
         assert process.wait(30) == 2
-        assert "they are of format 2" in cluster.logs()
+        assert (
+            "they are of format 2" if level == 1 else "install a newer release"
+        ) in cluster.logs()
         print(load.tally)
 
 
-def test_directories_of_the_first_release_open(tmp_path: Path, consensus: str) -> None:
+def test_directories_of_the_first_release_open_and_grow(tmp_path: Path, consensus: str) -> None:
     expected = unpack(f"first-{consensus}", tmp_path / "c")
     with Cluster(tmp_path / "c", settings={"consensus": consensus, "shards": SHARDS}) as cluster:
         cluster.start()
@@ -81,6 +99,9 @@ def test_directories_of_the_first_release_open(tmp_path: Path, consensus: str) -
             assert contents(cluster, name) == expected
         assert len(expected) == 64
         assert levels(cluster) == {1}
+        wait_until(lambda: upgrade(cluster, "--finish")[0] == 0, "all are connected")
+        grow(cluster)
+        assert contents(cluster, "eu-4") == expected
 
 
 def test_a_new_cluster_begins_at_the_newest_level(tmp_path: Path) -> None:

@@ -296,3 +296,38 @@ def test_a_glob_across_words(kernel: ModuleType, length: int) -> None:
     assert matches(bytes(length) + b"x")
     assert not matches(bytes(length)[1:])
     assert not kernel.Glob(masks, 0, length).matches(bytes(length + 1))
+
+
+def test_halves_share_their_keys_and_change_alone(kernel: ModuleType) -> None:
+    def filled(keys: list[bytes]) -> Any:
+        space = kernel.Keyspace()
+        for key in keys:
+            if key[-1] % 3:
+                space.put(key, bytes(1000), False)
+            else:
+                space.set_fields(key, [b"f", key])
+            space.expire(key, key[-1] if key[-1] % 2 else None)
+        return space
+
+    def seen(space: Any) -> Any:
+        counts = [space.count_in_slot(hashing.redis_slot(key), 0) for key in keys[:20]]
+        return list(space.pieces(2**21)), space.value_bytes, space.field_count, counts
+
+    empty = swept()
+    keys = [b"%d" % number for number in range(1500)] + [colliding(number) for number in range(99)]
+    whole, lower, upper, at = filled(keys), filled([]), filled([]), 0
+    before, full = seen(whole), swept()
+    assert whole.divide(0, 100, 1, 8000, lower, upper) == 1, "enough bytes"
+    while at < len(whole):
+        at = whole.divide(at, 100, LONG, 8000, lower, upper)
+    assert swept() - full <= (full - empty) / 4
+    assert seen(lower) == seen(filled([key for key in keys if hashing.redis_slot(key) < 8000]))
+    for key in lower:
+        lower.expire(key, 7)
+        lower.put(key, b"x" * 1000, True)
+    assert seen(whole) == before
+    del whole, lower
+    swept()
+    assert seen(upper) == seen(filled([key for key in keys if hashing.redis_slot(key) >= 8000]))
+    del upper
+    assert swept() == empty

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from functools import cache, partial
 from types import ModuleType
 from typing import Any, NamedTuple
 
@@ -176,29 +177,30 @@ def test_equal_tokens(simd: str) -> None:
     assert rows[: len(keys)] == lookup(TWINS["reference"], want, plain, keys)
 
 
+def rows_on_a_placer(name: str, seed: int, spread: int, by_dc: bool) -> list[Any]:
+    twin, rng = TWINS[name], random.Random(f"{seed} {spread} {by_dc}")
+    node_count = rng.randint(1, 40)
+    rule = twin.replicas.Rule(*layout(rng, node_count, by_dc, spread))
+    placer = twin.placer.Placer(twin.jump.State(0, 0, 0, node_count), named(node_count))
+    made = twin.replicas.PlacerReplicas(placer, rule)
+    keys = np.random.default_rng(seed).integers(0, 2**64, 300, dtype=np.uint64)
+    texts = [f"{key}" for key in keys[:40].tolist()]
+    rows = lookup(twin, made, placer, texts)
+    assert [made.walk(placer, key) for key in texts] == rows
+    names = [[f"n{position:06}" for position in row] for row in rows]
+    assert [made.names(placer, key) for key in texts] == names
+    return [rows, lookup(twin, made, placer, keys)]
+
+
+#: Slow, and the same at every instruction level.
+reference_rows = cache(partial(rows_on_a_placer, "reference"))
+
+
 @pytest.mark.parametrize("by_dc", [False, True])
 @pytest.mark.parametrize("spread", range(5))
 @pytest.mark.parametrize("seed", range(6))
 def test_twins_on_placers(simd: str, seed: int, spread: int, by_dc: bool) -> None:
-    rng = random.Random(f"{seed} {spread} {by_dc}")
-    node_count = rng.randint(1, 40)
-    rule = layout(rng, node_count, by_dc, spread)
-    one, two = TWINS["native"], TWINS["reference"]
-    made, placers = {}, {}
-    for name, twin in TWINS.items():
-        placers[name] = twin.placer.Placer(twin.jump.State(0, 0, 0, node_count), named(node_count))
-        made[name] = twin.replicas.PlacerReplicas(placers[name], twin.replicas.Rule(*rule))
-    keys = np.random.default_rng(seed).integers(0, 2**64, 300, dtype=np.uint64)
-    rows = lookup(two, made["reference"], placers["reference"], keys)
-    assert lookup(one, made["native"], placers["native"], keys) == rows
-    texts = [f"{key}" for key in keys[:40].tolist()]
-    rows = lookup(two, made["reference"], placers["reference"], texts)
-    assert lookup(one, made["native"], placers["native"], texts) == rows
-    for name in TWINS:
-        walked = [made[name].walk(placers[name], key) for key in texts]
-        assert walked == rows
-        names = [[f"n{position:06}" for position in row] for row in rows]
-        assert [made[name].names(placers[name], key) for key in texts] == names
+    assert rows_on_a_placer("native", seed, spread, by_dc) == reference_rows(seed, spread, by_dc)
 
 
 @given(st.integers(0, 2**32), st.booleans(), st.sampled_from(range(5)))

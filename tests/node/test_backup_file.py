@@ -9,12 +9,13 @@ from typing import Any
 import pytest
 
 from ringleader.cell.machine import Machine
+from ringleader.cli.cluster.backup import writing
 from ringleader.consensus.driver import Recovered
 from ringleader.consensus.log import Log
 from ringleader.consensus.ready import BytesSource, HardState
 from ringleader.errors import FormatError, IdentityError, OutputExists, SettingError
 from ringleader.limits import CELL_GROUP
-from ringleader.node.backup.file import Backup, writing
+from ringleader.node.backup.file import Backup
 from ringleader.node.backup.restore import renewed_cell, restore
 from ringleader.node.backup.salvage import replay, salvage
 from ringleader.node.cluster.config import ClusterConfig
@@ -64,6 +65,7 @@ def test_a_file_is_private_and_whole_or_absent(tmp_path: Path) -> None:
         with pytest.raises(FormatError, match="shard 0"):
             write(data, count)
         assert not any(tmp_path.iterdir())
+    (tmp_path / ".b.0123abcd.partial").write_text("of a run that was killed")
     write(Store().snapshot())
     with pytest.raises(OutputExists):
         write(Store().snapshot())
@@ -104,7 +106,8 @@ def test_a_shard_without_survivors_is_never_dropped_silently(tmp_path: Path) -> 
         options = {"with_locks": True, "older": None, "allow_empty": False} | options
         with writing(tmp_path / file) as writer:
             cluster = salvage([tmp_path / name for name in names], writer, quiet, **options)
-            manifest = writer.finish(cluster, quiet).manifest
+            writer.finish(cluster, quiet)
+        manifest = Backup(tmp_path / file).manifest
         assert len(manifest.doubtful) == 1
         return sorted(part.count for part in manifest.parts)
 
@@ -127,7 +130,7 @@ def test_an_unusable_directory_is_named(tmp_path: Path, kind: str) -> None:
     file.write_bytes(data)
     for name, words in (("mine", "mine: .*Leave out"), (".", "is data_dir/NAME")):
         refused = pytest.raises((FormatError, IdentityError), match=words)
-        with writing(tmp_path / "b") as writer, refused:
+        with refused, writing(tmp_path / "b") as writer:
             salvage([tmp_path / name], writer, quiet, with_locks=True, older=None, allow_empty=True)
 
 
@@ -135,7 +138,7 @@ def log_of(entries: str, after: int = 0) -> Log:
     """Each word is a term, and a letter to append."""
     log = Log(after, min(1, after))
     for word in entries.split():
-        log.append(int(word[0]), [Store.encode(1, [[b"APPEND", b"k", word[1:].encode()]])])
+        log.append(int(word[0]), [Store().encode(1, [[b"APPEND", b"k", word[1:].encode()]])])
     return log
 
 

@@ -230,3 +230,13 @@ def test_a_machine_that_was_frozen_takes_the_others_time_at_once() -> None:
     world.clocks["a"].now_s = lambda: world.true.elapsed_s - 600
     world.run(0.25)
     assert world.run(5) == 0
+
+
+def test_the_majority_follows_the_nodes() -> None:
+    clock = NodeClock(0.01, nodes=7, elapsed_s=lambda: 0.0, system_wall_ms=lambda: 1e6)
+    clock.hear("removed", 10**6, 0, 0)
+    clock.use(["a", "b", "c"], leads_alone=False)
+    clock.follow()
+    assert not clock.is_set
+    clock.hear("b", 10**6, 0, 0)
+    assert clock.is_set

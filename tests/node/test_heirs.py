@@ -7,30 +7,31 @@ from typing import Any
 
 import pytest
 
+from ringleader.consensus.membership import Membership
 from ringleader.consensus.paxos.progress import Progress as PaxosProgress
 from ringleader.consensus.raft.progress import Progress as RaftProgress
-from ringleader.node.node import Node
+from ringleader.node.groups import Groups
 from ringleader.node.shards.shard import Shard
 from ringleader.node.store.store import Store
 
 
 def heir_of(progress: dict[str, Any], commit: int = 10, **peers: str) -> str | None:
     """The heir of "a" among replicas a, b, c, d, by what their leader knows of them."""
-    core = SimpleNamespace(progress=progress, commit=commit)
+    core = SimpleNamespace(
+        progress=progress, commit=commit, membership=Membership(["a", *progress])
+    )
     driver: Any = SimpleNamespace(core=core)
     clock: Any = None
     ignore: Any = None
     shard = Shard(0, driver, Store(), clock, on_dirty=ignore, on_refused=ignore, on_unknown=ignore)
-    node: Any = SimpleNamespace(
-        name="a",
-        specs={0: SimpleNamespace(replicas=("a", "b", "c", "d"))},
-        peers=SimpleNamespace(
-            connected=lambda name: peers.get(name) != "gone",
-            silent=lambda name: peers.get(name) == "silent",
-            draining=lambda name: peers.get(name) == "draining",
-        ),
+    groups: Any = Groups.__new__(Groups)
+    groups.spec = lambda number: SimpleNamespace(replicas=("a", "b", "c", "d"))
+    groups.peers = SimpleNamespace(
+        connected=lambda name: peers.get(name) != "gone",
+        silent=lambda name: peers.get(name) == "silent",
+        draining=lambda name: peers.get(name) == "draining",
     )
-    return Node._heir(node, shard)
+    return Groups._heir(groups, shard)
 
 
 def heir(held: dict[str, int], **peers: str) -> str | None:
@@ -54,6 +55,8 @@ def test_the_most_preferred_of_those_that_are_up_to_date() -> None:
     assert heir({"b": 9, "c": 10, "d": 12}) == "c"
     assert heir({"b": 3, "c": 7, "d": 5}) == "c"
     assert heir({"c": 12, "d": 12}) == "c"  # b is no member now
+    assert heir({"b#7": 12, "c": 12}) == "b"
+    assert heir({"b": 3, "e#2": 12}) == "e"  # the map has yet to hear of e
 
 
 def test_of_multi_paxos_what_it_held_before_counts() -> None:

@@ -89,7 +89,7 @@ class Life:
                 for shard in node.shards:
                     voters = {str(name) for name in shard.core.membership.voters}
                     self.shards[shard.number] = (voters, shard.core.term)
-                self.asks = [(each.number, each.wish) for each in node._rejoining]
+                self.asks = [(each.number, each.wish) for each in node.part._rejoining]
                 then(node)
             finally:
                 node.disk.close()
@@ -225,7 +225,7 @@ def test_a_full_disk_is_no_reason_to_give_a_log_up(
 def test_a_newer_log_is_no_reason_to_give_it_up(
     used: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(layout, "FORMAT_VERSION", layout.FORMAT_VERSION - 1)
+    monkeypatch.setattr(layout, "FORMAT_VERSION", layout.VERSION_SHARED - 1)
     with pytest.raises(StorageError, match=r"n1/log: .*upgrade it") as raised:
         Life(used).run()
     assert "refetch" not in str(raised.value)
@@ -376,7 +376,7 @@ def test_no_way_back_is_promised_once_the_log_is_gone(used: Path) -> None:
 
 def test_shards_that_are_back_stay_back(used: Path) -> None:
     def joined(node: Node) -> None:
-        node._on_joined(0)
+        node.part._on_joined(0)
 
     Life(used, refetch=True).run(joined)
     later = Life(used).run()

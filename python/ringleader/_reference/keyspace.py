@@ -149,6 +149,17 @@ class Keyspace(Table):
     def clear(self) -> None:
         Table.__init__(self)
 
+    def divide(
+        self, position: int, count: int, size: int, slot: int, lower: Keyspace, upper: Keyspace
+    ) -> int:
+        position, keys = self.walk(position, count, size)
+        for key in keys:
+            half = lower if redis_slot(key) < slot else upper
+            if key not in half:
+                half._set(key, self[key])
+                half.expire(key, self.expiry(key))
+        return position
+
     def is_hash(self, key: bytes) -> bool:
         return type(self.get(key)) is Fields
 

@@ -16,7 +16,7 @@ from ringleader.cell.watches import Watcher, Watches
 from ringleader.errors import FormatError
 from ringleader.limits import CELL_PATH_BYTES_MAX, CELL_REPLY_BYTES_MAX
 from ringleader.locks import claims, jute
-from ringleader.locks.jute import INT, Code, Event, Op, Reader
+from ringleader.locks.jute import CONFIG, INT, Code, Event, Op, Reader
 
 #: The types of `removeWatches`, and the modes of `addWatch`.
 _TYPES = {
@@ -46,6 +46,8 @@ class Reads:
     def __init__(self, machine: Machine, table: Watches) -> None:
         self.machine = machine
         self.watches = table
+        #: Stands in for `CONFIG` once the cell has moved.  It comes from the node, not the log.
+        self.config: Znode | None = None
         self._handlers: dict[int, Callable[[int, Reader, Watcher], bytes]] = {
             Op.EXISTS: self._exists,
             Op.GET_DATA: self._get,
@@ -89,7 +91,7 @@ class Reads:
         if node is not None:
             if tree.used and (used := tree.used.get(quotas.subject(path, quotas.STATS))):
                 return replace(node, data=b"count=%d,bytes=%d" % used)
-            return node
+            return self.config if self.config and path == CONFIG else node
         if path.startswith(claims.HELD):
             return holders.held(tree, path)
         if path.startswith(claims.DELAY + b"/"):
@@ -226,7 +228,8 @@ class Reads:
             place, listed = slices.popleft()
             kind, nodes, unchanged = _LISTS[place], self.machine.tree.nodes, []
             for path in listed:
-                if missed := _missed(nodes.get(path), kind, seen, existed=place != 1):
+                since = -1 if self.config and path == CONFIG else seen  # it changes without a zxid
+                if missed := _missed(nodes.get(path), kind, since, existed=place != 1):
                     client.tell(jute.event(missed, path))
                 else:
                     unchanged.append(path)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from itertools import islice
 
 from ringleader.cell import commands as c
@@ -14,9 +15,10 @@ from ringleader.cell.reads import Reads
 from ringleader.cell.speaker import CONNECTING, READ_ONLY, Floor, Speaker
 from ringleader.cell.stream import Transport
 from ringleader.cell.tracker import Tracker
-from ringleader.cell.tree import Change
+from ringleader.cell.tree import Change, Znode
 from ringleader.cell.watches import Watches
 from ringleader.limits import CELL_NEWS_S, CELL_PIECE_ITEMS, CELL_STRANGERS_MAX, CELL_TURN_S
+from ringleader.locks.jute import CONFIG, Event
 
 
 class Cell(Observer):
@@ -68,6 +70,18 @@ class Cell(Observer):
             self.courier.on_confirmed(message)
         else:
             self.caches.on_dropped(message)
+
+    def move(self, replicas: tuple[str, ...], config: bytes, epoch: int) -> None:
+        """The cell is on these nodes now.  Clients read `config` at /zookeeper/config."""
+        floor = self.floor
+        floor.settings = self.caches.settings = replace(floor.settings, replicas=replicas)
+        self.unused.intersection_update(replicas)
+        if config and not (floor.reads.config and floor.reads.config.data == config):
+            acl = self.machine.tree.nodes[CONFIG].acl
+            # Clients' recipes ignore new data unless these numbers change, too.
+            floor.reads.config = Znode(config, acl, mzxid=epoch, version=epoch % 2**31)
+            self.watches.fire([(Event.CHANGED, CONFIG, acl)])
+            self.group.wake()
 
     def close_all(self, reason: str) -> None:
         for speaker in list(self.floor.speakers):

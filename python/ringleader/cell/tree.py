@@ -24,9 +24,10 @@ from ringleader.cell.commands import (
 )
 from ringleader.errors import FormatError
 from ringleader.limits import CELL_CONTAINER_MS, CELL_PIECE_ITEMS
+from ringleader.locks import jute
 from ringleader.locks.jute import STAT, Code, Event
 
-CONFIG: Final = b"/zookeeper/config"
+CONFIG: Final = jute.CONFIG
 #: Every tree has these znodes.
 BUILT_IN: Final = (b"/", b"/zookeeper", CONFIG, quotas.ROOT)
 #: What a name takes in a list of children, besides its own bytes.

@@ -71,7 +71,7 @@ def _conf(floor: Floor) -> list[str]:
     return [
         f"minSessionTimeout={settings.timeout_ms_min}",
         f"maxSessionTimeout={settings.timeout_ms_max}",
-        f"serverId={sorted(settings.replicas).index(settings.name) + 1}",
+        f"serverId={sorted({*settings.replicas, settings.name}).index(settings.name) + 1}",
     ]
 
 

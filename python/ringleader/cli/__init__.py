@@ -11,6 +11,7 @@
     ringleader up                                   run a replicated store on this machine
     ringleader serve --config FILE --node NAME      run one node of a cluster
     ringleader status --dir DIR                     show a cluster's nodes, shards and leaders
+    ringleader cluster add|remove|set|status|...    grow, shrink and change a running cluster
     ringleader bench --at HOST:PORT                 measure a cluster, or any Redis server
     ringleader wal dump|verify DIR                  show or check a node's log
     ringleader lock PATH -- COMMAND                 run a command while holding a lock

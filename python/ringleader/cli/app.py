@@ -35,6 +35,7 @@ MODULES = {
     "cluster": "cluster.cluster",
     "compare": "rings.compare",
     "demo": "cluster.demo",
+    "join": "cluster.join",
     "lock": "locks.lock",
     "plan": "rings.plan",
     "plot": "rings.look",

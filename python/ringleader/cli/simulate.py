@@ -12,12 +12,10 @@ import click
 
 from ringleader.sim import profiles
 from ringleader.sim.family import FAMILIES
-from ringleader.sim.runner import Report, Settings, Total, run, run_many, shrink
+from ringleader.sim.runner import Report, Settings, Subject, Total, run, run_many, shrink
 
 if TYPE_CHECKING:
     from rich.console import Console
-
-    from ringleader.sim.workload import Scenario
 
 EXIT_BROKEN = 1
 #: Seconds between two progress lines if the output is not a terminal.
@@ -82,10 +80,11 @@ class _Numbers(click.ParamType[tuple[int, ...]]):
 )
 @click.option(
     "--machine",
-    type=click.Choice(("map", "store", "cell")),
+    type=click.Choice(("map", "store", "cell", "cluster")),
     default="map",
     show_default=True,
-    help="Replicated state machine: a small map, a node's store, or the lock service's cell.",
+    help="What is replicated: a small map, a node's store, the lock service's cell, or a whole "
+    "cluster that grows, shrinks and splits.",
 )
 @click.option(
     "--seeds",
@@ -204,20 +203,24 @@ def simulate(
     if seed is not None:
         out.print(f"digest {report.digest}")
     if failed is None:
-        _show_coverage(out, total, FAMILIES[consensus].states)
+        _show_coverage(out, total, () if machine == "cluster" else FAMILIES[consensus].states)
         out.print("All invariants held.", style="bold green")
         return
     _show_failure(out, failed, shrinks, scenario, machine)
     raise click.exceptions.Exit(EXIT_BROKEN)
 
 
-def _scenario(machine: str) -> Scenario | None:
+def _scenario(machine: str) -> Subject | None:
     if machine == "map":
         return None
     if machine == "cell":
         from ringleader.cellsim.scenario import Cells
 
         return Cells()
+    if machine == "cluster":
+        from ringleader.elasticsim.scenario import Elastic
+
+        return Elastic
     from ringleader.shardsim.scenario import Shards
 
     return Shards()
@@ -281,7 +284,7 @@ def _show_coverage(out: Console, total: Total, states: tuple[str, ...]) -> None:
 
 
 def _show_failure(
-    out: Console, failed: Report, shrinks: bool, scenario: Scenario | None, machine: str
+    out: Console, failed: Report, shrinks: bool, scenario: Subject | None, machine: str
 ) -> None:
     assert failed.failure is not None
     out.print(f"seed {failed.settings.seed}: {failed.failure.text}", style="bold red")

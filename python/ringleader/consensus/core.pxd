@@ -38,7 +38,7 @@ cdef class CoreBase:
     cdef list _peers
     cdef readonly int64_t now
     cdef public int64_t deadline
-    cdef readonly int64_t heard
+    cdef public int64_t heard
     cdef readonly int64_t quorum_due
     cdef int64_t _excused
     cdef int64_t _random

@@ -21,7 +21,8 @@ The file is plain Python. The build adds the C types of core.pxd; RINGLEADER_PUR
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from ringleader import limits
@@ -46,8 +47,9 @@ from ringleader.consensus.message import (
     ReadRequest,
     TimeoutNow,
 )
+from ringleader.consensus.nobody import Nobody as Nobody
 from ringleader.consensus.progress import CoreProgress
-from ringleader.consensus.quorum import QuorumSystem, VoteResult
+from ringleader.consensus.quorum import QuorumSystem
 from ringleader.consensus.ready import (
     FoundedState,
     HardState,
@@ -506,8 +508,7 @@ class CoreBase:
     def _first_membership(self, given: Membership) -> Membership:
         """The membership at the start of the log. Stored state takes precedence over `given`."""
         if self.snapshot is not None:
-            found: Membership = self.snapshot.membership
-            return found
+            return self.snapshot.membership
         if self.founding is not None and self.founding.membership.voters:
             return self.founding.membership
         return given
@@ -673,6 +674,10 @@ class CoreBase:
             self._base = drop
         self._forget_memberships(self._base)
 
+    def copying(self, node: NodeId) -> tuple[int, int] | None:
+        """Leader: (bytes received, all bytes) of the snapshot that it sends to `node`, if any."""
+        return self.progress[node].copying() if node in self.progress else None
+
     def _unneeded(self, index: int) -> int:
         """The highest index, at most `index`, up to which no member needs the log."""
         return index
@@ -813,6 +818,17 @@ class CoreBase:
             self._answer_read(context, requester, index)
             answered += 1
         del self._reads[:answered]
+
+    def renew_lease(self, asked: dict[NodeId, int]) -> None:
+        """Leader: count heartbeats sent at these ticks and answered; see `consensus.rest`."""
+        self._lease_from = max(self._lease_from, self._quorum_round(asked))
+
+    def set_priorities(self, priorities: Mapping[NodeId, int]) -> None:
+        """Replace `Config.priorities`. Raise `ConfigError` if they are invalid."""
+        if priorities != self.config.priorities:
+            self.config = replace(self.config, priorities=dict(priorities))
+            self._gave_way = -NEVER  # the backoff was for another preferred node
+            self._stir()
 
     def transfer(self, to: NodeId) -> None:
         """Transfer leadership: bring `to` up to date, then tell it to campaign. Proposals are
@@ -1318,19 +1334,3 @@ class CoreBase:
 
     def _stir(self) -> None:
         """Wake the group if it is quiesced."""
-
-
-class Nobody(QuorumSystem):
-    """The quorum system of a node that knows no voters yet. It decides nothing."""
-
-    def committed(self, match: Mapping[NodeId, int]) -> int:
-        return 0
-
-    def vote(self, votes: Mapping[NodeId, bool | None]) -> VoteResult:
-        return "pending"
-
-    def has_quorum(self, ids: Iterable[NodeId]) -> bool:
-        return False
-
-    def can_elect(self, ids: Iterable[NodeId]) -> bool:
-        return False

@@ -38,6 +38,7 @@ cdef class Driver:
     cdef public int64_t keep_entries
     cdef public int64_t patience_ticks
     cdef public object failed
+    cdef public object on_wake
     cdef bint _pumping
     cdef int64_t _unwritten
     cdef bint _saving
@@ -61,6 +62,7 @@ cdef class Driver:
     cdef list _receipts
     cdef int64_t _receipts_due
 
+    cpdef wake(self)
     cpdef receive(self, message)
     cpdef receive_all(self, messages)
     @cython.locals(proposal=_Proposal)

@@ -19,8 +19,9 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Protocol
 
+from ringleader.consensus.interface import Core as Core
 from ringleader.consensus.log import ENTRY_BYTES, Block, Entries, Log
-from ringleader.consensus.membership import ConfChange, Membership, NodeId
+from ringleader.consensus.membership import ConfChange, NodeId
 from ringleader.consensus.pacing import CutFeed, Pacer
 from ringleader.consensus.ready import (
     BytesSource,
@@ -127,37 +128,6 @@ class StateMachine(Protocol):
         ...
 
 
-class Core(Protocol):
-    """The interface that `Driver` needs. `Raft` and `MultiPaxos` implement it."""
-
-    id: NodeId
-    leader: NodeId | None
-    now: int
-    seed: int
-    commit: int
-    last_applied: int
-    log: Log
-    #: Whether an entry keeps, in every log, the term in which it was proposed.
-    terms_stay: bool
-
-    @property
-    def has_ready(self) -> bool: ...
-    @property
-    def has_lease(self) -> bool: ...
-    def tick(self, count: int = 1) -> None: ...
-    def step(self, message: Any) -> None: ...
-    def propose(self, payloads: Sequence[bytes]) -> int: ...
-    def forward(self, payloads: Sequence[bytes]) -> int: ...
-    def read_index(self, context: bytes) -> None: ...
-    def change_config(self, change: ConfChange) -> int: ...
-    def transfer(self, to: NodeId) -> None: ...
-    def compact(self, snapshot: Snapshot, keep_from: int | None = None) -> None: ...
-    def membership_at(self, index: int) -> Membership: ...
-    def ready(self) -> Ready: ...
-    def persisted(self, ready: Ready) -> None: ...
-    def applied(self, index: int) -> None: ...
-
-
 class Outcome:
     """The outcome of a proposal or a read.
 
@@ -236,6 +206,8 @@ class Driver:
         self.keep_entries = keep_entries
         self.patience_ticks = patience_ticks
         self.failed: BaseException | None = None
+        #: Set while the group rests and gets no ticks; see `consensus.rest`.
+        self.on_wake: Callable[[], None] | None = None
         self._pumping = False
         self._unwritten = 0
         self._saving = False
@@ -276,6 +248,18 @@ class Driver:
         """Whether the machine holds only a part of a snapshot. Do not read it meanwhile."""
         return self._slices is not None
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether no request, write or slice of work is pending."""
+        asked = self._proposals or self._tickets or self._reads or self._reads_ready
+        return not (asked or self._unwritten or self._resumes)
+
+    def close(self) -> None:
+        """Stop for good, as after a failure. Pending proposals end as unknown, reads as refused."""
+        if self.failed is None:
+            self._fail(MisuseError("this replica was closed"))
+        self.wake()
+
     def defers(self, call: Callable[[], None]) -> bool:
         """Whether an entry is half applied. Then do not read the machine: `call` follows later."""
         if self._steps is not None and call not in self._after_steps:
@@ -283,6 +267,12 @@ class Driver:
         return self._steps is not None
 
     # --- input -------------------------------------------------------------------------------
+
+    def wake(self) -> None:
+        """End the group's rest, if it rests. Every request and message does so first."""
+        if self.on_wake is not None:
+            call, self.on_wake = self.on_wake, None
+            call()
 
     def tick(self, count: int = 1) -> None:
         """Advance the clock by `count` ticks."""
@@ -301,12 +291,14 @@ class Driver:
 
     def receive(self, message: Any) -> None:
         """Process one message."""
+        self.wake()
         if self._pacer is None or not self._postpones(message):
             self.core.step(message)
         self.pump()
 
     def receive_all(self, messages: Sequence[Any]) -> None:
         """Process several messages, and batch the resulting writes and replies."""
+        self.wake()
         step = self.core.step
         for message in messages:
             if self._pacer is None or not self._postpones(message):
@@ -316,6 +308,7 @@ class Driver:
     def propose(self, commands: Sequence[bytes], done: Done) -> None:
         """Replicate commands and apply them consecutively. `done(outcome)` is called once, possibly
         before this method returns."""
+        self.wake()
         if self.failed is not None:
             done(Outcome("refused"))
             return
@@ -337,6 +330,7 @@ class Driver:
 
     def read(self, done: Done) -> None:
         """Request a linearizable read. When `done` gets "applied", read the state machine."""
+        self.wake()
         if self.failed is not None or len(self._reads) >= DRIVER_PENDING_MAX:
             done(Outcome("refused"))
             return
@@ -355,17 +349,20 @@ class Driver:
     def reads_now(self) -> bool:
         """Whether a local read is linearizable now: this node holds a lease and has applied all
         committed entries. Report all elapsed ticks first."""
+        self.wake()
         core = self.core
         return self.failed is None and core.has_lease and core.last_applied >= core.commit
 
     def change_config(self, change: ConfChange) -> int:
         """See `Raft.change_config`."""
+        self.wake()
         index = self.core.change_config(change)
         self.pump()
         return index
 
     def transfer(self, to: NodeId) -> None:
         """See `Raft.transfer`."""
+        self.wake()
         self.core.transfer(to)
         self.pump()
 

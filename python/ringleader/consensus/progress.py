@@ -62,3 +62,7 @@ class CoreProgress:
     def held(self) -> int:
         """The end of the member's durable log prefix."""
         return self.match
+
+    def copying(self) -> tuple[int, int] | None:
+        """(bytes received, all bytes) of the snapshot that the member gets, if any."""
+        raise NotImplementedError

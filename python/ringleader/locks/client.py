@@ -31,7 +31,8 @@ def connect(
     """Open a session with a lock service, or with a ZooKeeper.
 
     Args:
-        hosts: "HOST:PORT,HOST:PORT", or a list.  The default port is 2181.
+        hosts: "HOST:PORT,HOST:PORT", or a list.  The default port is 2181.  If the lock service
+            moves to other nodes, the session follows it.
         timeout: the cell frees this client's locks after so many seconds of silence.  It may choose
             another value: see `Cell.timeout`.
         grace: for how many seconds a call waits while no server can be reached.
@@ -62,6 +63,8 @@ def connect(
         session.close()
         raise
     session.is_ours, session.grace_s = code == Code.OK, grace
+    if session.is_ours:
+        session.follow()
     return Cell(session)
 
 

@@ -126,6 +126,8 @@ CONNECTED: Final = Struct(">iiq")
 #: Before each part of a multi: operation, whether it is the end, code.
 PART: Final = Struct(">i?i")
 END: Final = PART.pack(Op.ERROR, True, -1)
+#: Lists the servers.
+CONFIG: Final = b"/zookeeper/config"
 PASSWORD_BYTES: Final = 16
 
 _FRAMED_REPLY = Struct(">iiqi")

@@ -12,7 +12,6 @@ until a server says whether it still lives.
 from __future__ import annotations
 
 import atexit
-import itertools
 import logging
 import math
 import os
@@ -20,6 +19,7 @@ import selectors
 import socket
 import ssl
 from collections import deque
+from collections.abc import Iterator
 from contextlib import suppress
 from struct import Struct
 from threading import Event, Lock, RLock, Thread
@@ -29,7 +29,7 @@ from ringleader.errors import AccessDenied, CellError, CellUnavailable, FormatEr
 from ringleader.locks import calls, jute
 from ringleader.locks.calls import AGAIN, ALWAYS, ONCE, Call
 from ringleader.locks.jute import Code, Op, Reader, Xid
-from ringleader.locks.wire import Wire, now
+from ringleader.locks.wire import Wire, now, servers
 
 log = logging.getLogger("ringleader.locks")
 
@@ -89,6 +89,8 @@ class Session:
         self.claims: dict[bytes, Event] = {}
         self.subscribers: list[Subscriber] = []
         self._hosts, self._password, self._tls = hosts, password, tls
+        #: The nodes that the cell has moved to; None unless this session follows it.
+        self._learned: list[tuple[str, int]] | None = None
         self._secret = bytes(jute.PASSWORD_BYTES)
         self._xid = self._zxid = 0
         #: Only while a server has accepted the session.
@@ -183,6 +185,18 @@ class Session:
                 self.send(Call(Op.GET_DATA, path, calls.WATCH, ALWAYS, answered))
             return self._watched.setdefault(path, Event())
 
+    def follow(self) -> None:
+        """From now on, also try the nodes that the cell moves to."""
+
+        def answered(call: Call) -> None:
+            if not call.code:
+                found = servers(call.result().string())
+                self._learned = [each for each in found if each not in self._hosts]
+
+        with self.mutex:
+            self._learned = self._learned or []
+            self.send(Call(Op.GET_DATA, jute.CONFIG, calls.WATCH, ONCE, answered))
+
     def require_alive(self) -> None:
         if self.ended:
             raise self.ended[0](self.ended[1])
@@ -234,13 +248,19 @@ class Session:
 
     # --- connections ----------------------------------------------------------------------------
 
+    def _in_turn(self) -> Iterator[tuple[str, int]]:
+        while True:
+            yield from self._hosts
+            yield from self._learned or ()
+
     def _run(self) -> None:
         failures = 0
         try:
-            for host in itertools.cycle(self._hosts):
-                rounds, began_s = failures // len(self._hosts), now()
+            for host in self._in_turn():
+                count = len(self._hosts) + len(self._learned or ())
+                rounds, began_s = failures // count, now()
                 if rounds:
-                    self._pause(min(0.02 * rounds, self.timeout_s * _PING / len(self._hosts)))
+                    self._pause(min(0.02 * rounds, self.timeout_s * _PING / count))
                 if self.ended:
                     return
                 wait_s = max(_PATIENCE_S, self.timeout_s * _PING) * min(1 + rounds, 3)
@@ -318,6 +338,8 @@ class Session:
             wire.unsent += _HEAD.pack(8 + len(fields), Xid.AUTH, Op.AUTH) + fields
         waiting, self._calls = self._calls, deque()
         self.send(*waiting)
+        if self._learned is not None:
+            self.follow()
         for subscriber in self.subscribers:
             subscriber.on_connect()
 
@@ -398,6 +420,8 @@ class Session:
         elif xid == Xid.EVENT:
             kind, _, path = reader.int32(), reader.int32(), reader.string()
             self._fire(kind, path)
+            if path == jute.CONFIG and self._learned is not None:
+                self.follow()
             for subscriber in self.subscribers:
                 subscriber.on_event(kind, path)
         elif xid == Xid.CACHE:

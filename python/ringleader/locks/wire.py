@@ -18,6 +18,7 @@ PORT = 2181
 #: A ZooKeeper can have far longer listings than a cell.
 FRAME_BYTES_MAX = 2**24
 _HOST = re.compile(r"(?:\[([\w:.%]+)\]|([\w.-]+))(?::([0-9]{1,5}))?")
+_SERVERS_MAX = 64
 _NOT_NOW = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 #: Seconds on a steady clock that goes on while the machine sleeps, as the cell's timeouts do.
@@ -37,6 +38,15 @@ def addresses(hosts: str | Iterable[str]) -> list[tuple[str, int]]:
         if not parts or not 0 < (port := int(parts[3] or PORT)) < 2**16:
             raise SettingError(f"{host!r} is not HOST, HOST:PORT or [IPV6]:PORT")
         found.append((parts[1] or parts[2], port))
+    return found
+
+
+def servers(config: bytes) -> list[tuple[str, int]]:
+    """The addresses for clients in the data of /zookeeper/config.  Other lines are skipped."""
+    found = []
+    for line in config.split(b"\n", _SERVERS_MAX)[:_SERVERS_MAX]:
+        with suppress(SettingError):
+            found += addresses([line.partition(b";")[2].decode(errors="replace")])
     return found
 
 

@@ -23,7 +23,7 @@ frozen together with its elapsed time.  While the median is not known, the node 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from statistics import median_low
 from typing import NamedTuple, Protocol
 
@@ -102,6 +102,12 @@ class NodeClock:
         self._next_s = self._start_s + tick_s
         #: wall_ms() = this + elapsed milliseconds.
         self._offset_ms = system_wall_ms() - self._start_s * 1000
+
+    def use(self, names: Collection[str], *, leads_alone: bool) -> None:
+        """These are all nodes of the cluster now, this one included."""
+        self._majority = len(names) // 2 + 1
+        self._leads_alone = leads_alone
+        self._readings = {name: each for name, each in self._readings.items() if name in names}
 
     def wall_ms(self) -> int:
         """Milliseconds since 1970."""

@@ -18,9 +18,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import time
-from collections.abc import Callable, Iterable, Sequence
-from operator import attrgetter
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -28,55 +26,48 @@ import msgspec
 
 from ringleader import __version__
 from ringleader.consensus.message import Message
-from ringleader.errors import LogDamagedError, RingleaderError, SettingError, StorageError
+from ringleader.errors import FormatError, LogDamagedError, RingleaderError, StorageError
 from ringleader.limits import (
     ATTEND_PERIOD_S,
     CELL_GROUP,
     CLAIM_PERIOD_S,
     DISK_SILENT_S,
-    DRAIN_SECONDS_MAX,
     ROUND_TRIP_PERIOD_S,
     SHARD_GATHER_S,
 )
-from ringleader.node import tls, views
+from ringleader.node import steward, tls, views
 from ringleader.node.backup.source import Source
 from ringleader.node.clock import NodeClock
-from ringleader.node.cluster import disks, identity, level
-from ringleader.node.cluster.charter import Charter
+from ringleader.node.cluster import identity, level, outline
 from ringleader.node.cluster.config import ClusterConfig
-from ringleader.node.cluster.disks import Disks
-from ringleader.node.cluster.layout import ShardLayout
-from ringleader.node.cluster.refetch import Refetch
+from ringleader.node.elastic import agent, home
+from ringleader.node.elastic.door import Door
+from ringleader.node.elastic.map import Map
+from ringleader.node.elastic.valve import Valve
+from ringleader.node.groups import Groups
 from ringleader.node.locks import host
-from ringleader.node.locks.group import CellMachine, ignore
 from ringleader.node.monitor.health import HealthServer, NodeStatus
 from ringleader.node.monitor.logs import Logger
 from ringleader.node.monitor.metrics import Metrics
 from ringleader.node.observer import Observer
+from ringleader.node.part import Part
 from ringleader.node.peers.codec import Request
 from ringleader.node.peers.peer import Responder
 from ringleader.node.peers.peers import Peers
 from ringleader.node.redis.requests import RequestLimits
 from ringleader.node.redis.server import ClientSettings, Server
-from ringleader.node.shards import rejoin
+from ringleader.node.shards import rejoin, resting
 from ringleader.node.shards.pacer import LoopPacer
-from ringleader.node.shards.patience import Patience
-from ringleader.node.shards.rejoin import Pair, Rejoining, Returning
-from ringleader.node.shards.replica import ShardTransport, driver_of
 from ringleader.node.shards.router import Router
 from ringleader.node.shards.routing import Topology
 from ringleader.node.shards.shard import Shard
 from ringleader.node.start import listen
+from ringleader.node.steward import Steward
 from ringleader.node.store import commands
 from ringleader.node.store.keys import sweeping
-from ringleader.node.store.store import Store
 from ringleader.node.work import Work
-from ringleader.storage import durable
 from ringleader.storage.directory import Directory
 from ringleader.storage.wal import Wal
-
-#: A new node logs that it waits for its peers only after this time.
-WAITS_QUIETLY_S = 3.0
 
 encode_claims = msgspec.msgpack.Encoder().encode
 decode_claims = msgspec.msgpack.Decoder(list[tuple[int, int]]).decode
@@ -112,18 +103,18 @@ class Node:
         is_new: bool = False,
         on_step: Callable[[str], None] = lambda step: None,
     ) -> None:
-        self.config = config
+        self.part = part = Part(config, name, directory, logger, refetch=refetch, is_new=is_new)
+        #: The settings as they were last read.  Their certificates and passwords are in use.
+        self.loaded = config
+        #: The settings in force: those given, with the newest cluster map.
+        self.config = config = part.config
         self.own = config.node(name)
         self.name = name
         self.dc = self.own.dc
         self.directory = directory
         self.logger = logger
-        self.layout = config.layout
-        #: The consensus groups of this node, by number: its shards, and the lock service's cell.
-        self.specs = {spec.number: spec for spec in config.groups_of(name)}
-        alone = self._lonely() is not None
+        alone = part.lonely() is not None
         self.clock = NodeClock(config.tick_ms / 1000, nodes=len(config.nodes), leads_alone=alone)
-        self.started_s = time.time()
         self.ready = False
         self.failed: str | None = None
         self.timing_warning: str | None = None
@@ -131,36 +122,14 @@ class Node:
         self.sync_count = 0
         self.sync_seconds = 0.0
         self.loop = asyncio.get_running_loop()
-        config.check_identity(directory, name)
-        charter = Charter(directory, config.cell.replicas if config.cell else ())
-        for words in durable.tighten(durable.everything(directory, directory / "log")):
-            logger.warning("permissions of the data directory", advice=words)
-        self.refetch = Refetch(directory, anew=refetch)
-        if refetch:
-            self._begin_anew(has_cell=charter.is_founded)
-        charter.incarnation = self.refetch.incarnation
-        if (kept := self.refetch.put_log_aside()) is not None:
-            self.logger.warning("moved the old log aside", kept=str(kept))
         #: Decides which formats may be written and sent: `level.in_force`.
-        self.level = identity.level(directory)
-        if self.refetch.incarnation:
-            # The data comes from other nodes: a new directory does not mean a new cluster.
-            self.level.made_at = level.FIRST
-        self.disks = Disks(
-            directory,
-            name,
-            [spec.replicas for spec in self.layout.of(name)],
-            self.refetch,
-            cell=charter.replicas,
-            remembers=self.level.made_at > level.FIRST,
-            is_new=is_new,
-            on_word=self._on_word,
-        )
-        #: Messages about disks that were logged already.
-        self._said: set[str] = set()
+        self.level = part.level
+        charter, incarnation = part.charter, part.refetch.incarnation
         self.metrics = Metrics(self.status)
         self.metrics.know({node.name: node.dc for node in config.nodes})
-        self.health = HealthServer(self.status, self.metrics.page)
+        self.health = HealthServer(
+            self.status, self.metrics.page, layout=lambda: outline.encode(self.config)
+        )
         self.contexts = tls.Contexts.of(config.tls)
         self.peers = Peers(
             config,
@@ -173,7 +142,7 @@ class Node:
             on_call=self._schedule_turn,
             work=Work(self.loop.call_soon, self._schedule_turn),
             level=self.level,
-            disks=self.disks,
+            disks=part.disks,
             queue_bytes_max=config.limits.peer_queue_bytes_max,
             server_ssl=self.contexts.peers,
             client_ssl=self.contexts.dial,
@@ -185,8 +154,8 @@ class Node:
         self.locks = host.Host(config, charter, self.peers, logger, self._schedule_turn)
         self.router = Router(
             name,
-            [shard.replicas for shard in self.layout.shards],
-            self.layout.shard_of_slot,
+            [shard.replicas for shard in config.layout.shards],
+            config.layout.shard_of_slot,
             commands,
             self.peers,
             self.clock,
@@ -210,11 +179,11 @@ class Node:
         try:
             self.wal = Wal(
                 self.disk,
-                config.identity().of_log(name, self.refetch.incarnation),
+                config.identity().of_log(name, incarnation),
                 manual=True,
                 on_failure=self._on_storage_failure,
                 on_pressure=self._on_pressure,
-                has_begun=begun is not None and begun >= self.refetch.incarnation,
+                has_begun=begun is not None and begun >= incarnation,
             )
             on_step("reading and checking the log")
             try:
@@ -223,28 +192,47 @@ class Node:
                 named = str(directory) in str(error)
                 said = str(error) if named else f"{directory / 'log'}: {error}"
                 if isinstance(error, LogDamagedError):
-                    raise LogDamagedError(f"{said}.  {self._cure()}") from error
+                    raise LogDamagedError(f"{said}.  {part.cure()}") from error
                 if named:
                     raise
                 raise StorageError(said) from error
             # Before this node votes or acknowledges anything.
-            identity.note_log(directory, self.refetch.incarnation)
-            self.shards: list[Shard] = []
-            #: The shards and the cell, by number, as far as they have begun.
-            self.groups: dict[int, Shard] = {}
-            self.clock.drivers.append(Patience(self.groups, self.wal, config.tick_ms))
-            self._rejoining: list[Returning] = []
-            if self.wal.groups and self.disks.part == disks.NEW and not self.disks.restored:
-                self.disks.join()  # meanwhile, a release without disk ids has used this directory
+            identity.note_log(directory, incarnation)
+            self.groups = Groups(
+                config,
+                self.wal,
+                self.clock,
+                self.peers,
+                self.router,
+                self.locks,
+                self.pacer,
+                self.metrics,
+                self._on_dirty,
+            )
+            self.shards = self.groups.shards
+            self.backups = Source(self.groups.serving, self.locks, part.disks.restored)
+            self.server = self._server()
+            self.steward = Steward(part, self.groups, self._use, self._schedule_turn)
+            self.door = Door(
+                self.peers,
+                self.steward.agent,
+                self.contexts.dial,
+                lambda: home.settings(self.loaded, directory),
+                self.steward.enter,
+            )
+            self.valve = Valve(self.peers, self.metrics.write_counts)
             on_step("loading the data into memory")
-            self._take_part(self.specs.values())
-            self._follow_disks()
+            part.start(self.groups, self._on_storage_failure)
+            self.steward.start()
         except BaseException:
             self.disk.close()
             raise
-        self.backups = Source(self.groups, self.locks, self.disks.restored)
-        bounds = config.limits
-        self.server = Server(
+
+    # --- assembly -------------------------------------------------------------------------------
+
+    def _server(self) -> Server:
+        config, bounds = self.config, self.config.limits
+        return Server(
             ClientSettings(
                 host=self.own.listen,
                 port=self.own.port,
@@ -265,10 +253,8 @@ class Node:
             ),
             self.router,
             self,
-            logger=logger,
+            logger=self.logger,
         )
-
-    # --- assembly -------------------------------------------------------------------------------
 
     def _is_protected(self) -> bool:
         """Whether to serve only clients on this machine, because no password is set.  Clusters
@@ -276,171 +262,34 @@ class Node:
         is_new = level.is_new_cluster(self.level, self.peers.abouts())
         return self.config.protected_mode and is_new
 
-    def _begin_anew(self, *, has_cell: bool) -> None:
-        """Fetch all groups from their other replicas.  For a later cell, `Charter` decides."""
-        if (lonely := self._lonely()) is not None:
-            raise SettingError(
-                f"{self.name} cannot fetch {lonely}: it has no other replicas; restore the "
-                "cluster from a backup"
-            )
-        self.refetch.begin(number for number in self.specs if has_cell or number != CELL_GROUP)
-        self.logger.warning("fetching all shards from the other replicas")
-
-    def _lonely(self) -> str | None:
-        """A group without other replicas, or None."""
-        for number, spec in self.specs.items():
-            if len(spec.replicas) < 2:
-                return "the lock service" if number == CELL_GROUP else f"shard {number}"
-        return None
-
-    def _cure(self) -> str:
-        """What to do when the log is damaged."""
-        if self._lonely() is not None:
-            return "Restore the cluster from a backup: no other node has this node's data"
-        return "Start this node with --refetch: it fetches all data from the other replicas"
-
-    def _on_word(self) -> None:
-        self.loop.call_soon(self._follow_disks)
-
-    def _follow_disks(self) -> None:
-        """Join all shards as soon as it is certain that this node lost no data, and log which nodes
-        did."""
-        if self._stopping:
-            return
-        if self.disks.part == disks.NEW and self.failed is None and not self._doubts():
-            try:
-                self.disks.join()
-            except (OSError, RingleaderError) as error:
-                self._on_storage_failure(StorageError(f"{self.directory}: {error}"))
-                return
-            self._take_part(self.specs.values())
-            self.router.remark = ""
-            self.peers.announce()
-            self._schedule_turn()
-        is_certain = self.disks.part == disks.LOST or time.time() > self.started_s + WAITS_QUIETLY_S
-        if self.disks.part in (disks.NEW, disks.LOST) and is_certain:
-            self._say("this node takes part in no shard", self.name, str(self.waiting))
-            self.router.remark = f"; {self.name} itself takes part in no shard: see its status"
-        elif self.disks.part == disks.MEMBER and (accusers := self.disks.accusers):
-            who = " and ".join(accusers)
-            why = f"{who} saw another disk under its name: data that only that disk had is lost"
-            self._say("this node lost its data", self.name, why)
-        for peer in self.disks.strangers:
-            self._say(
-                "a peer lost its disk",
-                peer,
-                "its votes do not count: mount its old disk, or start it with --refetch",
-            )
-
-    def _say(self, event: str, who: str, why: str) -> None:
-        if (said := f"{event} {who}") not in self._said:
-            self._said.add(said)
-            self.logger.error(event, who=who, why=why)
-
-    def _doubts(self) -> list[str]:
-        return self.disks.doubts(self.peers.abouts(), self.peers.tried)
+    def _use(self, map: Map, config: ClusterConfig) -> None:
+        """Hand a cluster map to all parts of the node."""
+        self.config = self.groups.config = config
+        self.dc = config.node(self.name).dc
+        self.part.use(map, config)
+        ids = {name: bytes.fromhex(node.disk) for name, node in map.nodes.items()}
+        self.peers.use(
+            config, epoch=map.epoch, disks=ids, removed=map.removed, admin_key=map.head.admin_key
+        )
+        shards, table = config.layout.shards, config.layout.shard_of_slot
+        self.router.use([it.replicas for it in shards], table, [it.generation for it in shards])
+        self.clock.use(map.nodes, leads_alone=self.part.lonely() is not None)
+        cell = map.groups.get(CELL_GROUP)
+        coming = cell.move.target.node if cell and cell.move and cell.move.target else ""
+        founded = map.head.cell_founders
+        has_moved = cell is not None and (cell.next_life > 1 or len(cell.replicas) < len(founded))
+        self.locks.use(config, coming, has_moved=has_moved)
+        self.observer.use(config)
+        self.metrics.know({node.name: node.dc for node in config.nodes})
+        self.server.service.redirects.use(config)
+        self.valve.use(map)
+        if self.part.is_enrolled:
+            self.door.use(map, config)
 
     @property
     def waiting(self) -> str | None:
-        """Why this node does not take part in all its shards, and what to do; None if it does."""
-        if self.disks.part == disks.MEMBER:
-            return None
-        why = self.disks.why(self._doubts(), self._cure())
-        fetched = [self.specs[each.number] for each in self._rejoining]
-        lacks = rejoin.lacking(self.name, fetched, self.peers.is_whole)
-        return f"{why}; {rejoin.in_words(lacks)}" if lacks else why
-
-    def _take_part(self, specs: Iterable[ShardLayout]) -> None:
-        """Start these replicas, or fetch them from the others."""
-        if self.disks.part in (disks.NEW, disks.LOST):
-            return
-        logged = set(self.wal.groups)
-        for spec in specs:
-            if spec.number == CELL_GROUP and not self.locks.charter.is_founded:
-                continue
-            if spec.number not in self.refetch.shards:
-                self._begin(spec, spec.replicas)
-            elif len(spec.replicas) == 2:
-                self._rejoin_pair(spec, has_begun=spec.number in logged)
-            elif spec.number in logged:
-                self._begin(spec, ())
-                self._rejoin(spec, rejoin.JOIN)
-            else:
-                self._rejoin(spec, rejoin.LEAVE)
-
-    def _found_cell(self) -> None:
-        try:
-            is_new = self.locks.found(self.refetch)
-        except (OSError, RingleaderError) as error:
-            self._say("cannot record the lock service", self.name, str(error))
-            return
-        if is_new and self.locks.is_replica:
-            self._take_part([self.specs[CELL_GROUP]])
-
-    def _rejoin(self, spec: ShardLayout, wish: bytes) -> None:
-        self._rejoining.append(
-            Rejoining(
-                spec.number,
-                wish,
-                [name for name in spec.replicas if name != self.name],
-                self.peers.call,
-                self.peers.connected,
-                self._on_left,
-                self._on_joined,
-            )
-        )
-
-    def _on_left(self, number: int) -> None:
-        self._begin(self.specs[number], ())
-        self.logger.info("rebuilding shard from other replicas", shard=number)
-
-    def _on_joined(self, number: int) -> None:
-        try:
-            self.refetch.end(number)
-        except StorageError as error:  # after a restart, the shard is fetched again
-            self.logger.error("cannot record that the shard was rebuilt", error=str(error))
-        self._rejoining = [each for each in self._rejoining if not each.is_done]
-        self.logger.info("rebuilt shard from other replicas", shard=number)
-
-    def _rejoin_pair(self, spec: ShardLayout, *, has_begun: bool) -> None:
-        def begin(number: int) -> Shard:
-            return self._begin(spec, spec.replicas)
-
-        is_whole = self.peers.is_whole
-        (other,) = (name for name in spec.replicas if name != self.name)
-        shard = begin(spec.number) if has_begun else None
-        self._rejoining.append(
-            Pair(spec.number, shard, other, self.peers.call, is_whole, begin, self._on_joined)
-        )
-
-    def _begin(self, spec: ShardLayout, members: Sequence[str]) -> Shard:
-        """Start a replica.  `members` is its group until the log says otherwise."""
-        number, is_cell = spec.number, spec.number == CELL_GROUP
-        most = self.config.limits.client_output_bytes_max
-        machine = CellMachine() if is_cell else Store(lambda: self.level.in_force, most)
-        transport = self.locks if is_cell else ShardTransport(self.peers, number)
-        storage = self.wal.group(number)
-        driver = driver_of(
-            self.config, self.name, spec, members, storage, transport, machine, self.pacer
-        )
-        self.clock.drivers.append(driver)
-        shard = self.groups[number] = Shard(
-            number,
-            driver,
-            machine,
-            self.clock,
-            on_dirty=self._on_dirty,
-            on_refused=ignore if is_cell else self.router.refused,
-            on_unknown=ignore if is_cell else self.router.unknown,
-            meter=None if is_cell else self.metrics,
-        )
-        if is_cell:
-            self.locks.begin(shard)
-        else:
-            self.shards.append(shard)
-            self.shards.sort(key=attrgetter("number"))
-            self.router.shards[number] = shard
-        return shard
+        """As `Part.waiting`."""
+        return self.part.waiting
 
     async def start(self) -> None:
         """Listen, connect to peers, and join the shards."""
@@ -455,7 +304,8 @@ class Node:
         self._every(ATTEND_PERIOD_S, self._attend)
         self._every(host.PERIOD_S, self.locks.attend)
         self._every(CLAIM_PERIOD_S, self._claim)
-        self._every(rejoin.PERIOD_S, self._step_rejoining)
+        self._every(rejoin.PERIOD_S, self.part.step)
+        self._every(agent.PERIOD_S, self.steward.tick)
         self._every(ROUND_TRIP_PERIOD_S, self._follow_round_trips)
         self._begin_at_newest_level()
         self.ready = True
@@ -474,13 +324,15 @@ class Node:
         """Hand over leadership, answer pending commands, and close everything."""
         self.ready = False
         self.peers.drain()
-        self.locks.port.stop()
+        self.locks.stop()
         await self.server.drain()
-        await self._hand_over()
+        await self.groups.hand_over(self._schedule_turn)
         await self.server.stop()
         # Turns go on until no more requests can arrive, so that every accepted one is answered.
         await self.peers.stop()
-        self._stopping = True
+        self._stopping = self.part.is_over = True
+        self.door.close()
+        await self.steward.close()
         for timer in self._timers:
             timer.cancel()
         self.observer.stop()
@@ -488,33 +340,6 @@ class Node:
         self.pacer.close()
         self.loop.remove_reader(self.disk.fileno())
         self.disk.close()
-
-    async def _hand_over(self) -> None:
-        """Hand over each shard that this node leads, if another node can lead it."""
-        deadline_s = self.loop.time() + DRAIN_SECONDS_MAX
-        again_s = 2 * self.config.election_ms / 1000
-        due_s: dict[Shard, float] = {}
-        while (now_s := self.loop.time()) < deadline_s:
-            led = [each for each in self.groups.values() if each.leads and each.failed is None]
-            heirs = {shard: self._heir(shard) for shard in led}
-            if not any(heirs.values()):
-                return
-            for shard, heir in heirs.items():
-                if heir is not None and now_s >= due_s.get(shard, 0.0):
-                    due_s[shard] = now_s + again_s
-                    with contextlib.suppress(RingleaderError):  # no longer the leader
-                        shard.transfer(heir)
-            self._schedule_turn()
-            await asyncio.sleep(self.config.tick_ms / 1000)
-
-    def _heir(self, shard: Shard) -> str | None:
-        """The next leader.  Nodes that are unreachable or stopping are left out."""
-        peers = self.peers
-        return shard.heir(
-            name
-            for name in self.specs[shard.number].replicas  # the most preferred comes first
-            if peers.connected(name) and not peers.silent(name) and not peers.draining(name)
-        )
 
     # --- a turn ---------------------------------------------------------------------------------
 
@@ -579,19 +404,14 @@ class Node:
         if not self.clock.is_set:
             return  # a message could make it a leader
         self.clock.catch_up()
-        by_shard: dict[int, list[Message]] = {}
-        for number, message in messages:
-            by_shard.setdefault(number, []).append(message)
-        for number, together in by_shard.items():
-            if (shard := self.groups.get(number)) is not None:
-                shard.receive(together)
+        self.groups.receive(messages)
         self._schedule_turn()
 
     def _on_requests(self, peer: str, requests: Sequence[Request], respond: Responder) -> None:
         for request in requests:
             if request.args and request.args[0] in rejoin.REQUESTS:
-                shard = self.groups.get(request.shard)
-                replicas = self.specs[request.shard].replicas if shard else ()
+                shard = self.groups.serving.get(request.shard)
+                replicas = self.groups.spec(request.shard).replicas
                 rejoin.serve(shard, replicas, peer, request, respond)
         self.router.serve(
             [each for each in requests if not each.args or each.args[0] not in rejoin.REQUESTS],
@@ -607,25 +427,30 @@ class Node:
             self.logger.warning("the system's clock has jumped", ms=round(jumped_ms))
         self._watch_disk()
         self.backups.attend()
+        self.valve.attend()
+        self.server.service.redirects.attend()
         self.router.work.add(sweeping())
-        used_bytes = 0
         self.router.expiry.attend(self.shards)
-        for shard in self.shards:
+        attended, sizes = self.groups.attended(), self.groups.sizes
+        for shard in attended.values():
+            if shard.number == CELL_GROUP or shard.rests:
+                continue
             shard.attend(expires=False)
             shard.end_waits(self.router.patience_s)
             shard.count_reads()
-            used_bytes += shard.machine.size
             shard.bound_log()
             if shard.failed is not None:
                 self.router.lose(shard)
         limit_bytes = self.config.limits.memory_bytes_max
-        self.router.is_full = 0 < limit_bytes <= used_bytes
-        self.observer.attend(self.groups, is_ready=self.ready, hangs=bool(self.disk_warning))
+        self.router.is_full = 0 < limit_bytes <= sum(sizes.values()) - sizes.get(CELL_GROUP, 0)
+        self.observer.attend(
+            attended, sizes.values(), is_ready=self.ready, hangs=bool(self.disk_warning)
+        )
 
     @property
     def disk_silent_s(self) -> float:
         """Seconds for which the disk has had work and completed none of it."""
-        ticks = max((shard.disk_silent_ticks for shard in self.groups.values()), default=0)
+        ticks = max((shard.disk_silent_ticks for shard in self.groups.running.values()), default=0)
         return float(ticks * self.config.tick_ms / 1000)
 
     def _watch_disk(self) -> None:
@@ -650,16 +475,22 @@ class Node:
     def _on_data(self, peer: str, data: bytes) -> None:
         if data.startswith(host.MARK):
             self.locks.receive(peer, data)
-            return
-        with contextlib.suppress(msgspec.DecodeError):
-            self.router.learn_claims(peer, decode_claims(data))
+        elif data.startswith(resting.MARK):
+            with contextlib.suppress(FormatError):
+                self.groups.resting.receive(peer, data)
+            self._schedule_turn()
+        elif data.startswith(steward.MARK):
+            self.steward.receive(peer, data)
+        else:
+            with contextlib.suppress(msgspec.DecodeError):
+                self.router.learn_claims(peer, decode_claims(data))
 
     def _on_peer(self, peer: str, is_connected: bool) -> None:
         if is_connected:
             self._claim()
             self._begin_at_newest_level()
             self._learn_age()
-            with contextlib.suppress(OSError, RingleaderError):  # `_found_cell` tries again
+            with contextlib.suppress(OSError, RingleaderError):  # `Part.step` tries again
                 self.locks.charter.hear(self.peers.abouts())
 
     def _learn_age(self) -> None:
@@ -693,20 +524,13 @@ class Node:
             return [f"{self.name} cannot record it: {error}"]
         return []
 
-    def _step_rejoining(self) -> None:
-        self._follow_disks()
-        self._found_cell()
-        for each in list(self._rejoining):
-            each.step()
-            self._schedule_turn()
-
     def _follow_round_trips(self) -> None:
         """Lengthen the election timeout if the measured round trips require it."""
         config, peers = self.config, self.peers
         measured = {peer: ms for peer in peers.names if (ms := peers.rtt_ms(peer)) is not None}
         advisable_ms = config.advisable_election_ms(self.name, measured)
         slack_ticks = max(0, advisable_ms - config.election_ms) // config.tick_ms
-        for shard in self.groups.values():
+        for shard in self.groups.running.values():
             shard.bear_delays(slack_ticks)
         self._bear_bulk("")
         warning = config.timing_warning(self.name, measured)
@@ -717,11 +541,13 @@ class Node:
             self.wal.mark()
 
     def _bear_bulk(self, sender: str) -> None:
-        for shard in self.groups.values():
-            shard.bear_bulk(sender, self.peers.bulk_ms // self.config.tick_ms)
+        ticks = self.peers.bulk_ms // self.config.tick_ms
+        self.groups.resting.rest.bear(sender, ticks)
+        for shard in self.groups.running.values():
+            shard.bear_bulk(sender, ticks)
 
     def _on_pressure(self, number: int) -> None:
-        shard = self.groups.get(number)
+        shard = self.groups.running.get(number)
         if shard is not None and shard.failed is None:
             shard.take_snapshot()
         elif number not in self._stuck:
@@ -761,22 +587,27 @@ class Node:
 
     def status(self) -> NodeStatus:
         """The node's status, as plain values."""
-        service = self.server.service
+        service, map = self.server.service, self.steward.agent.map
         return self.observer.status() | NodeStatus(
             name=self.name,
             dc=self.dc,
             pid=os.getpid(),
             version=__version__,
             level=self.level.in_force,
+            epoch=self.config.epoch,
+            moves=len(list(map.moves())) if map else 0,
             knows=level.NEWEST,
             host=self.own.host,
             port=self.own.port,
-            started=self.started_s,
+            started=self.part.started_s,
             ready=self.ready,
             failed=self.failed,
             waiting=self.waiting,
             consensus=self.config.consensus,
-            shards=[views.shard_status(shard) for shard in self.shards],
+            shards=[
+                views.shard_status(it, self.name, self.groups.spec(it.number).replicas)
+                for it in self.shards
+            ],
             locks=self.locks.status(),
             peers={peer["name"]: peer for peer in self.peers.status()},
             clients=views.clients(service),

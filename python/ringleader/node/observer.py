@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from ringleader.errors import StorageError
@@ -45,6 +45,11 @@ class Observer:
         self._replicas: dict[int, tuple[object, int]] = {}
         self._snapshots: dict[int, int] = {}
 
+    def use(self, config: ClusterConfig) -> None:
+        """Follow the cluster as it is now."""
+        self._shards = config.layout.of(self.peers.name)
+        self._leaders.use(config.groups_of(self.peers.name))
+
     def start(self, directory: Path) -> None:
         self._space.start(directory)
         self.turns.start()
@@ -53,11 +58,14 @@ class Observer:
         self._space.stop()
         self.turns.stop()
 
-    def attend(self, groups: Mapping[int, Shard], *, is_ready: bool, hangs: bool) -> None:
-        """Log what has changed, and keep disks from filling up.  Called several times a second."""
+    def attend(
+        self, groups: Mapping[int, Shard], sizes: Iterable[int], *, is_ready: bool, hangs: bool
+    ) -> None:
+        """Log what has changed, and keep disks from filling up.  Called several times a second,
+        with the groups that may have changed, and the sizes of all."""
         self._own_absence = "has a disk that hangs" if hangs else "" if is_ready else "is stopping"
         self._follow_groups(groups)
-        self._space.judge(shard.machine.size for shard in groups.values())
+        self._space.judge(sizes)
         has_failed = any(isinstance(shard.failed, StorageError) for shard in groups.values())
         self._guard_disks(has_failed=has_failed)
         was, self._part = self._part, self._own_part()
@@ -109,6 +117,7 @@ class Observer:
                     self._failed.add(number)
                     self.logger.error("replica failed", shards=label(number), why=str(shard.failed))
                 continue
+            self._failed.discard(number)  # it may have a new life
             replicas[number] = shard.leader, shard.term
             if replicas[number] != self._replicas.get(number):
                 self.logger.debug("replica", shards=label(number), **shard.status()._asdict())
@@ -123,6 +132,8 @@ class Observer:
         peers = self.peers
         if name == peers.name:
             return self._own_absence
+        if name not in peers.names:
+            return "was removed"
         if peers.draining(name):
             return "is stopping" if peers.connected(name) else "was stopped"
         if (about := peers.abouts()[name]) is None:

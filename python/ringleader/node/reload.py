@@ -8,8 +8,10 @@ from typing import Final
 
 from ringleader.errors import ClusterFileError
 from ringleader.node import certificates
+from ringleader.node.cluster import own
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.cluster.parse import load_config
+from ringleader.node.elastic import home
 from ringleader.node.monitor import logs
 from ringleader.node.node import Node
 from ringleader.node.tls import Contexts
@@ -21,20 +23,33 @@ _RELOADED: Final = frozenset(
         *("password", "second_password", "super_password", "second_super_password"),
     }
 )
+#: The fields that come from the cluster map, if there is no cluster file.
+_MAPPED: Final = ("shards", "replicas", "leaders", "epoch", "moved", "mapped")
+_UNDO: Final = (
+    "restore it: nodes, replicas and shards change by `ringleader cluster add`, `remove`, `set` "
+    "and `split`"
+)
 
 
 class Reloader:
-    """Reloads a node that was started from the cluster file `first`.
-
-    `latest` is the file whose certificates and passwords are in use.
-    """
+    """Reloads a node that was started from the cluster file `first`, or from its `node.toml`."""
 
     def __init__(self, node: Node, first: ClusterConfig) -> None:
         self._node = node
-        self._first = self.latest = first
+        self._first = node.loaded = first
+
+    def _copy(self, config: ClusterConfig) -> None:
+        """Keep the settings for `ringleader cluster`, and for a start without the cluster file."""
+        try:
+            self._node.steward.use_tls(config.tls)
+            if not config.is_local:
+                own.copy(self._node.directory, config, self._node.name)
+        except OSError as error:
+            self._node.logger.warning("cannot save the settings", why=str(error))
 
     async def follow(self, asked: asyncio.Event) -> None:
         """Reload whenever asked.  A request during a reload causes one more."""
+        await asyncio.to_thread(self._copy, self._first)
         while True:
             await asked.wait()
             asked.clear()
@@ -47,7 +62,7 @@ class Reloader:
         except Exception as error:  # whatever is in the files, the node goes on
             logger.error("not reloaded: nothing has changed", why=str(error))
             return
-        self.latest = config
+        node.loaded = config
         node.contexts.renew(contexts)
         node.observer.certificate_end_s = certificate.end_s
         node.server.service.set_passwords(config.password, config.second_password)
@@ -55,15 +70,24 @@ class Reloader:
         logs.set_level(config.log_level)
         for words in certificate.advice:
             logger.warning("advice on the cluster file", advice=words)
-        if others := _other_changes(self._first, config):
+        node.steward.advise(config)
+        others = _other_changes(self._first, config)
+        if node.config.epoch:
+            others = [name for name in others if name not in _MAPPED]
+            if config.identity() != self._first.identity():
+                logger.warning("this node would not start with the cluster file", advice=_UNDO)
+        if others:
             logger.warning("these changes need a restart", settings=", ".join(others))
+        await asyncio.to_thread(self._copy, config)
         count = bool(config.password) + bool(config.second_password)
         logger.info("reloaded", passwords=count, cert=config.tls.cert, log_level=config.log_level)
 
     def _read(self) -> tuple[ClusterConfig, Contexts, certificates.Findings]:
         """All that can fail or take long.  It changes nothing."""
-        first, config = self._first, load_config(self._first.path)
+        first = self._first
+        config = home.load(self._node.directory)[0] if first.is_local else load_config(first.path)
         config.node(self._node.name)
+        config.identity()  # takes long for many shards, and is kept
         # Ports and open connections were set up for one or the other.
         for what, before, now in (
             ("the password", bool(first.password), bool(config.password)),
@@ -83,5 +107,9 @@ class Reloader:
 def _other_changes(old: ClusterConfig, new: ClusterConfig) -> list[str]:
     if old.locks and new.locks:
         new = replace(new, locks=replace(new.locks, super_file=old.locks.super_file))
+    if old.is_local:
+        binds = [[node.bind for node in each.nodes if node.bind] for each in (old, new)]
+        same = (*_MAPPED, "nodes") if binds[0] == binds[1] else _MAPPED
+        new = replace(new, **{key: getattr(old, key) for key in same})
     names = (each.name for each in fields(old) if each.name not in _RELOADED)
     return [name for name in names if getattr(old, name) != getattr(new, name)]

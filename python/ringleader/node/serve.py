@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import gc
 import os
 import signal
@@ -14,6 +15,7 @@ from pathlib import Path
 from ringleader.errors import ClusterFileError
 from ringleader.node import certificates, standby
 from ringleader.node.cluster.config import ClusterConfig
+from ringleader.node.elastic.effective import at_start
 from ringleader.node.monitor import logs
 from ringleader.node.monitor.logs import Logger
 from ringleader.node.node import Node
@@ -72,10 +74,11 @@ async def _serve(
 ) -> int:
     stop, reload = _signals()
     logger = logs.configure(config.log_level, config.log_format, node=name)
-    certificate = certificates.examined(config, name)
+    now = at_start(config, name, directory, refetch=refetch)
+    certificate = certificates.examined(now, name)
     if certificate.fatal:
         raise ClusterFileError("\n".join(certificate.fatal))
-    for warning in (*certificate.faults, *certificate.advice, *config.warnings()):
+    for warning in (*certificate.faults, *certificate.advice, *now.warnings()):
         logger.warning("advice on the cluster file", advice=warning)
     if refetch and not await standby.wait(config, name, directory, logger, stop):
         return 0
@@ -90,7 +93,7 @@ async def _serve(
         gc.set_threshold(GC_THRESHOLD, 20, 20)
         on_step("opening the ports")
         try:
-            await node.start()
+            await _start(node)
         except BaseException:
             await node.stop()
             raise
@@ -98,16 +101,18 @@ async def _serve(
         "serving",
         host=node.own.host,
         port=node.own.port,
-        shards=len(node.layout.of(name)),
+        shards=len(node.config.layout.of(name)),
         dc=node.dc,
     )
     reloader = Reloader(node, as_written)
     reloading = asyncio.create_task(reloader.follow(reload), name="reload")
+    leaving = asyncio.create_task(_stop_when_removed(node, stop), name="removal")
     try:
         await until(
-            stop, lambda: reloader.latest, name, logger, lambda: node.observer.certificate_end_s
+            stop, lambda: node.loaded, name, logger, lambda: node.observer.certificate_end_s
         )
         reloading.cancel()
+        leaving.cancel()
         logger.info("stopping")
         await node.stop()
     except Exception as error:  # a failure while running, not a refusal to start
@@ -117,6 +122,24 @@ async def _serve(
         return 1
     logger.info("stopped")
     return 0 if node.failed is None else 1
+
+
+async def _start(node: Node) -> None:
+    try:
+        await node.start()
+    except OSError as error:
+        # Its address may have been corrected while it was down, and nobody can dial it to say so.
+        await node.door.ask_around()
+        if node.config.node(node.name) != node.own:
+            words = f"{node.name} has learnt its new address: start it again"
+            raise OSError(errno.EAGAIN, words) from error
+        raise
+
+
+async def _stop_when_removed(node: Node, stop: asyncio.Event) -> None:
+    await node.steward.removed.wait()
+    node.logger.warning("this node was removed from the cluster: its machine may go")
+    stop.set()
 
 
 def _signals() -> tuple[asyncio.Event, asyncio.Event]:

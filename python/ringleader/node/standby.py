@@ -27,10 +27,13 @@ from ringleader.node.cluster.about import About
 from ringleader.node.cluster.charter import Charter
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.cluster.refetch import Refetch
+from ringleader.node.elastic.effective import at_start, last_map, spec_of
+from ringleader.node.elastic.map import MAP_GROUP
 from ringleader.node.monitor.health import HealthServer, LocksStatus, NodeStatus
 from ringleader.node.monitor.logs import Logger
 from ringleader.node.monitor.metrics import Metrics
-from ringleader.node.node import WAITS_QUIETLY_S, decode_claims, encode_claims
+from ringleader.node.node import decode_claims, encode_claims
+from ringleader.node.part import WAITS_QUIETLY_S
 from ringleader.node.peers.codec import Request
 from ringleader.node.peers.peer import Peer, Responder
 from ringleader.node.peers.peers import Peers
@@ -51,13 +54,17 @@ class _Onlooker(Peers):
 class Standby:
     """A node that only listens to its peers.  Arguments and errors are those of `Node`."""
 
-    def __init__(self, config: ClusterConfig, name: str, directory: Path) -> None:
-        self.config = config
+    def __init__(self, written: ClusterConfig, name: str, directory: Path) -> None:
+        self.config = config = at_start(written, name, directory, refetch=True)
         self.own = config.node(name)
         self.started_s = time.time()
         config.check_identity(directory, name)
-        self.charter = Charter(directory, config.cell.replicas if config.cell else ())
-        self.groups = config.groups_of(name) if self.charter.is_founded else config.layout.of(name)
+        self.charter = Charter.of(written, directory)
+        map = last_map(directory, refetch=True)
+        has_cell = map or self.charter.is_founded
+        self.groups = config.groups_of(name) if has_cell else config.layout.of(name)
+        #: It gives out the new lives.
+        self._map_group = [spec_of(map.groups[MAP_GROUP])] if map else []
         self.has_log = any((directory / "log").glob("*.log"))
         self._has_begun = bool(Refetch(directory, anew=True).shards)
         #: The shards that each connected peer leads.
@@ -116,6 +123,8 @@ class Standby:
                 lacks.setdefault(group.number, [])
             elif not self.has_log:
                 return None
+        if self.has_log and not lacks:
+            lacks = rejoin.lacking(self.own.name, self._map_group, sound.__contains__)
         if not lacks or (not self.has_log and len(lacks) < len(self.groups)):
             return None
         why = rejoin.in_words(lacks)
@@ -155,7 +164,8 @@ async def wait(
     config: ClusterConfig, name: str, directory: Path, logger: Logger, stop: asyncio.Event
 ) -> bool:
     """Wait until the node may refetch.  Returns False if `stop` came first.  Raises as `Node`."""
-    if any(len(group.replicas) < 2 for group in config.groups_of(name)):
+    groups = at_start(config, name, directory, refetch=True).groups_of(name)
+    if any(len(group.replicas) < 2 for group in groups):
         return True  # `Node` refuses, and says why
     standby = Standby(config, name, directory)
     health = HealthServer(standby.status, Metrics(standby.status).page)

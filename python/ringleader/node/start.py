@@ -48,5 +48,5 @@ async def listen(own: NodeConfig, key: str, opening: Awaitable[None]) -> None:
         number = error.errno or 0
         why = os.strerror(number).lower() if number > 0 else error.strerror or str(error)
         keys = f"{'bind' if own.bind else 'host'} = {own.listen!r}, {key} = {getattr(own, key)}"
-        words = f"{own.name} cannot listen where the cluster file says ({keys}): {why}"
+        words = f"{own.name} cannot listen where the cluster file or map says ({keys}): {why}"
         raise type(error)(error.errno, words) from error

@@ -54,6 +54,7 @@ def topology(config: ClusterConfig, router: Router, peers: Peers) -> Topology:
             )
             for shard in config.layout.shards
         ),
+        config.epoch,
     )
 
 
@@ -142,8 +143,8 @@ def clients(service: Service) -> dict[str, Any]:
     }
 
 
-def shard_status(shard: Shard) -> ShardStatus:
-    """One replica, for the node's status."""
+def shard_status(shard: Shard, name: str, replicas: Sequence[str]) -> ShardStatus:
+    """The replica on node `name`, for its status.  The map has the shard on `replicas`."""
     replica = shard.status()
     return ShardStatus(
         id=shard.number,
@@ -154,7 +155,9 @@ def shard_status(shard: Shard) -> ShardStatus:
         applied=replica.applied,
         lag=replica.lag,
         has_lease=replica.has_lease,
+        rests=shard.rests,
         keys=0 if shard.restoring else shard.machine.count,
         bytes=0 if shard.restoring else shard.machine.size,
         failed=None if shard.failed is None else str(shard.failed),
+        moving=name not in replicas,
     )

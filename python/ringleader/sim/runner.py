@@ -15,12 +15,15 @@ import traceback
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from typing import Any, Protocol, TypeAlias
 
 from ringleader.errors import InvariantViolation, SettingError
 from ringleader.sim import profiles
+from ringleader.sim.clock import Clock
 from ringleader.sim.cluster import Cluster
 from ringleader.sim.family import CoreFactory, family
 from ringleader.sim.nemesis import Decision, schedule
+from ringleader.sim.network import Network
 from ringleader.sim.workload import Scenario
 
 SECOND = 1_000_000
@@ -117,8 +120,23 @@ class Report:
     failure: Failure | None = None
 
 
+class Simulation(Protocol):
+    """What a run needs of a `Cluster`. Its `checker` has a `coverage`."""
+
+    clock: Clock
+    network: Network
+    checker: Any
+
+    def run(self) -> None: ...
+    def digest(self) -> str: ...
+
+
+#: The machine and clients of one group, or a maker of simulations of another kind.
+Subject: TypeAlias = Scenario | Callable[[Settings], Simulation]
+
+
 def run(
-    settings: Settings, core: CoreFactory | None = None, scenario: Scenario | None = None
+    settings: Settings, core: CoreFactory | None = None, scenario: Subject | None = None
 ) -> Report:
     """Simulate once.
 
@@ -136,9 +154,12 @@ def run(
             gc.enable()
 
 
-def _run(settings: Settings, core: CoreFactory | None, scenario: Scenario | None) -> Report:
-    begun = time.perf_counter()
-    cluster = Cluster(
+def _simulation(
+    settings: Settings, core: CoreFactory | None, scenario: Subject | None
+) -> Simulation:
+    if callable(scenario):
+        return scenario(settings)
+    return Cluster(
         profiles.profile(settings.profile),
         profiles.faults(settings.faults),
         settings.seed,
@@ -151,6 +172,11 @@ def _run(settings: Settings, core: CoreFactory | None, scenario: Scenario | None
         only=settings.only,
         until_us=settings.until_us,
     )
+
+
+def _run(settings: Settings, core: CoreFactory | None, scenario: Subject | None) -> Report:
+    begun = time.perf_counter()
+    cluster = _simulation(settings, core, scenario)
     failure: Failure | None = None
     try:
         cluster.run()
@@ -177,7 +203,7 @@ def run_many(
     seeds: Iterable[int],
     jobs: int | None = None,
     core: CoreFactory | None = None,
-    scenario: Scenario | None = None,
+    scenario: Subject | None = None,
 ) -> Iterator[Report]:
     """Run each seed, in `jobs` processes (default: one per CPU). Reports come in any order."""
     settings.check()
@@ -191,7 +217,7 @@ def run_many(
         yield from pool.imap_unordered(_run_task, tasks, chunksize=1)
 
 
-def _run_task(task: tuple[Settings, CoreFactory | None, Scenario | None]) -> Report:
+def _run_task(task: tuple[Settings, CoreFactory | None, Subject | None]) -> Report:
     return run(*task)
 
 
@@ -201,7 +227,7 @@ def _run_task(task: tuple[Settings, CoreFactory | None, Scenario | None]) -> Rep
 def shrink(
     report: Report,
     core: CoreFactory | None = None,
-    scenario: Scenario | None = None,
+    scenario: Subject | None = None,
     *,
     runs_max: int = SHRINK_RUNS_MAX,
     progress: Callable[[Settings, int], None] | None = None,

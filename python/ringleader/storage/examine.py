@@ -31,6 +31,7 @@ _KINDS = {
     record.ASIDE: "aside",
     record.FORGET: "forget",
     record.GROUP: "group",
+    record.DROP: "drop",
 }
 _OF_NO_GROUP = frozenset(("segment", "mark"))
 

@@ -56,7 +56,8 @@ class _Wal(Protocol):
 
 
 class _Item:
-    """An item in a group's queue: a `Ready`, or a local snapshot whose file is complete."""
+    """An item in a group's queue: a `Ready`, a local snapshot whose file is complete, or, with
+    neither, the drop of the group."""
 
     __slots__ = ("chunks", "done", "ready", "saved", "snapshot")
 
@@ -110,6 +111,8 @@ class GroupLog:
         #: State of the snapshot file that the first item installs. None: not started. False: being
         #: written. True: durable.
         self._prepared: bool | None = None
+        #: Who waits for the group's drop. From the first on, it takes no more writes.
+        self._droppers: list[Callable[[], None]] = []
 
     # --- the interface of the driver ---------------------------------------------------------
 
@@ -129,7 +132,7 @@ class GroupLog:
     def write(self, ready: Ready, done: Callable[[Ready], None]) -> None:
         """See `consensus.driver.Storage`."""
         self.wal._check_usable()
-        if self.wal.failed is None:
+        if self.wal.failed is None and not self._droppers:
             if not self._pending and not ready.writes:
                 done(ready)
             else:
@@ -243,8 +246,11 @@ class GroupLog:
         """Encode one item. Add the file of its chunks to `received`: name -> whether it is new."""
         ready = item.ready
         if ready is None:
+            if item.snapshot is None:
+                self._encode_drop(parts)
+                return
             self._saving -= 1
-            if item.snapshot is not None and not self._encode_own(parts, item.snapshot):
+            if not self._encode_own(parts, item.snapshot):
                 item.snapshot = None
             return
         if not ready.writes:
@@ -270,6 +276,16 @@ class GroupLog:
             self._encode_block(parts, ready.block)
         if forgets:
             self._encode_forget(parts, forgets)
+
+    def _encode_drop(self, parts: list[Bytes]) -> None:
+        wal = self.wal
+        if self._snapshot is not None:
+            wal._garbage.append(layout.snapshot_name(self._snapshot.file))
+        if self._chunk is not None:
+            wal._garbage.append(layout.part_name(self._chunk.file))
+        self._live = []
+        wal._untidy = True
+        wal._encode(parts, record.DROP, self.number, b"")
 
     def _encode_hard_state(self, parts: list[Bytes], state: HardState) -> None:
         if state.term < self._hard_state.term:
@@ -562,7 +578,10 @@ class _Saving:
             False,
             snapshot.membership,
         )
-        self.group._enqueue(_Item(None, None, entry, self.done))
+        if self.group._droppers:
+            self.wal.disk.delete(layout.snapshot_name(self.number))
+        else:
+            self.group._enqueue(_Item(None, None, entry, self.done))
         self.wal._saved()
 
 

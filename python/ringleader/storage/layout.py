@@ -13,13 +13,14 @@ from ringleader.consensus.ready import HardState
 from ringleader.errors import FormatError
 from ringleader.storage.record import LogIdentity, pack_id, unpack_id
 
-#: Segment versions: the first, one with blocks aside, and one that groups share. A segment has a
-#: later version only if it may hold such records. An older reader would mistake them for a torn
-#: write, so it must refuse that segment. It can still read all others.
+#: Segment versions: the first, one with blocks aside, one that groups share, and a shared one with
+#: dropped groups. A segment has a later version only if it may hold such records. An older reader
+#: would mistake them for a torn write, so it must refuse that segment. It can read all others.
 VERSION_PLAIN = 1
 VERSION_ASIDE = 2
 VERSION_SHARED = 3
-FORMAT_VERSION = VERSION_SHARED
+VERSION_DROP = 4
+FORMAT_VERSION = VERSION_DROP
 
 _NAME = re.compile(r"([0-9a-f]{16})\.(log|snapshot|part)")
 _SEGMENT = struct.Struct("<HHIQQQ")

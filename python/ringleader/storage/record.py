@@ -54,7 +54,8 @@ MARK = 6
 ASIDE = 7
 FORGET = 8
 GROUP = 9
-_KINDS = frozenset((SEGMENT, HARD_STATE, BLOCK, SNAPSHOT, CHUNK, MARK, ASIDE, FORGET, GROUP))
+DROP = 10
+_KINDS = frozenset(range(SEGMENT, DROP + 1))
 
 
 class LogIdentity:

@@ -448,7 +448,11 @@ class Recovery:
             raise FormatError("a segment begins in the middle of another")
         if kind == record.MARK and not found.payload:
             return
-        if kind != record.GROUP:
+        if kind == record.DROP:
+            if self.version < layout.VERSION_DROP:
+                raise FormatError("a group is dropped, but the segment version does not allow that")
+            self.groups.pop(found.group, None)
+        elif kind != record.GROUP:
             self.group(found.group).replay(number, found)
         elif self.shared:
             index, term = layout.unpack_group(bytes(found.payload))

@@ -160,7 +160,7 @@ class Wal:
         for number, state in recovery.groups.items():
             self._group(number)._adopt(state)
         parts: list[Bytes] = []
-        self._begin_segment(parts, False)
+        self._begin_segment(parts, self._version)
         self._append(parts)
         self.disk.settle()
         self._durable = self._sequence
@@ -173,13 +173,40 @@ class Wal:
         return sorted(self._groups)
 
     def group(self, number: int) -> GroupLog:
-        """A group's storage, always the same object. It is empty if the group is new.
+        """A group's storage, the same object until it is dropped. It is empty if the group is new.
 
         Raises:
             LimitError: the number is not in 0 ... `limits.WAL_GROUP_MAX`.
+            MisuseError: the group is being dropped.
         """
         self._check_usable()
-        return self._group(number)
+        group = self._group(number)
+        if group._droppers:
+            raise MisuseError(f"group {number} is being dropped: wait until that is done")
+        return group
+
+    def drop(self, number: int, done: Callable[[], None]) -> None:
+        """Forget a group, and delete its snapshots. Close its driver first.
+
+        `done` is called when that is durable. The number is then free for a new, empty group. A
+        crash before that leaves the whole group, or nothing of it. Earlier writes still finish,
+        and later ones are ignored. Releases that lack this method cannot read the log afterwards.
+
+        Raises:
+            MisuseError: the log is not shared.
+        """
+        self._check_usable()
+        if not self._shared:
+            raise MisuseError("the log of a single group cannot drop it: delete its directory")
+        if self.failed is not None:
+            return
+        group = self._groups.get(number)
+        if group is None:
+            done()
+            return
+        group._droppers.append(done)
+        if len(group._droppers) == 1:
+            group._enqueue(_Item(None, None, saved=lambda: self._dropped(group)))
 
     def flush(self) -> None:
         """Start a batch with all queued writes, if the disk is free."""
@@ -220,6 +247,12 @@ class Wal:
                 raise LimitError(f"group {number} of a log: not in 0 ... {WAL_GROUP_MAX}")
             group = self._groups[number] = GroupLog(self, number)
         return group
+
+    def _dropped(self, group: GroupLog) -> None:
+        del self._groups[group.number]
+        group._snapshot_file = group._found = None  # an open file keeps its blocks
+        for done in group._droppers:
+            self._call(done)
 
     def _check_usable(self) -> None:
         if not self._loaded:
@@ -343,17 +376,20 @@ class Wal:
         """Append the batch's records to the segment, and sync every changed file."""
         batch = self._batch
         has_records = self._marking
-        has_aside = False
+        version = self._version
         for _, item in batch:
             ready = item.ready
             if ready is None or ready.writes:
                 has_records = True
-                has_aside = has_aside or (ready is not None and bool(ready.aside))
+                if ready is None and item.snapshot is None:
+                    version = layout.VERSION_DROP
+                elif ready is not None and ready.aside:
+                    version = max(version, layout.VERSION_ASIDE)
         if not has_records:
             self._finish_empty()
             return
         parts: list[Bytes] = []
-        is_new = self._begin_segment(parts, has_aside)
+        is_new = self._begin_segment(parts, version)
         if self._marking:
             self._marking = False
             self._encode(parts, record.MARK, 0, b"")
@@ -383,10 +419,10 @@ class Wal:
         self._call_back(batch)
         self._busy = False
 
-    def _begin_segment(self, parts: list[Bytes], has_aside: bool) -> bool:
-        """Begin a segment with a checkpoint, if none is open or the open one is full."""
-        if has_aside and self._version < layout.VERSION_ASIDE:
-            self._version = layout.VERSION_ASIDE
+    def _begin_segment(self, parts: list[Bytes], version: int) -> bool:
+        """Begin a segment with a checkpoint, unless one of this version is open and has room."""
+        if self._version < version:
+            self._version = version
         elif 0 < self._segment_bytes < self._segment_bytes_full:
             return False
         assert self._sequence == self._durable, "earlier segments must be durable"
@@ -453,7 +489,7 @@ class Wal:
         for group in self._holding():
             if self._saving >= SNAPSHOTS_SAVED_MAX:
                 return
-            if group.number not in self._pressed and not group._saving:
+            if group.number not in self._pressed and not (group._saving or group._droppers):
                 self._pressed.add(group.number)
                 self._call(self.on_pressure, group.number)
 

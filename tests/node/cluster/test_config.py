@@ -152,7 +152,7 @@ def node(**values: Any) -> Change:
     ("change", "words"),
     [
         (lambda given: given.pop("name"), ["name: is missing", "orders"]),
-        (lambda given: given.pop("shards"), ["shards: is missing", "cannot change later"]),
+        (lambda given: given.pop("shards"), ["shards: is missing", "not merged"]),
         (lambda given: given.pop("replicas"), ["replicas: is missing"]),
         (lambda given: given.pop("nodes"), ["nodes: is missing", "[[nodes]]"]),
         (put(shard=3), ["shard: unknown key", "did you mean 'shards'"]),

@@ -483,7 +483,7 @@ DATA_CRC = crc32c(b"data")
         (sealed(c.PING, pack(1), version=0), "version 0"),
         (sealed(c.PING, pack(1), zero=1), "flags 0x1"),
         (sealed(0, pack(1)), "unknown frame kind 0"),
-        (sealed(8, pack(1)), "unknown frame kind 8"),
+        (sealed(10, pack(1)), "unknown frame kind 10"),
         (sealed(c.PING, pack(1), b"tail"), "must have no tail"),
         (sealed(c.PING, b""), "malformed"),
         (sealed(c.PING, pack(-1)), "malformed"),

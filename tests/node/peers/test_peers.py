@@ -1170,7 +1170,7 @@ def test_an_address_that_cannot_be_looked_up(run: Callable[[Test], None], fast: 
             nodes[0] = made.config().nodes[0]
             eu = await made.start("eu-1", replace(made.config(), nodes=tuple(nodes)))
             await until(lambda: eu.counters("us-1").failures >= 3)  # tried again
-            assert all(not task.done() for task in eu._dialling)
+            assert all(not task.done() for task in eu._dialling.values())
             assert eu.status()[0]["trouble"]
 
     run(test)

@@ -403,7 +403,7 @@ def test_every_damaged_byte_of_a_snapshot_is_seen(level: int) -> None:
     with pytest.raises(FormatError):
         store.restore(BytesSource(good + b"\0"))
     with pytest.raises(VersionError):
-        store.restore(BytesSource(SNAPSHOT_MAGIC + b"\x03" + good[8:]))
+        store.restore(BytesSource(SNAPSHOT_MAGIC + b"\x04" + good[8:]))
     with pytest.raises(FormatError, match="invalid snapshot version"):
         store.restore(BytesSource(SNAPSHOT_MAGIC + b"\x00" + good[8:]))
     assert state(store) == before

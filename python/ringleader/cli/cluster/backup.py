@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import os
 import time
 import tomllib
 from collections.abc import Iterator
@@ -16,12 +17,13 @@ import click
 
 from ringleader._text import decoded
 from ringleader.cli.extras import needed
-from ringleader.cli.files.atomic import signals_unwind
-from ringleader.errors import SettingError
+from ringleader.cli.files.atomic import replacing, signals_unwind
+from ringleader.errors import OutputExists, SettingError
 from ringleader.limits import CELL_GROUP
 
 if TYPE_CHECKING:
-    from ringleader.node.backup.file import Backup, Report
+    from ringleader.node.backup.file import Backup, Report, Writer
+    from ringleader.node.backup.salvage import Known
     from ringleader.node.cluster.config import ClusterConfig
 
 PRICE = (
@@ -38,6 +40,7 @@ _no_locks = click.option("--no-locks", is_flag=True, help="Leave out the lock se
 @click.command()
 @_file
 @click.option("--config", "file", metavar="FILE", help="Back up this running cluster.")
+@click.option("--dir", "directory", metavar="DIR", help="The same, by a running node's directory.")
 @click.option("--verify", is_flag=True, help="Only check FILE, and describe it.")
 @click.option("--prefer", multiple=True, metavar="NODE", help="Read from this node if possible.")
 @click.option(
@@ -66,6 +69,7 @@ _no_locks = click.option("--no-locks", is_flag=True, help="Leave out the lock se
 def backup(
     path: Path,
     file: str | None,
+    directory: str | None,
     verify: bool,
     prefer: tuple[str, ...],
     patience: int,
@@ -83,7 +87,8 @@ def backup(
     which takes the memory of one shard.  Only its owner can read it; it is not encrypted.
 
     The cluster file gives the addresses, the password and tls.ca.  The lock service needs the
-    password in locks.super_file, unless there is none and no znode has an ACL.
+    password in locks.super_file, unless there is none and no znode has an ACL.  After moves and
+    splits the old file still serves, while one of its nodes does.
 
     If a majority is lost for good, stop the surviving nodes, use --from-dir, and restore the
     result.  Acknowledged writes that only the missing nodes held are then lost, and writes that
@@ -91,21 +96,23 @@ def backup(
 
     Exit codes: 0 done; 1 a shard is unavailable; 2 refused, or FILE is damaged.
     """
-    if (file is not None) + verify + bool(directories) != 1:
-        raise click.UsageError("Give one of --config, --verify and --from-dir.")
+    if (file is not None) + (directory is not None) + verify + bool(directories) != 1:
+        raise click.UsageError("Give one of --config, --dir, --verify and --from-dir.")
     if (accept_loss or fill_from or allow_empty) and not directories:
         raise click.UsageError("--accept-loss, --fill-from and --allow-empty need --from-dir.")
     with needed("node", "ringleader backup"):
         from ringleader.cli.cluster.download import Download, Unavailable
-        from ringleader.node.backup.file import Backup, writing
+        from ringleader.cli.cluster.finding import cluster_of
+        from ringleader.node.backup.file import Backup
         from ringleader.node.backup.salvage import salvage
 
     with _working() as report:
         if verify:
-            made = Backup(path)
-            made.verify(report)
-        elif file is not None:
-            config = _client_config(file)
+            Backup(path).verify(report)
+        elif not directories:
+            config = (
+                cluster_of(directory, None, secrets=True) if file is None else _client_config(file)
+            )
             with writing(path) as writer:
                 download = Download(
                     config, writer, with_locks=not no_locks, prefer=prefer, patience_s=patience
@@ -114,7 +121,7 @@ def backup(
                     asyncio.run(download.run(report))
                 except Unavailable as error:
                     raise click.ClickException(str(error)) from error
-                made = writer.finish(config.name, report)
+                writer.finish(config.name, report)
         else:
             with writing(path) as writer:
                 name = salvage(
@@ -124,11 +131,13 @@ def backup(
                     with_locks=not no_locks,
                     older=Backup(fill_from) if fill_from else None,
                     allow_empty=allow_empty,
+                    read_map=_read_map,
                 )
                 if writer.doubtful and not accept_loss:
                     advice = "Add the directories of more nodes, or give --accept-loss"
                     raise SettingError(f"{_doubts(writer.doubtful)}  {advice}")
-                made = writer.finish(name, report)
+                writer.finish(name, report)
+    made = Backup(path)
     click.echo(json.dumps(_facts(made)) if as_json else _in_words(made))
 
 
@@ -154,6 +163,7 @@ def restore(
     Stop the old cluster.  Run this for every node, as the node's user, with an empty directory.
     Then start the nodes.  They form a new cluster at the newest level, which refuses old nodes and
     those of other restores.  All settings but the number of shards may differ from the old ones.
+    Shards that were split become equal again, so other keys may share a shard than before.
 
     All nodes need the same token: the time of the restore, as `date +%s` prints it.  The first
     node can go without, and prints one.  Never use a token for a second restore.
@@ -189,6 +199,50 @@ def restore(
             f"Clients may rely on their locks for {config.locks.timeout_ms_max / 1000:g} s after "
             "the old cluster has stopped, plus any lock-delay.  Do not start before that."
         )
+
+
+@contextlib.contextmanager
+def writing(path: Path) -> Iterator[Writer]:
+    """A writer of a new file that only its owner can read.  If the block fails, nothing stays."""
+    from ringleader.node.backup.file import Writer
+    from ringleader.storage import durable
+
+    _check_free(path)
+    with replacing(str(path), mode=0o600) as file:
+        yield Writer(path, file)
+        _check_free(path)
+    durable.sync_names(path.parent)
+
+
+def _check_free(path: Path) -> None:
+    if os.path.lexists(path):
+        raise OutputExists(f"{path}: exists, and a backup replaces nothing: choose another name")
+
+
+def _read_map(directory: Path) -> Known | None:
+    """What a salvage needs of a directory's cluster map."""
+    from ringleader.node.backup.salvage import Known
+    from ringleader.node.cluster import identity, lives
+    from ringleader.node.cluster.outline import Place
+    from ringleader.node.elastic import kept
+    from ringleader.node.elastic.map import MAP_GROUP
+
+    if (state := kept.read(directory)) is None or (map := state.map) is None:
+        return None
+    name = identity.read(directory)["node"]
+    places = {
+        number: Place(
+            tuple(each.member for each in it.replicas), (it.start, it.stop), it.generation
+        )
+        for number, it in map.groups.items()
+        if number != MAP_GROUP
+    }
+    coming = {
+        it.number: [each.member for each in map.routed(it.number).groups[it.number].replicas]
+        for it, _ in map.moves()
+    }
+    members = {n: lives.member(name, it.life) for n, it in state.held.items() if not it.is_out}
+    return Known(map.epoch, map.head.admin_key, places, coming, members)
 
 
 def _client_config(file: str) -> ClusterConfig:

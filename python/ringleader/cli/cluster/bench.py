@@ -12,7 +12,6 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import asdict
-from pathlib import Path
 from queue import Empty, SimpleQueue
 from typing import IO, TYPE_CHECKING, Any
 
@@ -204,9 +203,8 @@ def _nodes(
     """The servers' addresses, their password, and their TLS authority (None: no TLS)."""
     if directory is not None or file is not None:
         with needed("node", "ringleader bench"):
-            from ringleader.node.cluster.parse import load_config
-        path = Path(directory) / "cluster.toml" if directory is not None else Path(file or "")
-        config = load_config(path)
+            from ringleader.cli.cluster.finding import cluster_of
+        config = cluster_of(directory, file, secrets=True)
         return (
             [(node.host, node.port) for node in config.nodes],
             config.password,

@@ -1,164 +1,175 @@
-"""`ringleader cluster`: changes that concern a whole cluster."""
+"""`ringleader cluster`: its commands and their options.  `errands` carries them out."""
 
 from __future__ import annotations
 
-import asyncio
-import time
-from pathlib import Path
-from typing import TYPE_CHECKING, Any
+import functools
+from collections.abc import Callable
+from typing import Any
 
 import click
 
+from ringleader.cli.cluster.upgrade import EXIT_NOT_YET, upgrade
 from ringleader.cli.extras import needed
-from ringleader.errors import RingleaderError
-
-if TYPE_CHECKING:
-    from ringleader.node.cluster.config import ClusterConfig, NodeConfig
-
-EXIT_NOT_YET = 1
-#: Nodes announce a new level to each other at once, but a busy machine may answer late.
-SPREAD_SECONDS = 10.0
 
 
-@click.group()
+@click.group(commands=[upgrade])
 def cluster() -> None:
-    """Change a running cluster as a whole."""
+    """Grow, shrink and change a running cluster.
 
-
-@cluster.command()
-@click.option(
-    "--dir", "directory", metavar="DIR", help="Data directory of a `ringleader up` cluster."
-)
-@click.option("--config", "file", metavar="FILE", help="Cluster file of any other cluster.")
-@click.option(
-    "--finish",
-    is_flag=True,
-    help="Put the newest level in force.  This cannot be undone: afterwards, older releases cannot "
-    "use the data.",
-)
-def upgrade(directory: str | None, file: str | None, finish: bool) -> None:
-    """Show each node's release, and finish an upgrade.
-
-    First install the new release on one node after the other.  Until you run this with --finish,
-    you can go back to the old release.  Exit codes: 0 the newest level is in force on all nodes; 1
-    not yet; 2 refused, with the reason on standard error.
+    It is safe to repeat a command.  Ctrl-C stops the watching, not the work.  Exit codes: 0 done;
+    1 not yet; 2 refused, with the reason on standard error and nothing changed.
     """
-    if (directory is None) == (file is None):
-        raise click.UsageError("Give --dir or --config.")
-    with needed("node", "ringleader cluster"):
-        from ringleader.cli.tables import console
-        from ringleader.node.cluster.local import FILE_NAME
-        from ringleader.node.cluster.parse import load_config
-        from ringleader.node.monitor.watch import watch
-
-    path = Path(directory) / FILE_NAME if directory is not None else Path(file or "")
-    config = load_config(path, secrets=finish)
-    seen = asyncio.run(watch(config))
-    newest = max((node["knows"] or 0 for node in seen["nodes"]), default=0)
-    out = console()
-    out.print(nodes_table(seen))
-    out.print()
-    reasons = missing(seen, newest)
-    if not reasons and not is_in_force(seen, newest) and finish:
-        reasons = asyncio.run(_finish(config, newest))
-        seen = asyncio.run(watch(config))
-    if not reasons and is_in_force(seen, newest):
-        out.print(f"Level {newest} is in force on all nodes.")
-        return
-    for reason in reasons:
-        out.print(reason)
-    if reasons:
-        out.print(f"Not yet: level {newest or 'unknown'} needs all nodes.")
-    else:
-        out.print(f"All nodes know level {newest}.  To put it in force, use --finish.")
-    click.get_current_context().exit(EXIT_NOT_YET)
 
 
-def missing(seen: dict[str, Any], newest: int) -> list[str]:
-    """The nodes that do not know the newest level or do not answer, with the reason."""
-    return [
-        f"{node['name']} does not answer: {node['trouble']}"
-        if not node["alive"]
-        else f"{node['name']} runs {node['version']}, which knows levels up to {node['knows']}"
-        for node in seen["nodes"]
-        if not node["alive"] or node["knows"] < newest
-    ]
+_dry_run = click.option("--dry-run", is_flag=True, help="Show the plan, and change nothing.")
+_wait = click.option(
+    "--wait", metavar="TIME", help="Stop watching after this time, such as 0 or 10m."
+)
 
 
-def is_in_force(seen: dict[str, Any], level: int) -> bool:
-    """Whether this level is in force on every node."""
-    return all(node["alive"] and node["level"] >= level for node in seen["nodes"])
+def _errand(declared: Callable[[], None]) -> click.Command:
+    """Make a command of a function that has only its name, help and options."""
+    name = declared.__name__.rstrip("_")
+
+    @cluster.command(name)
+    @click.option(
+        "--dir",
+        "directory",
+        metavar="DIR",
+        required=True,
+        envvar="RINGLEADER_DIR",
+        help="Directory of any node, of a `ringleader up` cluster, or with a copy of admin.key.  "
+        "Default: $RINGLEADER_DIR.",
+    )
+    @click.option("--json", "as_json", is_flag=True, help="Print one JSON object at the end.")
+    @functools.wraps(declared)
+    def command(**given: Any) -> None:
+        with needed("node", "ringleader cluster"):
+            from ringleader.cli.cluster import errands
+        if not errands.run(name, **given):
+            click.get_current_context().exit(EXIT_NOT_YET)
+
+    return command
 
 
-def nodes_table(seen: dict[str, Any]) -> Any:
-    """A line for each node."""
-    from rich.table import Table
+@_errand
+@click.option("--watch", is_flag=True, help="First watch all jobs to their end.")
+@_wait
+def status() -> None:
+    """Show the nodes, the policy and the jobs.
 
-    from ringleader.cli.tables import TABLE_STYLE
-
-    table = Table(**TABLE_STYLE)
-    for header in ("node", "version"):
-        table.add_column(header)
-    for header in ("level in force", "knows levels up to"):
-        table.add_column(header, justify="right")
-    for node in seen["nodes"]:
-        said = [node["version"], node["level"], node["knows"]] if node["alive"] else ["", "", ""]
-        table.add_row(node["name"], *map(str, said))
-    return table
-
-
-async def _finish(config: ClusterConfig, level: int) -> list[str]:
-    """Ask a node to put a level in force.  Returns the reasons why that is not possible yet, or []
-    when it is in force on all nodes.
-
-    Raises:
-        RingleaderError: the node refused.
-        OSError: no node can be reached.
+    A move that has stood still for 30 seconds is shown with the reason.  The exit code is 1 if
+    there is a problem.
     """
-    from ringleader.node.monitor.watch import watch
-
-    error: OSError = OSError("the cluster has no nodes")
-    for node in config.nodes:
-        try:
-            if reasons := await _ask(config, node, level):
-                return reasons
-            break
-        except OSError as caught:
-            error = caught
-    else:
-        raise error
-    until = time.monotonic() + SPREAD_SECONDS
-    while not is_in_force(seen := await watch(config), level):
-        if time.monotonic() > until:
-            return [
-                f"{each['name']} has not reported the new level yet"
-                for each in seen["nodes"]
-                if not each["alive"] or each["level"] < level
-            ]
-        await asyncio.sleep(0.1)
-    return []
 
 
-async def _ask(config: ClusterConfig, node: NodeConfig, level: int) -> list[str]:
-    from ringleader.cli.cluster.resp import Connection, RespError, in_words, tls
+@_errand
+@click.argument("name")
+@click.option("--dc", metavar="NAME", help="Its datacenter.  Default: the only one.")
+@click.option("--zone", metavar="NAME", default="", help="Its zone.")
+@click.option("--weight", default=1.0, show_default=True, help="Its share, relative to others.")
+@_dry_run
+def add() -> None:
+    """Invite a machine, and print the command with which it joins.
 
-    context = tls(config.tls.ca if config.tls.clients else None)
-    try:
-        async with asyncio.timeout(SPREAD_SECONDS):
-            connection = await Connection.open(
-                node.host, node.port, password=config.password, tls=context
-            )
-            try:
-                await connection.call(b"CLUSTER", b"LEVEL", b"%d" % level)
-            finally:
-                connection.close()
-    except RespError as error:
-        kind, _, words = str(error).partition(" ")
-        if kind == "NOTYET":
-            return words.split("; ")
-        raise RingleaderError(f"{node.name} refuses: {error}") from error
-    except TimeoutError as error:
-        raise OSError(f"{node.name} does not answer") from error
-    except OSError as error:
-        raise OSError(f"{node.name} cannot be reached: {in_words(error)}") from error
-    return []
+    The secret admits one machine, within an hour.  Another `add` of the name replaces it, and
+    `remove` withdraws it.
+    """
+
+
+@_errand
+@click.argument("words", metavar="[NODE] KEY=VALUE...", nargs=-1, required=True)
+@_dry_run
+@_wait
+def set_() -> None:
+    """Change a node, or the cluster's policy.
+
+    \b
+    Of a node, as in `set eu-1 weight=2 zone=eu-c`:
+      weight, dc, zone    replicas move to match
+      host, port, peer-port, http-port, locks-port, second-port
+                          one node at a time: restart it next.  If that fails,
+                          correct the address, and start it again
+
+    \b
+    Of the cluster, as in `set replicas eu=3,us=2`:
+      replicas        of each shard: a number, or one for each datacenter
+      lock-replicas   of the lock service; 0: up to five
+      leaders         datacenters, best first: eu,us
+      rate            what one node sends for moves: 32MB/s
+      moves           at a time, to one node and from one node: 2
+      repair-after    when a dead node's replicas are made anew: 30m, or never
+      moved           who gets -MOVED: auto (cluster clients), always, never
+    """
+
+
+@_errand
+@click.argument("node")
+@click.option("--for", "time", metavar="TIME", default="1h", show_default=True, help="0 ends it.")
+@_dry_run
+@_wait
+def drain() -> None:
+    """Prepare a node for a stop: others lead, its data stays, and no repair begins."""
+
+
+@_errand
+@click.argument("node")
+@_dry_run
+@_wait
+def remove() -> None:
+    """Move everything off a node, dead or alive, and forget it."""
+
+
+@_errand
+@click.argument("old")
+@click.argument("new")
+@_dry_run
+@_wait
+def replace() -> None:
+    """Give NEW exactly the replicas of OLD, dead or alive, and forget OLD.
+
+    A new name is invited as by `add`, with the place and weight of OLD.
+    """
+
+
+@_errand
+@_dry_run
+@_wait
+def rebalance() -> None:
+    """Give every node its share: after a cancel, a repair or a split."""
+
+
+@_errand
+def plan() -> None:
+    """Show the moves that are left until every node has its share."""
+
+
+@_errand
+@_dry_run
+def pause() -> None:
+    """Halt all moves, splits and repairs."""
+
+
+@_errand
+@_dry_run
+def resume() -> None:
+    """Go on after a pause."""
+
+
+@_errand
+@click.argument("job", type=int)
+@_dry_run
+@_wait
+def cancel() -> None:
+    """End a job.  Copies under way are dropped; what has moved stays.
+
+    A node that was leaving stays, and `replicas` goes back.  Other settings remain.
+    """
+
+
+@_errand
+@click.option("--shards", type=int, required=True, help="How many there should be.")
+@_dry_run
+@_wait
+def split() -> None:
+    """Split shards in halves, one at a time.  This cannot be undone."""

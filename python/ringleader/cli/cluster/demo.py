@@ -326,7 +326,7 @@ def run(out: Console, int_count: int, rounds: int, plot: str | None) -> None:
 @click.option(
     "--cluster/--no-cluster",
     default=True,
-    help="Also run a replicated store that loses a datacenter.",
+    help="Also run a replicated store that loses a datacenter and gains a node.",
 )
 @click.option(
     "--nodes-per-dc",

@@ -1,7 +1,8 @@
 """The second half of `ringleader demo`: a replicated store in three datacenters, one of which dies.
 
 The nodes are real processes on this machine, with simulated wide-area delays. The client is
-redis-py. All acknowledged writes are checked after the failure, and again after the restart.
+redis-py. All acknowledged writes are checked after the failure, after the restart, and after a node
+has joined.
 """
 
 from __future__ import annotations
@@ -77,6 +78,7 @@ class Story:
     writes: list[Write] = field(default_factory=list)
     killed: float = 0.0
     healed: float = 0.0
+    joined: float = 0.0
     ended: float = 0.0
 
     def acknowledged(self) -> list[Write]:
@@ -157,6 +159,7 @@ def run(out: Console, paths: Sequence[bytes], picture: str | None, nodes_per_dc:
     with needed("node", "the demo's cluster"):
         import redis  # noqa: F401  only looked for
 
+        from ringleader.cli.cluster.demo_growth import grow
         from ringleader.node.cluster import local
 
     directory = Path(tempfile.mkdtemp(prefix="ringleader-demo-"))
@@ -164,7 +167,7 @@ def run(out: Console, paths: Sequence[bytes], picture: str | None, nodes_per_dc:
     try:
         options = local.Options(
             dcs=DCS, nodes_per_dc=nodes_per_dc, shards=SHARDS, leaders=("eu", "us"),
-            wan="default", base_port=_free_base_port(len(DCS) * nodes_per_dc),
+            wan="default", base_port=_free_base_port(len(DCS) * nodes_per_dc + 1),
         )  # fmt: skip
         config = local.prepared(directory / "cluster", options)
         with local.LocalCluster(config, directory / "cluster") as cluster:
@@ -175,15 +178,21 @@ def run(out: Console, paths: Sequence[bytes], picture: str | None, nodes_per_dc:
             sizes = _load(out, cluster, paths)
             _show_latencies(out, cluster)
             _heading(out, f"5. Availability: datacenter {HOME}, where all leaders are, dies")
-            story = _outage(out, cluster)
-            _heal(out, cluster, story, sizes)
+            writers = _outage(out, cluster)
+            _heal(out, cluster, writers, sizes)
+            _heading(out, f"6. Growth: a larger machine joins in {HOME}, while the clients write")
+            writers.story.joined = writers.now()
+            grow(out, cluster, HOME)
+            writers.stop()
+            _verify(out, cluster, HOME, writers.story, sizes, "after the move")
+            _show_failures(out, writers.story)
             slow = cluster.stop()
             out.print(
                 f"Stopped{f', by force: {slow}' if slow else ' cleanly'}; "
                 f"{time.perf_counter() - begun:.0f} s for the cluster in all."
             )
         if picture is not None:
-            draw(story.story, picture)
+            draw(writers.story, picture)
             out.print(f"Latency over time as a picture: {picture}")
     finally:
         shutil.rmtree(directory, ignore_errors=True)
@@ -442,8 +451,10 @@ def _heal(out: Console, cluster: LocalCluster, writers: Writers, sizes: dict[str
         f"{HOME} is started again: {took:.1f} s later it has caught up, and leads all shards again."
     )
     time.sleep(HEALED_SECONDS)
-    writers.stop()
     _verify(out, cluster, HOME, story, sizes, "after its return, read there")
+
+
+def _show_failures(out: Console, story: Story) -> None:
     lost = [w for w in story.writes if w.failure]
     by_kind: dict[str, int] = {}
     for write in lost:
@@ -452,6 +463,9 @@ def _heal(out: Console, cluster: LocalCluster, writers: Writers, sizes: dict[str
         by_kind[kind] = by_kind.get(kind, 0) + 1
     told = ", ".join(f"{count} x {kind}" for kind, count in sorted(by_kind.items())) or "none"
     out.print(f"Writes without an acknowledgement, which may or may not be there: {told}.")
+    out.print(
+        f"Of those, since the new node was invited: {sum(w.begun > story.joined for w in lost)}."
+    )
 
 
 def _verify(
@@ -514,12 +528,16 @@ def draw(story: Story, path: str) -> None:
     )
     axes.set_yscale("log")
     top = axes.get_ylim()[1]
-    for at, words in ((story.killed, f" kill -9 of {HOME}"), (story.healed, f" {HOME} restarted")):
+    for at, words in (
+        (story.killed, f" kill -9 of {HOME}"),
+        (story.healed, f" {HOME} restarted"),
+        (story.joined, " a node joins"),
+    ):
         axes.axvline(at, color="#222831", linewidth=1)
         axes.text(at, top, words, va="top", fontsize=9)
     axes.set_xlabel("seconds")
     axes.set_ylabel("a write's latency, ms")
-    axes.set_title("Writes from three datacenters while one of them dies and comes back")
+    axes.set_title("Writes from three datacenters while one of them dies, comes back, and grows")
     axes.legend(loc="lower right", fontsize=8)
     axes.grid(alpha=0.25)
     figure.savefig(path, dpi=110)

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import time
+from contextlib import closing, suppress
 from typing import Any
 
 from ringleader.cli.cluster.resp import Connection, RespError, in_words, tls
-from ringleader.errors import SettingError, StorageError
+from ringleader.errors import FormatError, SettingError, StorageError
 from ringleader.limits import CELL_GROUP
 from ringleader.node.backup.file import Report, Writer, name_of
-from ringleader.node.cluster.config import ClusterConfig
+from ringleader.node.cluster import outline
+from ringleader.node.cluster.config import ClusterConfig, NodeConfig
 from ringleader.node.cluster.layout import ShardLayout
 
 _PAUSE_S = 0.2
+_LOOK_S = 3.0
 
 
 class Unavailable(Exception):
@@ -22,7 +25,7 @@ class Unavailable(Exception):
 
 class Download:
     """One backup.  It reads from the nodes in `prefer` where it can, and gives up `patience_s`
-    after a group's first failure."""
+    after a group's first failure.  It follows moves and splits, also those during the backup."""
 
     def __init__(
         self,
@@ -34,12 +37,14 @@ class Download:
         patience_s: float,
     ) -> None:
         self._config = config
+        self._filed = {node.name: node for node in config.nodes}
+        self._cluster_id = config.identity().cluster_id
         self._writer = writer
         self._with_locks = with_locks
         self._patience_s = patience_s
         self._tls = tls(config.tls.ca if config.tls.clients else None)
         #: Nodes are tried by this, the lowest first.  Each failure raises it.
-        self._ranks = {config.node(name).name: -1 for name in prefer}
+        self._ranks = dict.fromkeys(prefer, -1)
         self._restored: bytes | None = None
 
     async def run(self, report: Report) -> None:
@@ -50,20 +55,62 @@ class Download:
             SettingError: a node refuses, or belongs to another cluster.
             StorageError: the file cannot be written.
         """
-        specs, cell = list(self._config.layout.shards), self._config.cell
-        specs += [cell] if cell and self._with_locks else []
-        for done, spec in enumerate(specs):
-            report("copying", done, len(specs))
-            await self._from_any(spec)
+        await self._look()
+        for name in self._ranks:
+            self._config.node(name)
+        while True:
+            cell = self._config.cell if self._with_locks else None
+            specs = [*self._config.layout.shards, *filter(None, [cell])]
+            if self._writer.done == len(specs):
+                return
+            report("copying", self._writer.done, len(specs))
+            await self._from_any(specs[self._writer.done])
+
+    async def _look(self) -> bool:
+        """Ask all nodes where the groups are.  Returns whether that has changed."""
+        before = self._config
+        for found in await asyncio.gather(*map(self._outline, before.nodes)):
+            is_ours = found and (not self._config.epoch or found.cluster_id == self._cluster_id)
+            if found and is_ours and found.is_newer(self._config):
+                self._config, self._cluster_id = found.applied(before), found.cluster_id
+        self._writer.use(self._config.layout.shards)
+        return (self._config.layout, self._config.cell) != (before.layout, before.cell)
+
+    async def _outline(self, node: NodeConfig) -> outline.Outline | None:
+        """None after a failure: `_from` meets it again, and reports it."""
+        with suppress(OSError, RespError, FormatError):
+            connection = await self._open(node.name, _LOOK_S)
+            with closing(connection):
+                asking = connection.call(b"CLUSTER", b"BACKUP", b"LAYOUT")
+                if isinstance(data := await asyncio.wait_for(asking, _LOOK_S), bytes):
+                    return outline.decode(data)
+        return None
+
+    async def _open(self, name: str, seconds: float) -> Connection:
+        """The file's address comes first: it may be the only one that works from here."""
+
+        async def at(node: NodeConfig) -> Connection:
+            password = self._config.password
+            opening = Connection.open(node.host, node.port, password=password, tls=self._tls)
+            return await asyncio.wait_for(opening, seconds)
+
+        now = self._config.node(name)
+        filed = self._filed.get(name, now)
+        if (filed.host, filed.port) != (now.host, now.port):
+            with suppress(OSError):
+                return await at(filed)
+            del self._filed[name]
+        return await at(now)
 
     async def _from_any(self, spec: ShardLayout) -> None:
+        """Copy a group, or return when the groups are no longer where they were."""
         troubles: dict[str, str] = {}
         names = spec.replicas[::-1]  # the likely leader comes last: it has the most to do
         until_s = None
         while until_s is None or time.monotonic() < until_s:
             for name in sorted(names, key=lambda it: self._ranks.get(it, 0)):
                 try:
-                    return await self._from(name, spec.number)
+                    return await self._from(name, spec)
                 except StorageError:
                     raise
                 except RespError as error:
@@ -73,23 +120,24 @@ class Download:
                 except OSError as error:
                     troubles[name] = in_words(error)
                 self._ranks[name] = self._ranks.get(name, 0) + 2
+            if await self._look():
+                return None
             until_s = until_s or time.monotonic() + self._patience_s
             await asyncio.sleep(_PAUSE_S)
         said = "; ".join(f"{name}: {why}" for name, why in sorted(troubles.items()))
         raise Unavailable(f"no backup was made: no replica serves {name_of(spec.number)} ({said})")
 
-    async def _from(self, name: str, group: int) -> None:
-        config, node = self._config, self._config.node(name)
+    async def _from(self, name: str, spec: ShardLayout) -> None:
+        config, group = self._config, spec.number
         seconds = config.limits.patience_ms / 1000 + 5  # the node's own refusal comes first
-        opening = Connection.open(node.host, node.port, password=config.password, tls=self._tls)
-        connection = await asyncio.wait_for(opening, seconds)
+        connection = await self._open(name, seconds)
 
         async def call(*args: bytes) -> Any:
             return await asyncio.wait_for(connection.call(b"CLUSTER", b"BACKUP", *args), seconds)
 
         try:
             password = config.super_password.encode() if group == CELL_GROUP else b""
-            index, count = self._checked(name, await call(b"%d" % group, password))
+            index, count = self._checked(name, spec, await call(b"%d" % group, password))
             self._writer.begin()
             while piece := await call(b"NEXT"):
                 self._writer.add(piece)
@@ -97,15 +145,17 @@ class Download:
         finally:
             connection.close()
 
-    def _checked(self, name: str, reply: Any) -> tuple[int, int]:
+    def _checked(self, name: str, spec: ShardLayout, reply: Any) -> tuple[int, int]:
         config = self._config
         match reply:
-            case [bytes(cluster), bytes(restored), int(has_cell), int(index), int(count), *_]:
+            case [bytes(cluster), bytes(restored), int(has_cell), int(index), int(count), *more]:
                 if self._restored is None:
                     self._restored = restored
                 if has_cell and self._with_locks and not config.cell:
                     raise SettingError(f"{config.path}: has no [locks], but the cluster has")
-                if (cluster, restored) == (config.identity().cluster_id, self._restored):
+                if (cluster, restored) == (self._cluster_id, self._restored):
+                    if (more[0] if more else 0) != spec.generation:
+                        raise RespError("TRYAGAIN it is being split")
                     return index, count
         raise SettingError(f"{name} belongs to another cluster than {config.path} describes")
 

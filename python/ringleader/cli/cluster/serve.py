@@ -41,12 +41,8 @@ class Later(click.ClickException):
 
 
 @click.command()
-@click.option(
-    "--config", "file", required=True, metavar="FILE", help="Cluster file, the same on all nodes."
-)
-@click.option(
-    "--node", "name", required=True, metavar="NAME", help="Name of this node in the cluster file."
-)
+@click.option("--config", "file", metavar="FILE", help="Cluster file, the same on all nodes.")
+@click.option("--node", "name", metavar="NAME", help="Name of this node in the cluster file.")
 @click.option(
     "--dir",
     "directory",
@@ -68,8 +64,8 @@ class Later(click.ClickException):
 )
 @click.option("--until-eof", is_flag=True, hidden=True, help="Stop when standard input ends.")
 def serve(
-    file: str,
-    name: str,
+    file: str | None,
+    name: str | None,
     directory: str | None,
     check: bool,
     refetch: bool,
@@ -77,6 +73,9 @@ def serve(
     until_eof: bool,
 ) -> None:
     """Run one node of a cluster.
+
+    Give --config and --node, or only --dir: a node that has the cluster map needs no cluster file.
+    It then reads its settings from DIR/node.toml.
 
     SIGHUP reloads certificates, passwords and the log level; after any error, none of them.
 
@@ -94,18 +93,29 @@ def serve(
         from ringleader.node.cluster import identity
         from ringleader.node.cluster.charter import Charter
         from ringleader.node.cluster.parse import load_config
+        from ringleader.node.elastic import home
+        from ringleader.node.elastic.effective import at_start, last_map, overruled
 
-    config = load_config(file)
-    node = config.node(name)
+    if file is not None and name is not None:
+        config = load_config(file)
+    elif file is None and name is None and directory is not None:
+        config, name = home.load(Path(directory))
+    else:
+        raise click.UsageError("Give --config and --node, or only --dir.")
+    config.node(name)
     data = Path(directory) if directory is not None else config.directory(name)
     if check:
+        written, config = config, at_start(config, name, data)
+        node = config.node(name)
         found = certificates.examined(config, name)
         if faults := found.fatal + found.faults:
             raise ClusterFileError("\n".join(faults))
         if (data / identity.FILE_NAME).exists():
             config.check_identity(data, name)
-            Charter(data, config.cell.replicas if config.cell else ())
-        for words in (*found.advice, *config.warnings()):
+            Charter.of(written, data)
+        last = last_map(data)
+        in_vain = overruled(written, last) if last else ()
+        for words in (*found.advice, *config.warnings(), *in_vain):
             click.echo(f"warning: {words}")
         own = len(config.layout.of(name))
         click.echo(

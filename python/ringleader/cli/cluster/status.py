@@ -20,7 +20,7 @@ ASK_AGAIN_S = 0.2
 
 @click.command()
 @click.option(
-    "--dir", "directory", metavar="DIR", help="Data directory of a `ringleader up` cluster."
+    "--dir", "directory", metavar="DIR", help="Directory of a node, or of `ringleader up`."
 )
 @click.option("--config", "file", metavar="FILE", help="Cluster file of any other cluster.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object instead of tables.")
@@ -62,17 +62,12 @@ def status(
     with needed("node", "ringleader status"):
         import asyncio
 
+        from ringleader.cli.cluster.finding import cluster_of
         from ringleader.node.cluster import local
-        from ringleader.node.cluster.parse import load_config
         from ringleader.node.monitor.watch import is_serving, watch
 
-    pids: dict[str, int] = {}
-    if directory is not None:
-        config = local.found(Path(directory))
-        pids = local.running(Path(directory))
-    else:
-        assert file is not None
-        config = load_config(file, secrets=False)
+    config = cluster_of(directory, file)
+    pids = {} if directory is None else local.running(Path(directory))
     end_s = time.monotonic() + (wait_s or 0)
     while True:
         seen = asyncio.run(watch(config, pids=pids, seconds=seconds))

@@ -108,11 +108,12 @@ def up(directory: str, **given: Any) -> None:
         from ringleader.cli.cluster import resp  # noqa: F401  fail now if it is missing, not later
         from ringleader.cli.tables import console
         from ringleader.node.cluster import local
+        from ringleader.node.elastic import home
 
     folder = Path(directory)
     config = local.prepared(folder, local.Options(**given))
     out = console()
-    cluster = local.LocalCluster(config, folder)
+    cluster = local.LocalCluster(config, folder, home.residents(config))
     with _terminated(), cluster:
         try:
             for words in config.warnings():
@@ -145,13 +146,14 @@ class _terminated(contextlib.ContextDecorator):
 
 async def _run(out: Console, cluster: LocalCluster) -> int:
     """Wait until the cluster is ready, then show its status until interrupted."""
+    from ringleader.cli.cluster.finding import as_it_is
     from ringleader.node.monitor.watch import is_serving, watch
 
-    config = cluster.config
+    config = as_it_is(cluster.config)
     begun = time.monotonic()
     out.print(
-        f"Starting {len(config.nodes)} nodes in {', '.join(config.dcs)}: {config.shards} shards by "
-        f"{config.consensus}, in {cluster.directory}"
+        f"Starting {len(cluster.names)} nodes in {', '.join(config.dcs)}: {config.shards} shards "
+        f"by {config.consensus}, in {cluster.directory}"
     )
     while True:
         if ended := cluster.ended():
@@ -189,9 +191,10 @@ async def _watch(out: Console, cluster: LocalCluster, seen: dict[str, Any]) -> N
     """A live table on a terminal; otherwise one table, then only the nodes that end."""
     from rich.live import Live
 
+    from ringleader.cli.cluster.finding import as_it_is
     from ringleader.node.monitor.watch import watch
 
-    config = cluster.config
+    config = as_it_is(cluster.config)
     told: set[str] = set()
     async with contextlib.AsyncExitStack() as stack:
         probes = Probes(config)
@@ -218,11 +221,16 @@ async def _watch(out: Console, cluster: LocalCluster, seen: dict[str, Any]) -> N
 
 
 def _show_end(out: Console, cluster: LocalCluster, name: str, code: int) -> None:
+    from ringleader.cli.cluster.finding import as_it_is
+
+    if all(node.name != name for node in as_it_is(cluster.config).nodes):
+        out.print(f"{name} was removed from the cluster.")
+        return
     how = f"by signal {signal.Signals(-code).name}" if code < 0 else f"with exit code {code}"
     out.print(f"{name} ended {how}; the last lines of {cluster.log(name)}:", style="bold red")
     for line in cluster.tail(name):
         out.print(f"    {line}")
-    out.print(f"To start it again: ringleader serve --config {cluster.config.path} --node {name}")
+    out.print(f"To start it again: ringleader {' '.join(cluster.arguments(name))}")
 
 
 def _view(cluster: LocalCluster, seen: dict[str, Any], probes: Probes) -> RenderableType:
@@ -231,37 +239,38 @@ def _view(cluster: LocalCluster, seen: dict[str, Any], probes: Probes) -> Render
 
     from ringleader.cli.cluster.status import nodes_table
 
-    first = next((n for n in cluster.config.nodes if n.name not in cluster.ended()), None)
+    first = next((node for node in seen["nodes"] if node["alive"]), None)
     lines = ["", "Press Ctrl-C to stop.  Connect any Redis client to any node:"]
     if first is not None:
         secret = " --askpass" if cluster.config.password else ""
-        lines.append(f"    redis-cli -c -p {first.port}{secret}")
-        lines.append(f"    redis.RedisCluster(host={first.host!r}, port={first.port})")
+        lines.append(f"    redis-cli -c -p {first['port']}{secret}")
+        lines.append(f"    redis.RedisCluster(host={first['host']!r}, port={first['port']})")
     lines.append(f"    ringleader status --dir {cluster.directory}")
-    return Group(nodes_table(seen), Text(), _dcs_table(cluster.config, seen, probes), *lines)
+    return Group(nodes_table(seen), Text(), _dcs_table(seen, probes), *lines)
 
 
-def _dcs_table(config: ClusterConfig, seen: dict[str, Any], probes: Probes) -> RenderableType:
+def _dcs_table(seen: dict[str, Any], probes: Probes) -> RenderableType:
     """A line for each datacenter."""
     from rich.table import Table
 
     from ringleader.cli.cluster.status import state_of, worst_lag
     from ringleader.cli.tables import TABLE_STYLE
 
+    dc_of = {node["name"]: node["dc"] for node in seen["nodes"]}
+    dcs = dict.fromkeys(dc_of.values())
     table = Table(**TABLE_STYLE)
     table.add_column("datacenter")
     headers = ("nodes ready", "leads", "behind, entries", "READONLY read", "linearizable read")
     for header in headers:
         table.add_column(header, justify="right")
-    for dc in config.dcs:
+    for dc in dcs:
         table.add_column(f"to {dc}", justify="right")
     lag = worst_lag(seen)
-    dc_of = {node.name: node.dc for node in config.nodes}
-    for dc in config.dcs:
+    for dc in dcs:
         nodes = [node for node in seen["nodes"] if node["dc"] == dc]
         stale, strong = probes.times.get(dc, (None, None))
         far = []
-        for other in config.dcs:
+        for other in dcs:
             times = [
                 peer["rtt_ms"]
                 for node in nodes

@@ -23,10 +23,11 @@ if sys.platform != "win32":
 
 
 @contextmanager
-def replacing(path: str) -> Iterator[BinaryIO]:
+def replacing(path: str, *, mode: int = 0o666) -> Iterator[BinaryIO]:
     """A new file that replaces `path` if the block succeeds.  Otherwise, it is deleted.
 
     It gets the mode of the file that it replaces, and its owner as far as this user may set it.
+    If there is none, it gets `mode`.  Its `name` is where it can be read meanwhile.
     """
     target = Path(os.path.realpath(path))  # a link stays a link
     stem = os.fsdecode(os.fsencode(target.name)[:200].decode(errors="ignore").encode())
@@ -35,11 +36,11 @@ def replacing(path: str) -> Iterator[BinaryIO]:
     with signals_unwind(), ExitStack() as locked:
         try:
             try:
-                descriptor = _create(partial, 0o600 if target.exists() else 0o666, locked)
+                descriptor = _create(partial, 0o600 if target.exists() else mode, locked)
             except OSError as error:
                 error.filename = path
                 raise
-            with os.fdopen(descriptor, "wb") as file:
+            with open(partial, "wb", opener=lambda *_: descriptor) as file:
                 yield file
                 file.flush()
                 _inherit(descriptor, target)
@@ -48,7 +49,9 @@ def replacing(path: str) -> Iterator[BinaryIO]:
         except BaseException as error:
             with suppress(OSError):
                 partial.unlink()
-            if isinstance(error, OSError) and error.filename in (None, str(partial)):
+            # Our own errors have no `strerror`, and a name would replace their words.
+            unnamed = None, str(partial)
+            if isinstance(error, OSError) and error.strerror and error.filename in unnamed:
                 error.filename = path
             raise
 

@@ -7,7 +7,6 @@ import os
 import re
 import ssl
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
 import click
@@ -32,7 +31,7 @@ def finds_cell(command: Callable[..., None]) -> Callable[..., None]:
     """Add the options that name a cell.  The command gets a `Connect` as its first argument."""
 
     @click.option(
-        "--dir", "directory", metavar="DIR", help="Data directory of a `ringleader up` cluster."
+        "--dir", "directory", metavar="DIR", help="Directory of a node, or of `ringleader up`."
     )
     @click.option("--config", "file", metavar="FILE", help="Cluster file of any other cluster.")
     @click.option("--hosts", metavar="HOST:PORT,...", help="Servers of a cell, or of a ZooKeeper.")
@@ -81,15 +80,15 @@ def _of_cluster(
 ) -> tuple[str, str | None, str | None]:
     """The hosts of a cluster's cell, and its password and authority unless they are given."""
     with needed("node", "reading a cluster file"):
-        from ringleader.node.cluster import local
-        from ringleader.node.cluster.parse import load_config
+        from ringleader.cli.cluster.finding import cluster_of
 
-    path = Path(directory, local.FILE_NAME) if directory is not None else Path(file or "")
-    config = load_config(path, secrets=False) if directory is None else local.found(path.parent)
+    config = cluster_of(directory, file)
     if config.cell is None:
-        raise ClusterFileError(f"{path}: this cluster has no lock service: add a [locks] table")
+        raise ClusterFileError(
+            f"{config.path}: this cluster has no lock service: add a [locks] table"
+        )
     if password is None and (config.password_file or config.password_env):
-        password = load_config(path).password
+        password = cluster_of(directory, file, secrets=True).password
     if ca is None and config.tls.clients:
         ca = config.tls.ca
     hosts = ",".join(

@@ -1230,9 +1230,10 @@ class MultiPaxos(CoreBase):
         if snapshot is None or isinstance(snapshot.source, Received):
             return  # still being installed; the sender will retry
         self._serve(message.sender, snapshot.index, snapshot)
-        source = snapshot.source
-        total = source.total_bytes
+        source, total = snapshot.source, snapshot.source.total_bytes
         at = min(message.offset, total) if (snapshot.index, snapshot.checksum) == name else 0
+        if message.sender in self.progress:
+            self.progress[message.sender].fetched = (snapshot.index, at, total)
         membership = snapshot.membership.to_bytes()
         for _ in range(self.config.max_inflight_chunks):
             data = source.read(at, min(self.config.snapshot_chunk_bytes, total - at))

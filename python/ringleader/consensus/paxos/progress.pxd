@@ -6,6 +6,7 @@ from ringleader.consensus.progress cimport CoreProgress
 
 cdef class Progress(CoreProgress):
     cdef public list beyond
+    cdef public tuple fetched
     cdef public int64_t floor
     cdef public int64_t known
     cdef public int64_t mark

@@ -20,9 +20,10 @@ class Progress(CoreProgress):
     known       the commit index that the member reported.
     mark        the last slot sent as of round `mark_round`. If the reply to that round shows less,
                 messages were lost.
+    fetched     the snapshot that it last asked for: (index, bytes received, all bytes).
     """
 
-    __slots__ = ("beyond", "floor", "known", "mark", "mark_round")
+    __slots__ = ("beyond", "fetched", "floor", "known", "mark", "mark_round")
 
     def __init__(self, id: NodeId, floor: int) -> None:
         CoreProgress.__init__(self, id, floor, floor + 1)
@@ -31,6 +32,10 @@ class Progress(CoreProgress):
         self.beyond: list[tuple[int, int]] = []
         self.mark = 0
         self.mark_round = 0
+        self.fetched = (0, 0, 0)
+
+    def copying(self) -> tuple[int, int] | None:
+        return self.fetched[1:] if self.known < self.fetched[0] else None
 
     def held(self) -> int:
         """The end of the member's durable log prefix."""

@@ -100,6 +100,9 @@ class Progress(CoreProgress):
         self.offset = self.sent = self.stalled = 0
         self.offset_round = 0
 
+    def copying(self) -> tuple[int, int] | None:
+        return None if self.snapshot is None else (self.offset, self.snapshot.source.total_bytes)
+
     def acknowledged(self, match: int) -> bool:
         """Record a successful reply. Return whether `match` advanced."""
         if match <= self.match:

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import os
 import struct
-import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Annotated, Final, TypeAlias
@@ -17,18 +15,20 @@ import msgspec
 from msgspec import Meta
 
 from ringleader.consensus.ready import SnapshotSource
-from ringleader.errors import FormatError, OutputExists, StorageError, VersionError
+from ringleader.errors import FormatError, StorageError, VersionError
 from ringleader.limits import BACKUP_MANIFEST_BYTES_MAX, BACKUP_PIECE_BYTES, CELL_GROUP, SHARDS_MAX
+from ringleader.node.cluster.layout import ShardLayout
 from ringleader.node.cluster.level import NEWEST
+from ringleader.node.cluster.slots import shard_ranges, tiles
 from ringleader.node.locks.group import CellMachine
 from ringleader.node.store.keys import sweeping
 from ringleader.node.store.store import Store
-from ringleader.storage import durable
 from ringleader.storage.directory import FileReader
 
 MAGIC: Final = b"RLBACKUP"
-VERSION: Final = 1
-_HEAD: Final = MAGIC + bytes([VERSION])
+#: Version 2 has `Manifest.slots`.  Only a cluster whose shards were split needs it.
+VERSION: Final = 2
+_HEAD: Final = MAGIC + b"\x01"
 #: The manifest's length and SHA-256.
 _TAIL: Final = struct.Struct("<I32s")
 
@@ -48,25 +48,32 @@ class Part(msgspec.Struct, frozen=True):
     sha256: str
 
 
-class Manifest(msgspec.Struct, frozen=True):
-    """`began` is in seconds since 1970.  `doubtful` groups may lack acknowledged writes."""
+class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
+    """`began` is in seconds since 1970.  `doubtful` groups may lack acknowledged writes.
+    `slots` has the start and stop of each shard, if any was split."""
 
     cluster: str
     shards: Annotated[int, Meta(ge=1, le=SHARDS_MAX)]
     began: Annotated[int, Meta(ge=0, lt=2**35)]
     doubtful: list[int]
     parts: list[Part]
+    slots: tuple[tuple[_Natural, _Natural], ...] = ()
 
 
 def name_of(group: int) -> str:
     return "the lock service" if group == CELL_GROUP else f"shard {group}"
 
 
-def machine_of(group: int) -> Store | CellMachine:
-    """An empty machine.  Earlier ones are freed first: outside a node, nothing else does that."""
+def new_store() -> Store:
+    """Earlier ones are freed first: outside a node, nothing else does that."""
     for _ in sweeping():
         pass
-    return CellMachine() if group == CELL_GROUP else Store(lambda: NEWEST)
+    return Store(lambda: NEWEST)
+
+
+def machine_of(group: int) -> Store | CellMachine:
+    """An empty machine."""
+    return CellMachine() if group == CELL_GROUP else new_store()
 
 
 def pieces(source: SnapshotSource) -> Iterator[bytes]:
@@ -87,7 +94,7 @@ class _Range:
 
 
 class Backup:
-    """An open file.  `id` is the hash of its manifest; `parts` and `sources` go by group.
+    """An open file.  `id` is the hash of its manifest; `parts`, `sources` and `slots` go by group.
 
     Raises:
         FormatError: it is no backup, or its manifest is damaged.
@@ -101,7 +108,7 @@ class Backup:
         head, end = reader.read(0, len(_HEAD)), reader.total_bytes - _TAIL.size
         if not head.startswith(MAGIC) or end < len(_HEAD):
             raise FormatError(f"{path}: not a backup of ringleader")
-        if head != _HEAD:
+        if not 1 <= head[-1] <= VERSION:
             raise VersionError(f"{path}: has version {head[-1]}, and this release reads {VERSION}")
         size, digest = _TAIL.unpack(reader.read(end, _TAIL.size))
         text = reader.read(end - size, size) if size <= min(end, BACKUP_MANIFEST_BYTES_MAX) else b""
@@ -119,7 +126,14 @@ class Backup:
             self.sources[part.group] = _Range(reader, start, part.bytes)
             start += part.bytes
         groups, shards = [part.group for part in manifest.parts], [*range(manifest.shards)]
-        if start != end - size or groups not in (shards, [*shards, CELL_GROUP]):
+        ends = manifest.slots or [(first, last + 1) for first, last in shard_ranges(len(shards))]
+        self.slots = {number: range(*each) for number, each in enumerate(ends)}
+        if (
+            start != end - size
+            or groups not in (shards, [*shards, CELL_GROUP])
+            or (head[-1] == VERSION) != bool(manifest.slots)
+            or not (len(ends) == len(shards) and tiles(self.slots.values()))
+        ):
             raise FormatError(f"{path}: damaged: its manifest does not match its content")
 
     def verify(self, report: Report) -> None:
@@ -145,15 +159,28 @@ class Backup:
 
 
 class Writer:
-    """Writes a backup; see `writing`.  For each group in order: `begin`, `add`, `end`."""
+    """Writes the `file` that will be `path`.  For each group in order: `begin`, `add`, `end`."""
 
-    def __init__(self, path: Path, draft: Path, file: IO[bytes]) -> None:
+    def __init__(self, path: Path, file: IO[bytes]) -> None:
         self.doubtful: list[int] = []
-        self._path, self._draft, self._file = path, draft, file
+        self._path, self._file = path, file
         self._began = int(time.time())
         self._parts: list[Part] = []
+        self._shards: Sequence[ShardLayout] = ()
         self._start = file.write(_HEAD)
         self._digest = hashlib.sha256()
+
+    @property
+    def done(self) -> int:
+        """The number of parts that have ended."""
+        return len(self._parts)
+
+    def use(self, shards: Sequence[ShardLayout]) -> None:
+        """These are the shards now.  From the first that was split since, parts are dropped."""
+        for at, (old, new) in enumerate(zip(self._shards, shards, strict=False)):
+            if old.slots != new.slots:
+                del self._parts[at:]
+        self._shards, self._start = shards, len(_HEAD) + sum(part.bytes for part in self._parts)
 
     def begin(self) -> None:
         """Begin a part, and drop one that was not ended."""
@@ -174,41 +201,19 @@ class Writer:
         self._parts.append(Part(group, node, index, count, size, self._digest.hexdigest()))
         self._start += size
 
-    def finish(self, cluster: str, report: Report) -> Backup:
-        """Make the file durable, read it back, and only then give it its name."""
+    def finish(self, cluster: str, report: Report) -> None:
+        """Make the file durable, and read it back."""
         shards = sum(part.group != CELL_GROUP for part in self._parts)
-        manifest = Manifest(cluster, shards, self._began, self.doubtful, self._parts)
+        is_split = any(it.generation for it in self._shards)
+        slots = tuple((it.slots.start, it.slots.stop) for it in self._shards if is_split)
+        manifest = Manifest(cluster, shards, self._began, self.doubtful, self._parts, slots)
+        if is_split:
+            self._file.seek(len(MAGIC))
+            self.add(bytes([VERSION]))
+        self.begin()
         text = msgspec.json.encode(manifest)
         self.add(text + _TAIL.pack(len(text), hashlib.sha256(text).digest()))
         os.fsync(self._file.fileno())
         if hasattr(os, "posix_fadvise"):  # so that the disk is read, not its cache
             os.posix_fadvise(self._file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        Backup(self._draft).verify(report)
-        _check_free(self._path)
-        self._draft.rename(self._path)
-        durable.sync_names(self._path.parent)
-        return Backup(self._path)
-
-
-def _check_free(path: Path) -> None:
-    if os.path.lexists(path):
-        raise OutputExists(f"{path}: exists, and a backup replaces nothing: choose another name")
-
-
-@contextlib.contextmanager
-def writing(path: Path) -> Iterator[Writer]:
-    """A writer of a file that only its owner can read.  Without `finish`, nothing stays.
-
-    Raises:
-        OSError: the file exists, or cannot be written.
-    """
-    _check_free(path)
-    try:
-        fd, draft = tempfile.mkstemp(".part", f".{path.name}.", path.parent)
-    except OSError as error:
-        raise StorageError(f"{path}: cannot be created: {error.strerror}") from error
-    try:
-        with open(fd, "wb") as file:
-            yield Writer(path, Path(draft), file)
-    finally:
-        Path(draft).unlink(missing_ok=True)
+        Backup(Path(self._file.name)).verify(report)

@@ -32,6 +32,7 @@ from ringleader.consensus.ready import (
 from ringleader.errors import OutputExists, SettingError
 from ringleader.limits import BACKUP_PIECE_BYTES, CELL_GROUP, RESTORE_AGE_S_MAX, RESTORE_SKEW_S_MAX
 from ringleader.node.backup.file import Backup, Report, pieces
+from ringleader.node.backup.gather import from_backup
 from ringleader.node.cluster import identity
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.storage import durable, examine
@@ -71,6 +72,8 @@ def restore(
             for done, spec in enumerate(specs):
                 report("restoring", done, len(specs))
                 part, source = backup.parts.get(spec.number), sources[spec.number]
+                if backup.manifest.slots and spec.number != CELL_GROUP:
+                    source = BytesSource(from_backup(spec.slots, backup).snapshot())
                 index, members = max(1, part.index if part else 0), Membership(spec.replicas)
                 snapshot = Snapshot(index, term, members, source, _checksum(source))
                 _install(wal, disk, spec.number, snapshot)
@@ -90,7 +93,8 @@ def _check(backup: Backup, config: ClusterConfig, directory: Path, token: int) -
     if config.shards != backup.manifest.shards:
         raise SettingError(
             f"{backup.path}: has {backup.manifest.shards} shards, but {config.path} has "
-            f"{config.shards}: a restore cannot change their number"
+            f"{config.shards}: a restore cannot change their number: "
+            f"write shards = {backup.manifest.shards}"
         )
     if not -RESTORE_SKEW_S_MAX <= int(time.time()) - token <= RESTORE_AGE_S_MAX:
         raise SettingError(

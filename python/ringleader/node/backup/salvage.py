@@ -2,15 +2,18 @@
 
 A replica does not know which of its last entries were committed.  So they are all applied, as a new
 leader would if these replicas were a quorum.  If they are one, no acknowledged write is missing.
+
+With a cluster map, the newest one among the survivors says which shards there are, and who counts
+for a quorum.  A former replica does not count, but its log is a part of the same history.
 """
 
 from __future__ import annotations
 
 import contextlib
 import errno
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from ringleader.consensus.driver import Recovered
 from ringleader.consensus.log import Entries, Log
@@ -22,18 +25,40 @@ from ringleader.errors import (
     StorageError,
 )
 from ringleader.limits import CELL_GROUP
-from ringleader.node.backup.file import Backup, Report, Writer, machine_of, name_of, pieces
+from ringleader.node.backup.file import Backup, Report, Writer, machine_of, name_of
+from ringleader.node.backup.gather import Halves, from_backup
 from ringleader.node.cluster import identity
+from ringleader.node.cluster.lives import node_of
+from ringleader.node.cluster.outline import Place
 from ringleader.node.cluster.refetch import Refetch
+from ringleader.node.cluster.slots import shard_ranges
+from ringleader.node.store.store import Store
 from ringleader.storage.directory import locked
 from ringleader.storage.examine import ExaminedDisk
 from ringleader.storage.recovery import Recovery
 
 
+class Known(NamedTuple):
+    """What a directory knows of its cluster.
+
+    Attributes:
+        epoch, key: of its cluster map; two clusters have different keys.  Without one, 0 and b"".
+        places: of the shards, and of any cell.  Their replicas are member ids.
+        coming: the members that a group will have after its move.
+        members: the directory's own, where they may have voted.
+    """
+
+    epoch: int
+    key: bytes
+    places: Mapping[int, Place]
+    coming: Mapping[int, Sequence[str]]
+    members: Mapping[int, str]
+
+
 class _Survivor:
     """The content of a directory.  Its data is only read."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, read_map: Callable[[Path], Known | None]) -> None:
         self.directory = directory
         if not (directory / identity.FILE_NAME).exists():
             raise IdentityError(
@@ -62,6 +87,16 @@ class _Survivor:
                     "tells more"
                 ) from error
         self.groups = {n: each.recovered() for n, each in recovery.groups.items() if each.log.last}
+        self.born = self._as_born()
+        self.known = read_map(directory) or self.born
+
+    def _as_born(self) -> Known:
+        ends = [(first, last + 1) for first, last in shard_ranges(self.cluster.shards)]
+        places = dict(enumerate(map(Place, self.cluster.sets, ends)))
+        if identity.CELL in self.fields:
+            places[CELL_GROUP] = Place(tuple(self.fields[identity.CELL]))
+        whole = self.groups.keys() - self.refetch.shards
+        return Known(0, b"", places, {}, dict.fromkeys(whole, self.name))
 
     def is_kin(self, other: _Survivor) -> bool:
         """Whether both have one history, as far as their identities tell."""
@@ -70,6 +105,7 @@ class _Survivor:
         return (
             self.cluster == other.cluster
             and self.fields.get(identity.RESTORED) == other.fields.get(identity.RESTORED)
+            and len({self.known.key, other.known.key} - {b""}) <= 1
             and not (shares and mine and theirs and mine.isdisjoint(theirs))
         )
 
@@ -82,6 +118,7 @@ def salvage(
     with_locks: bool,
     older: Backup | None,
     allow_empty: bool,
+    read_map: Callable[[Path], Known | None] = lambda directory: None,
 ) -> str:
     """Write all groups, and return the cluster's name.
 
@@ -93,45 +130,60 @@ def salvage(
     survivors: list[_Survivor] = []
     for directory in directories:
         report("reading logs", len(survivors), len(directories))
-        new = _Survivor(directory)
+        new = _Survivor(directory, read_map)
         for other in survivors:
             if new.name == other.name or not new.is_kin(other):
                 raise IdentityError(f"{other.directory}, {directory}: not two nodes of one cluster")
         survivors.append(new)
     cluster = survivors[0].cluster
+    known = max((each.known for each in survivors), key=lambda it: it.epoch)
+    # A new cell may not be in the map yet.
+    places = {n: it for each in survivors for n, it in each.born.places.items()} | {**known.places}
+    specs = [it.spec(n) for n, it in sorted(places.items()) if with_locks or n != CELL_GROUP]
+    shards = [spec for spec in specs if spec.number != CELL_GROUP]
     if older is not None:
-        if (older.manifest.cluster, older.manifest.shards) != (cluster.cluster, cluster.shards):
+        was = older.manifest
+        if was.cluster != cluster.cluster or not cluster.shards <= was.shards <= len(shards):
             raise SettingError(f"{older.path}: is a backup of another cluster")
         older.verify(report)
-    sets = dict(enumerate(cluster.sets))
-    for each in survivors:
-        if with_locks and identity.CELL in each.fields:
-            sets[CELL_GROUP] = each.fields[identity.CELL]
-    held = set(older.parts if older else ()).union(*(each.groups for each in survivors))
-    if (lost := sorted(sets.keys() - held)) and not allow_empty:
-        which = "; ".join(f"{name_of(group)} ({', '.join(sets[group])})" for group in lost)
-        raise SettingError(
-            f"no directory holds {which}: add one of those nodes, take the data from an older "
-            "backup with --fill-from, or give it up with --allow-empty"
-        )
-    for done, (group, names) in enumerate(sets.items()):
-        report("copying", done, len(sets))
+    writer.use(shards)
+    halves, lost = Halves(cluster.shards), []
+    for done, spec in enumerate(specs):
+        report("copying", done, len(specs))
+        group, index, machine = spec.number, 0, machine_of(spec.number)
         holders = [each for each in survivors if group in each.groups]
-        if 2 * sum(group not in each.refetch.shards for each in holders) <= len(names):
+        votes = {each.known.members.get(group) for each in holders}
+        sets = spec.replicas, known.coming.get(group, spec.replicas)
+        is_sure = all(2 * len(votes.intersection(each)) > len(each) for each in sets)
+        if holders:
+            source = ",".join(each.name for each in holders)
+            index = replay(machine, [each.groups[group] for each in holders], cluster.consensus)
+            if isinstance(machine, Store):
+                is_sure &= machine.generation <= spec.generation
+                machine = halves.own(spec, machine)
+        elif (half := halves.of(spec)) is not None:
+            source, machine = "(before a split)", half
+        elif older is not None and spec.slots:
+            source, machine = "(older backup)", from_backup(spec.slots, older)
+        elif older is not None and group in older.parts:
+            source = "(older backup)"
+            machine.restore(older.sources[group])
+        else:
+            source = "(lost)"
+            lost.append(f"{name_of(group)} ({', '.join(map(node_of, spec.replicas))})")
+        if not is_sure:
             writer.doubtful.append(group)
         writer.begin()
-        if not holders and older is not None and (part := older.parts.get(group)):
-            for piece in pieces(older.sources[group]):
-                writer.add(piece)
-            writer.end(group, "(older backup)", part.index, part.count)
-            continue
-        machine, replicas = machine_of(group), [each.groups[group] for each in holders]
-        index = replay(machine, replicas, cluster.consensus) if replicas else 0
         with contextlib.closing(machine.cut()) as cut:
             for piece in iter(cut.read, b""):
                 writer.add(piece)
-        writer.end(group, ",".join(each.name for each in holders) or "(lost)", index, machine.count)
+        writer.end(group, source, index, machine.count)
         del machine
+    if lost and not allow_empty:
+        raise SettingError(
+            f"no directory holds {'; '.join(lost)}: add one of those nodes, take the data from an "
+            "older backup with --fill-from, or give it up with --allow-empty"
+        )
     return cluster.cluster
 
 

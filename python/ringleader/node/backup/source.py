@@ -1,7 +1,9 @@
 """A node's side of `ringleader backup`.
 
-    CLUSTER BACKUP group [password of "super"]  ->  [cluster, restore, has a cell, index, count]
+    CLUSTER BACKUP group [password of "super"]  ->  [cluster, restore, has a cell, index, count,
+                                                     generation]
     CLUSTER BACKUP NEXT                         ->  the snapshot's next piece; empty at its end
+    CLUSTER BACKUP LAYOUT                       ->  where the groups are (`cluster.outline`)
 
 Any replica serves it.  It waits as for a linearizable read, and then cuts its machine.  From then
 on it needs no leader.  A thread packs each piece when the client asks for it.
@@ -20,6 +22,8 @@ from ringleader.cell.service import Cell
 from ringleader.cell.tree import CONFIG
 from ringleader.limits import BACKUP_IDLE_S, BACKUP_PIECE_BYTES, BACKUPS_MAX, CELL_GROUP
 from ringleader.node.backup.file import name_of
+from ringleader.node.cluster import outline
+from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.locks.host import Host
 from ringleader.node.replies import CommandError, Reply, ReplyError
 from ringleader.node.shards.routing import PENDING, Origin, Waiting
@@ -65,10 +69,16 @@ class Source:
     def __init__(self, groups: Mapping[int, Shard], locks: Host, restored: bytes) -> None:
         self._groups = groups
         self._locks = locks
-        self._config = locks.config
         self._restored = restored
         self._loop = asyncio.get_running_loop()
         self._transfers: dict[Origin, _Transfer] = {}
+
+    @property
+    def _config(self) -> ClusterConfig:
+        return self._locks.config
+
+    def layout(self) -> bytes:
+        return outline.encode(self._config)
 
     def begin(self, origin: Origin, group: int, password: bytes, waiter: Waiting) -> Reply:
         """Cut a group for this client.  Raises `CommandError` to refuse."""
@@ -88,7 +98,7 @@ class Source:
 
     def _ask(self, transfer: _Transfer, shard: Shard, cut: partial[None]) -> None:
         """Ask until the replica is current: a question is lost if the leader changes."""
-        if transfer.waiter is not None and not transfer.is_packing:
+        if transfer.waiter is not None and not transfer.is_packing and shard.failed is None:
             shard.when_current(cut)
             self._locks.wake()
             self._loop.call_later(self._config.election_ms / 1000, self._ask, transfer, shard, cut)
@@ -111,7 +121,8 @@ class Source:
         cluster, has_cell = self._config.identity().cluster_id, int(self._locks.charter.is_founded)
         index = shard.status().applied
         self._locks.logger.info("serving a backup", of=name_of(shard.number), index=index)
-        transfer.answer([cluster, self._restored, has_cell, index, machine.count])
+        generation = 0 if shard.number == CELL_GROUP else machine.generation
+        transfer.answer([cluster, self._restored, has_cell, index, machine.count, generation])
 
     def next(self, origin: Origin, waiter: Waiting) -> Reply:
         """Pack this client's next piece.  Raises `CommandError` to refuse."""

@@ -37,6 +37,8 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
         restored: marks the restore that its cluster began with, or b"" (`node.backup.restore`).
             None: it waits to refetch, and takes the mark of the first peer that it meets.
         second_port: its port for cluster clients, or 0 (`node.redis.cluster_commands`).
+        map: the label of its cluster map's admin key, or b"".  Two clusters that were founded from
+            one file differ in it.
     """
 
     level: _Level = 1
@@ -55,6 +57,7 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
     ahead_ms: int | None = None
     restored: Annotated[bytes, Meta(max_length=16)] | None = b""
     second_port: Annotated[int, Meta(ge=0, le=65_535)] = 0
+    map: Annotated[bytes, Meta(max_length=16)] = b""
 
     def __post_init__(self) -> None:
         if self.level > self.knows:

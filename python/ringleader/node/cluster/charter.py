@@ -18,6 +18,7 @@ from pathlib import Path
 from ringleader.errors import IdentityError
 from ringleader.node.cluster import identity, level
 from ringleader.node.cluster.about import About
+from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.cluster.tables import listed
 
 #: The incarnation (`Refetch`) before which this node certainly never voted in a cell; -1: none.
@@ -48,10 +49,18 @@ class Charter:
         self.is_founded = recorded is not None
         if recorded not in (None, self.replicas):
             now = f"puts it on {listed(self.replicas)}" if self.replicas else "has no [locks]"
+            how = ".  `ringleader cluster set lock-replicas` changes its size"
             raise IdentityError(
                 f"{directory}: the lock service is on {listed(recorded)}, but the cluster file "
-                f"{now}: restore the cluster file"
+                f"{now}: restore the cluster file{how if identity.MAPPED in fields else ''}"
             )
+
+    @classmethod
+    def of(cls, config: ClusterConfig, directory: Path) -> Charter:
+        """For the settings as they were given.  Only a cluster file can contradict the record."""
+        if config.is_local:
+            return cls(directory, identity.read(directory).get(identity.CELL, ()))
+        return cls(directory, config.cell.replicas if config.cell else ())
 
     @property
     def may_have_voted(self) -> bool:

@@ -150,9 +150,18 @@ class NodeConfig:
         return Node(self.name, self.weight, self.dc, self.zone, f"{self.host}:{self.port}")
 
 
+@dataclass(frozen=True, slots=True)
+class Mapped:
+    """Where a cluster map puts the groups, and the identity that the cluster began with."""
+
+    layout: Layout
+    cell: ShardLayout | None
+    identity: Identity
+
+
 @dataclass(frozen=True, kw_only=True)
 class ClusterConfig:
-    """A valid cluster file.
+    """A valid cluster file, or what a cluster map makes of one (`elastic.effective`).
 
     Attributes:
         name: the cluster's name.
@@ -175,6 +184,8 @@ class ClusterConfig:
         data_dir: an absolute path.
         auto: which timings were "auto".
         path: the file's path, for messages.
+        epoch, moved, mapped: from the cluster map; without one, `epoch` is 0.
+        is_local: it is from no cluster file, and says nothing about nodes, shards and replicas.
     """
 
     name: str
@@ -207,6 +218,10 @@ class ClusterConfig:
     log_format: str = "auto"
     auto: frozenset[str] = frozenset()
     path: str = "cluster.toml"
+    epoch: int = 0
+    moved: str = "auto"
+    mapped: Mapped | None = field(default=None, repr=False)
+    is_local: bool = False
 
     # --- nodes ----------------------------------------------------------------------------------
 
@@ -232,12 +247,16 @@ class ClusterConfig:
     @cached_property
     def layout(self) -> Layout:
         """Which nodes hold which shards."""
+        if self.mapped:
+            return self.mapped.layout
         placed = [node.placed for node in self.nodes]
         return Layout.of_nodes(placed, self.shards, self.replicas, self.leaders)
 
     @cached_property
     def cell(self) -> ShardLayout | None:
         """Which nodes hold the lock service."""
+        if self.mapped:
+            return self.mapped.cell
         if self.locks is None:
             return None
         placed = [node.placed for node in self.nodes if node.weight > 0]
@@ -264,7 +283,7 @@ class ClusterConfig:
 
     def identity(self) -> Identity:
         """The settings that must not change while the cluster has data."""
-        return self._identity
+        return self.mapped.identity if self.mapped else self._identity
 
     @cached_property
     def _identity(self) -> Identity:
@@ -380,7 +399,7 @@ class ClusterConfig:
             if not any(self._dc_of(name) == dc for s in self.layout.shards for name in s.replicas):
                 found.append(f"leaders: no shard has a replica in {dc!r}")
         idle = [node.name for node in self.nodes if not self.layout.of(node.name)]
-        if idle:
+        if idle and not self.epoch:  # with a map, their shards may be on the way
             found.append(f"nodes: without any shard, only forwarding commands: {listed(idle)}")
         expected = self.round_trips or self.wan
         if expected and (warning := self._timing_warning(self._expected_ms(), "there are")):
@@ -395,7 +414,7 @@ class ClusterConfig:
         if open_hosts and not self.tls.peers:
             found.append(
                 "tls.peers: off: turn it on, or keep the peer ports in a private network: nodes "
-                "trust everybody who reaches them"
+                "trust everybody who reaches them, even with the passwords"
             )
         if self.tls.clients and not self.tls.ca:
             found.append(

@@ -38,7 +38,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from ringleader.limits import DISK_ID_BYTES
+from ringleader.limits import DISK_ID_BYTES, SHARDS_MAX
 from ringleader.node.cluster import identity
 from ringleader.node.cluster.refetch import Refetch
 
@@ -52,6 +52,7 @@ REFETCHING: Final = "refetching"
 
 #: Stands for the disk of a node whose release has no disk ids.
 UNKNOWN: Final = bytes(DISK_ID_BYTES)
+OF_ANOTHER_CLUSTER: Final = "belongs to another cluster of the same name, founded with other disks"
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +125,12 @@ class Disks:
         self._words: dict[str, _Word] = {}
         #: Peers whose disk differs from the recorded one.
         self.strangers: set[str] = set()
+        #: The disks of the peers by the cluster map.
+        self._mapped: Mapping[str, bytes] = {}
+        #: The nodes that by the map never get another disk.
+        self.fixed: set[str] = set()
+        #: The others that share no shard and no cell with another.
+        self.loners: set[str] = set()
 
     @property
     def part(self) -> str:
@@ -134,6 +141,17 @@ class Disks:
 
     # --- statements of peers ----------------------------------------------------------------------
 
+    def expect(self, mapped: Mapping[str, bytes]) -> None:
+        """Take the peers and their disks from the cluster map; b"": it does not know the disk.
+
+        Nodes that have left are forgotten, so that their names can be used again.
+        """
+        news = {peer: id for peer, id in mapped.items() if id and id != self._mapped.get(peer)}
+        self.seen = {peer: id for peer, id in self.seen.items() if peer in mapped} | news
+        self._words = {peer: word for peer, word in self._words.items() if peer in mapped}
+        self.strangers &= mapped.keys() - news.keys()
+        self._mapped = mapped
+
     def hear(self, peer: str, about: About) -> str:
         """Record a peer's `About`.  Returns the reason to refuse the peer, or "".
 
@@ -141,7 +159,7 @@ class Disks:
             IdentityError, OSError: the record could not be made durable.
         """
         if self._is_of_another_cluster(peer, about):
-            return "belongs to another cluster of the same name, founded with other disks"
+            return OF_ANOTHER_CLUSTER
         disk = about.disk or UNKNOWN
         takes_part = about.part not in (NEW, LOST)
         self._see(peer, disk, about, takes_part)
@@ -167,12 +185,16 @@ class Disks:
         return ""
 
     def _is_of_another_cluster(self, peer: str, about: About) -> bool:
+        if about.disk and about.disk == self._mapped.get(peer):
+            return False
         mine = self.founders
         shares = any(peer in replicas for replicas in self.shards)
         return bool(mine and about.founders and shares) and set(mine).isdisjoint(about.founders)
 
     def _shares(self, peer: str) -> bool:
-        """Whether the peer has a replica of one of this node's groups."""
+        """Whether the peer has a replica of one of this node's groups, or may get one."""
+        if peer in self._mapped:
+            return peer not in self.loners
         return any(peer in replicas for replicas in self.groups)
 
     def _see(self, peer: str, disk: bytes, about: About, takes_part: bool) -> None:
@@ -182,7 +204,7 @@ class Disks:
         if disk == UNKNOWN and known is not None:
             return  # the peer runs a release without disk ids for a while
         is_free = known is None or (known == UNKNOWN and takes_part)
-        if known != disk and not is_free and not about.refetched:
+        if known != disk and not is_free and (peer in self.fixed or not about.refetched):
             self.strangers.add(peer)
             if takes_part and not self._shares(peer):
                 # They share no shard, so accept the new disk.  Report it until the next start.
@@ -281,7 +303,9 @@ class Disks:
         """
         cure = cure[:1].lower() + cure[1:]
         if self.part == REFETCHING:
-            return f"it is fetching {len(self.refetch.shards)} shards from the other replicas"
+            count = len(self.refetch.shards - {SHARDS_MAX})
+            what = f"{count} shards" if count else "the cluster map"
+            return f"it is fetching {what} from the other replicas"
         if self.part == LOST:
             who = " and ".join(self.accusers) or "a peer"
             return (

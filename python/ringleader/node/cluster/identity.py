@@ -47,6 +47,10 @@ FOUNDERS = "founders"
 CELL = "cell"
 #: Identifies the restore that the cluster began with (`node.backup.restore`).
 RESTORED = "restored"
+#: Set once the directory has a `map.json`, so that its loss is noticed.
+MAPPED = "mapped"
+#: The label of the secret with which the node joined (`node.elastic.home`).
+JOINED = "joined"
 #: The part of a node whose directory was empty at its first start.
 NEW = "new"
 #: The incarnation of the newest log; missing until the first log has begun.
@@ -115,9 +119,12 @@ class Identity:
             checked.write(folder / FILE_NAME, {**mine, **_new_disk()})
             return
         if changes := _changes(there, mine):
+            first = "" if MAPPED in there else ", after `ringleader cluster upgrade --finish`"
             raise IdentityError(
                 f"{folder}: the data does not match the cluster file: {'; '.join(changes)}.  "
-                "Restore the cluster file, or start this node on its own directory"
+                "Restore the cluster file, or start this node on its own directory.  Nodes, "
+                "replicas and shards change by `ringleader cluster add`, `remove`, `set` and "
+                f"`split`{first}"
             )
 
     def claim_restored(self, folder: Path, node: str, mark: bytes, cell: Sequence[str]) -> None:
@@ -135,6 +142,25 @@ class Identity:
 
 def _new_disk() -> dict[str, Any]:
     return {_MADE_AT: NEWEST, DISK: os.urandom(DISK_ID_BYTES).hex(), PART: NEW}
+
+
+def born(directory: Path) -> Identity:
+    """The identity that the directory's cluster began with.  Raises as `read`."""
+    fields = read(directory)
+    sets = tuple(tuple(names) for names in fields["sets"])
+    return Identity(fields["cluster"], fields["consensus"], fields["shards"], sets)
+
+
+def heritage(directory: Path) -> dict[str, Any]:
+    """The fields that a node that joins takes over from this one.  Raises as `read`."""
+    shared = ("format", "layout", "cluster", "consensus", "shards", "sets", _LEVEL, RESTORED)
+    fields = {key: value for key, value in read(directory).items() if key in shared}
+    return fields | {_OLD: True} if level(directory).is_old else fields
+
+
+def inherit(directory: Path, fields: dict[str, Any]) -> None:
+    """Give a directory to a node that has joined, durably.  Raises OSError."""
+    checked.write(directory / FILE_NAME, {**fields, _MADE_AT: NEWEST})
 
 
 def contents(directory: Path) -> list[str]:

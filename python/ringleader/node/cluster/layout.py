@@ -43,12 +43,14 @@ class ShardLayout:
         slots: its hash slots.
         replicas: the names of its nodes, preferred leaders first.
         priorities: the priority of each node as leader; higher is better.
+        generation: rises with each split.
     """
 
     number: int
     slots: range
     replicas: tuple[str, ...]
     priorities: Mapping[str, int]
+    generation: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +103,14 @@ class Layout:
             )
         )
         return cls(made, shard_table(shards))
+
+    @classmethod
+    def of_shards(cls, shards: Sequence[ShardLayout]) -> Layout:
+        """The layout with these shards, which go by number and have all slots."""
+        table: list[int] = []
+        for shard in sorted(shards, key=lambda each: each.slots.start):
+            table += [shard.number] * len(shard.slots)
+        return cls(tuple(shards), table)
 
     def of(self, node: str) -> tuple[ShardLayout, ...]:
         """The shards of which this node has a replica."""

@@ -31,7 +31,9 @@ if TYPE_CHECKING:
 #: The level of the first release.
 FIRST: Final = 1
 #: The highest level that this release knows.
-NEWEST: Final = 3
+NEWEST: Final = 4
+#: From this level on, a cluster has a map (`node.elastic`).
+MAPPED: Final = 4
 
 
 class Level:

@@ -236,13 +236,15 @@ class LocalCluster:
     Args:
         config: the cluster; all its nodes run on this machine.
         directory: see the module docstring.
+        names: the nodes to run, if some have joined or left since the file was written.
 
     Raises:
         LocalClusterError: another process runs this cluster.
     """
 
-    def __init__(self, config: ClusterConfig, directory: Path) -> None:
+    def __init__(self, config: ClusterConfig, directory: Path, names: Sequence[str] = ()) -> None:
         self.config = config
+        self.names = list(names or (node.name for node in config.nodes))
         self.directory = directory
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self._lock: IO[str] | None = _locked(directory / "up.lock")
@@ -257,7 +259,7 @@ class LocalCluster:
         """
         taken = []
         for node in self.config.nodes:
-            for kind in self.config.port_kinds:
+            for kind in self.config.port_kinds if node.name in self.names else ():
                 port = getattr(node, kind)
                 with socket.socket() as probe:
                     probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -286,19 +288,45 @@ class LocalCluster:
         """
         self.check_ports()
         durable.make_directory(self.directory / "logs")
-        for node in self.config.nodes:
-            self.start_node(node.name)
+        for name in self.names:
+            self.start_node(name)
 
     def start_node(self, name: str) -> None:
         """Start or restart one node."""
-        self.config.node(name)
+        self._run(name, self.arguments(name))
+
+    def arguments(self, name: str) -> list[str]:
+        """The arguments of `ringleader` that start a node."""
+        if name in self.names and all(node.name != name for node in self.config.nodes):
+            return ["serve", "--dir", str(self.config.directory(name))]
+        return ["serve", "--config", self.config.path, "--node", self.config.node(name).name]
+
+    def join(self, name: str, secret: str) -> None:
+        """Start a node that `cluster add` has invited, on the next ports.  Does not wait.
+
+        Raises:
+            LocalClusterError: no node of the cluster file runs.
+        """
+        config, up = self.config, self.processes.keys() - self.ended().keys()
+        door = next((node for node in config.nodes if node.name in up), None)
+        if door is None:
+            raise LocalClusterError(f"{name} cannot join: no node of {config.path} runs")
+        durable.make_directory(config.directory(name))
+        joined = set(os.listdir(config.data_dir)) - {node.name for node in config.nodes}
+        port = max(node.port for node in config.nodes) + len(joined)
+        arguments = ["join", f"{door.host}:{door.peer_port}", "--port", str(port)]
+        self._run(
+            name, [*arguments, "--dir", str(config.directory(name))], RINGLEADER_SECRET=secret
+        )
+        self.names = list(dict.fromkeys([*self.names, name]))
+
+    def _run(self, name: str, arguments: Sequence[str], **environment: str) -> None:
         old = self.processes.get(name)
         if old is not None and old.poll() is None:
             raise LocalClusterError(f"node {name!r} is already running, as process {old.pid}")
         if old is not None and old.stdin is not None:
             old.stdin.close()
-        command = [sys.executable, "-m", "ringleader", "serve", "--config", self.config.path]
-        command += ["--node", name, "--until-eof"]
+        command = [sys.executable, "-m", "ringleader", *arguments, "--until-eof"]
         with open(self.log(name), "ab", opener=durable.private) as out:
             # With its own session, the node does not get our Ctrl-C.  When we end, for whatever
             # reason, its standard input closes and it stops.
@@ -307,7 +335,7 @@ class LocalCluster:
                 stdin=subprocess.PIPE,
                 stdout=out,
                 stderr=subprocess.STDOUT,
-                env=child.environment(),
+                env=child.environment() | environment,
                 start_new_session=True,
             )
         self._save_pids()
@@ -429,7 +457,7 @@ def _is_node(pid: int) -> bool:
         return False
     except OSError:
         return False
-    return b"ringleader" in words and b"serve" in words
+    return b"ringleader" in words and (b"serve" in words or b"join" in words)
 
 
 def tail(path: Path, lines: int = TAIL_LINES) -> list[str]:

@@ -45,6 +45,7 @@ from ringleader._text import decoded
 from ringleader.errors import ClusterFileError, RingleaderError
 from ringleader.node.cluster.config import LOCKS_PORT, ClusterConfig, Limits, Locks, NodeConfig, Tls
 from ringleader.node.cluster.layout import Layout
+from ringleader.node.cluster.names import DC, DC_RULE, HOST, NAME, NAME_RULE, WEIGHT_MAX, is_host
 from ringleader.node.cluster.password import plain_text
 from ringleader.node.cluster.slots import SLOTS
 from ringleader.node.cluster.tables import Faults, Table, kind_of, listed, nearest, toml
@@ -68,9 +69,6 @@ AUTO = "auto"
 PEER_PORT_OFFSET = 10_000
 HTTP_PORT_OFFSET = 20_000
 
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
-_DC = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
-_HOST = re.compile(r"[A-Za-z0-9_.:%-]{1,255}")
 _ENV = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
 #: Commands that wait for a leader are retried at each tick.
@@ -114,6 +112,11 @@ def load_config(path: str | os.PathLike[str], *, secrets: bool = True) -> Cluste
         ClusterFileError: the file is missing, is not TOML, or describes no usable cluster.  The
             message lists all errors.
     """
+    return parse_config(read_toml(path), path=os.fspath(path), secrets=secrets)
+
+
+def read_toml(path: str | os.PathLike[str]) -> dict[str, Any]:
+    """The content of a cluster file.  Raises ClusterFileError."""
     where = os.fspath(path)
     try:
         with open(where, "rb") as file:
@@ -125,7 +128,7 @@ def load_config(path: str | os.PathLike[str], *, secrets: bool = True) -> Cluste
             f"{where}: not a cluster file: larger than {limits.CLUSTER_FILE_BYTES_MAX} bytes"
         )
     try:
-        given = tomllib.loads(decoded(content))
+        return tomllib.loads(decoded(content))
     except UnicodeDecodeError as error:
         raise ClusterFileError(
             f"{where}: invalid {error.encoding.upper()} at byte {error.start}"
@@ -134,19 +137,22 @@ def load_config(path: str | os.PathLike[str], *, secrets: bool = True) -> Cluste
         raise ClusterFileError(f"{where}: invalid TOML: {error}") from None
     except RecursionError:
         raise ClusterFileError(f"{where}: not a cluster file: nested too deeply") from None
-    return parse_config(given, path=where, secrets=secrets)
 
 
 def parse_config(
-    given: Mapping[str, Any], *, path: str = "cluster.toml", secrets: bool = True
+    given: Mapping[str, Any],
+    *,
+    path: str = "cluster.toml",
+    secrets: bool = True,
+    is_local: bool = False,
 ) -> ClusterConfig:
-    """Check the content of a cluster file.
+    """Check the content of a cluster file.  `is_local`: as in `ClusterConfig`.
 
     Raises:
         ClusterFileError: as `load_config`.
     """
     faults = Faults(path)
-    made = _parsed(given, faults, path, secrets)
+    made = _parsed(given, faults, path, secrets, is_local)
     faults.raise_if_any()
     assert made is not None
     return made
@@ -162,6 +168,20 @@ def to_toml(config: ClusterConfig) -> str:
         f"leaders = {toml(list(config.leaders))}",
         f"data_dir = {toml(config.data_dir)}",
     ]
+    lines += settings_lines(config)
+    for node in config.nodes:
+        lines += ["", "[[nodes]]"]
+        lines += [
+            f"{each.name} = {toml(getattr(node, each.name))}"
+            for each in fields(node)
+            if getattr(node, each.name) != each.default
+        ]
+    return "\n".join(lines) + "\n"
+
+
+def settings_lines(config: ClusterConfig) -> list[str]:
+    """The lines of `to_toml` that say nothing about nodes and shards."""
+    lines = []
     for key in ("password_file", "password_env"):
         if value := getattr(config, key):
             lines.append(f"{key} = {toml(value)}")
@@ -188,35 +208,28 @@ def to_toml(config: ClusterConfig) -> str:
             ]
     lines += ["", "[log]", f"level = {toml(config.log_level)}"]
     lines.append(f"format = {toml(config.log_format)}")
-    for node in config.nodes:
-        lines += ["", "[[nodes]]"]
-        lines += [
-            f"{each.name} = {toml(getattr(node, each.name))}"
-            for each in fields(node)
-            if getattr(node, each.name) != each.default
-        ]
-    return "\n".join(lines) + "\n"
+    return lines
 
 
 # --- reading ------------------------------------------------------------------------------------
 
 
 def _parsed(
-    given: Mapping[str, Any], faults: Faults, path: str, secrets: bool
+    given: Mapping[str, Any], faults: Faults, path: str, secrets: bool, is_local: bool
 ) -> ClusterConfig | None:
     folder = Path(path).absolute().parent
     top = Table(given, "", faults)
     name = top.text(
-        "name", "", needed='name the cluster, such as name = "orders"', pattern=_NAME, of=_NAMES
+        "name", "", needed='name the cluster, such as name = "orders"', pattern=NAME, of=NAME_RULE
     )
     consensus = top.text("consensus", "raft", among=CONSENSUS)
     shards = top.number(
         "shards", 1, 1, min(limits.SHARDS_MAX, SLOTS),
-        needed="set it, for example to 24; it cannot change later",
+        needed="set it, for example to 12; shards can be split later, but not merged",
     )  # fmt: skip
     nodes = _nodes(top.take("nodes", needed="add a [[nodes]] table for each node"), faults)
     _check_distinct(nodes, faults, has_locks="locks" in given)
-    dcs = list(dict.fromkeys(node.dc for node in nodes))
+    dcs = [] if is_local else list(dict.fromkeys(node.dc for node in nodes))
     replicas = _replicas(top, dcs)
     leaders = _leaders(top, dcs)
     data_dir = str(folder / top.text("data_dir", "data"))
@@ -265,13 +278,9 @@ def _parsed(
         limits=bounds, tls=tls, password=password, password_file=password_file,
         password_env=password_env, protected_mode=protected_mode, data_dir=data_dir,
         log_level=log_level, log_format=log_format, auto=auto, path=path,
-        locks=locks, second_password=second,
+        locks=locks, second_password=second, is_local=is_local,
         super_password=supers[0], second_super_password=supers[1],
     )  # fmt: skip
-
-
-_NAMES = "up to 64 letters, digits, '_', '-' and '.', with a letter or digit first"
-_DC_NAMES = "up to 64 letters, digits, '_' and '-', with a letter or digit first"
 
 
 def _nodes(given: Any, faults: Faults) -> tuple[NodeConfig, ...]:
@@ -296,36 +305,27 @@ def _nodes(given: Any, faults: Faults) -> tuple[NodeConfig, ...]:
                 table.fault(key, f"set it: its default, {value}, is not a valid port")
         nodes.append(
             NodeConfig(
-                name=table.text("name", "", needed="name the node", pattern=_NAME, of=_NAMES),
-                dc=table.text("dc", "", pattern=_DC, of=_DC_NAMES),
-                zone=table.text("zone", "", pattern=_NAME, of=_NAMES),
+                name=table.text("name", "", needed="name the node", pattern=NAME, of=NAME_RULE),
+                dc=table.text("dc", "", pattern=DC, of=DC_RULE),
+                zone=table.text("zone", "", pattern=NAME, of=NAME_RULE),
                 host=table.text(
                     "host", "", needed="set the address at which others reach the node",
-                    pattern=_HOST, of="use a host name or address, without a port",
+                    pattern=HOST, of="use a host name or address, without a port",
                 ),
                 port=port,
                 peer_port=peer_port,
                 http_port=http_port,
                 locks_port=table.number("locks_port", LOCKS_PORT, 1, 65_535),
                 second_port=table.number("second_port", 0, 1, 65_535),
-                weight=table.real("weight", 1.0, 0.0, 10**6),
-                bind=table.text("bind", "", pattern=_HOST, of="use the address to listen on"),
+                weight=table.real("weight", 1.0, 0.0, WEIGHT_MAX),
+                bind=table.text("bind", "", pattern=HOST, of="use the address to listen on"),
             )
         )  # fmt: skip
         for key in ("host", "bind"):
-            if not _is_host(host := getattr(nodes[-1], key)):
+            if not is_host(host := getattr(nodes[-1], key)):
                 table.fault(key, f"invalid host name {host!r}: 1 to 63 characters between dots")
         table.done()
     return tuple(nodes)
-
-
-def _is_host(name: str) -> bool:
-    """Whether this can be a host name."""
-    try:
-        name.encode("idna")
-    except UnicodeError:
-        return False
-    return True
 
 
 def _check_distinct(nodes: Iterable[NodeConfig], faults: Faults, *, has_locks: bool) -> None:

@@ -36,7 +36,7 @@ class Refetch:
         self.path = directory / FILE_NAME
         self.incarnation = 0
         self.shards: set[int] = set()
-        self._moves_log = False
+        self.moves_log = False
         begun = identity.log_incarnation(directory) or 0
         why = None
         try:
@@ -62,7 +62,7 @@ class Refetch:
             )
         self.incarnation = fields["incarnation"]
         self.shards = set(fields["shards"])
-        self._moves_log = fields["moves_log"]
+        self.moves_log = fields["moves_log"]
         return True
 
     def begin(self, shards: Iterable[int]) -> None:
@@ -77,7 +77,7 @@ class Refetch:
                 pass
         self.incarnation += 1
         self.shards = set(shards)
-        self._moves_log = True
+        self.moves_log = True
         self._write()
 
     def put_log_aside(self) -> Path | None:
@@ -86,7 +86,7 @@ class Refetch:
         Raises:
             StorageError: another process uses the log, or the disk fails.
         """
-        if not self._moves_log:
+        if not self.moves_log:
             return None
         kept = None
         if self._log.exists():
@@ -104,7 +104,7 @@ class Refetch:
                 raise
             except OSError as error:
                 raise failure(self._log, f"it cannot be moved to {kept.name}", error) from error
-        self._moves_log = False
+        self.moves_log = False
         self._write()
         return kept
 
@@ -130,7 +130,7 @@ class Refetch:
         fields = {
             "format": FORMAT,
             "incarnation": self.incarnation,
-            "moves_log": self._moves_log,
+            "moves_log": self.moves_log,
             "shards": sorted(self.shards),
         }
         try:

@@ -6,6 +6,7 @@ shard(slot)   a table lookup: each shard has one range of slots
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from itertools import pairwise
 from typing import Final
 
@@ -29,6 +30,13 @@ def shard_ranges(shard_count: int) -> list[tuple[int, int]]:
         raise SettingError(f"{shard_count} shards: the range is 1 to {SHARDS_MAX}")
     ends = [SLOTS * shard // shard_count for shard in range(shard_count + 1)]
     return [(first, end - 1) for first, end in pairwise(ends)]
+
+
+def tiles(ranges: Iterable[range]) -> bool:
+    """Whether each slot is in exactly one of these ranges."""
+    ends = sorted([(each.start, each.stop) for each in ranges])
+    is_joined = [start for start, _ in ends] + [SLOTS] == [0] + [stop for _, stop in ends]
+    return is_joined and all(start < stop for start, stop in ends)
 
 
 def shard_table(shard_count: int) -> list[int]:

@@ -20,6 +20,7 @@ class CellMachine(Machine):
     cell reads by itself, and nothing in it expires without a command."""
 
     answering = False
+    generation = 0
     expires = ()
     next_due_ms = None
 

@@ -1,7 +1,13 @@
-"""A node's part in the lock service: founding the cell, running a replica, and reporting on it."""
+"""A node's part in the lock service: founding the cell, running a replica, and reporting on it.
+
+With a cluster map, the cell moves as a shard does.  Sessions and locks are in its log, so they move
+with it.  A node that gives up its replica closes its port, and its clients go on at another one.
+From the first move on, /zookeeper/config names the cell's nodes, and one that is about to join.
+"""
 
 from __future__ import annotations
 
+import asyncio
 import ssl
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -17,7 +23,8 @@ from ringleader.consensus.raft.messages import AppendEntries
 from ringleader.errors import FormatError
 from ringleader.limits import CELL_GROUP
 from ringleader.node.cluster.charter import Charter
-from ringleader.node.cluster.config import ClusterConfig, Locks
+from ringleader.node.cluster.config import ClusterConfig, Locks, NodeConfig
+from ringleader.node.cluster.lives import node_of
 from ringleader.node.cluster.refetch import Refetch
 from ringleader.node.locks.group import CellGroup
 from ringleader.node.locks.port import Port
@@ -39,10 +46,19 @@ def _is_notice(message: Message) -> bool:
     return message.block is None and not message.round
 
 
+def _listed(nodes: Sequence[NodeConfig]) -> bytes:
+    """As in ZooKeeper's /zookeeper/config.  There is no port for elections."""
+    hosts = [f"[{node.host}]" if ":" in node.host else node.host for node in nodes]
+    return "".join(
+        f"server.{id}={host}:{node.peer_port}:0:participant;{host}:{node.locks_port}\n"
+        for id, (node, host) in enumerate(zip(nodes, hosts, strict=True), 1)
+    ).encode()
+
+
 class Host:
     """See the module docstring.  Without a `[locks]` table, it does nothing.
 
-    `shard` and `cell` are None until this node's replica has begun.
+    `shard` and `cell` are None while this node runs no replica.
     """
 
     def __init__(
@@ -66,6 +82,56 @@ class Host:
         self._group: CellGroup | None = None
         self._said: str | None = None
         self._logged: Counter[str] = Counter()
+        self._own = config.node(peers.name)
+        self._coming = ""
+        self._has_moved = False
+        self._context: ssl.SSLContext | None = None
+        self._is_started = False
+        self._opening: asyncio.Task[None] | None = None
+        #: Why the port is not open.
+        self._deaf: str | None = None
+
+    def use(self, config: ClusterConfig, coming: str = "", *, has_moved: bool = False) -> None:
+        """Follow the cluster map.
+
+        Args:
+            coming: the node that a replica is moving to, if any.
+            has_moved: whether one ever began to.
+        """
+        self.config, self.locks = config, config.locks or self.locks
+        self.port.clients_max = self.locks.clients_max
+        self._coming, self._has_moved = coming, has_moved
+        if config.epoch and config.cell:
+            self.charter.replicas, self.charter.is_founded = sorted(config.cell.replicas), True
+            self.is_replica = self.peers.name in config.cell.replicas
+        self._follow()
+
+    def _follow(self) -> None:
+        """Tell the replica where the cell is, and let clients in once it has the data."""
+        if self.shard is None or self.cell is None or self.shard.failed is not None:
+            return
+        names = tuple(sorted({*self.charter.replicas, self._coming} - {""}))
+        nodes = [self.config.node(name) for name in names if self._has_moved]
+        self.cell.move(names, _listed(nodes), self.config.epoch)
+        # The cell's own log comes first: the map may stand still in the middle of a move.
+        is_whole = self._coming != self.peers.name or self.shard.is_voter
+        self.port.cell = self.cell if is_whole else self.port.cell
+        if self._is_started and not self.port.is_open and self._opening is None:
+            self._opening = asyncio.create_task(self._open())
+
+    async def _open(self) -> None:
+        self._own = self.config.node(self.peers.name)  # a port that was taken may have been changed
+        try:
+            await self.port.start(self._own.listen, self._own.locks_port, self._context)
+            self._deaf = None
+        except OSError as error:  # `attend` tries again
+            why = f"cannot listen at locks_port {self._own.locks_port}: {error.strerror}"
+            if why != self._deaf:
+                self.logger.error("the lock service takes no clients here", why=why)
+            self._deaf = why
+        self._opening = None
+        if self.cell is None or not self._is_started:
+            self.port.stop()
 
     @property
     def waiting(self) -> str | None:
@@ -104,8 +170,15 @@ class Host:
         )
         self.shard = shard
         self._group = CellGroup(settings, shard, self._send, self.wake)
-        self.cell = self.port.cell = self._group.cell
+        self.cell = self._group.cell
         self.set_passwords(self._secrets)
+        self._follow()
+
+    def end(self) -> None:
+        """This node gives up its replica."""
+        self.port.stop("replica has moved")
+        self.shard = self.cell = self._group = self._deaf = None
+        self._logged = self.port.refused.copy()
 
     def set_passwords(self, config: ClusterConfig) -> None:
         """Accept those of `config` from now on, or once the replica has begun."""
@@ -121,14 +194,19 @@ class Host:
 
     async def start(self, context: ssl.SSLContext | None) -> None:
         if self.is_replica:
-            own = self.config.node(self.peers.name)
-            await self.port.start(own.listen, own.locks_port, context)
+            await self.port.start(self._own.listen, self._own.locks_port, context)
+        self._context, self._is_started = context, True
+
+    def stop(self) -> None:
+        """Close the port for good."""
+        self._is_started = False
+        self.port.stop()
 
     def send(self, messages: Sequence[Message]) -> None:
         """The cell's `Transport`.  A node without clients learns of a commit from the next batch or
         heartbeat, so it gets no message that says nothing else."""
         if self.cell is not None and (unused := self.cell.unused):
-            messages = [each for each in messages if not (each.to in unused and _is_notice(each))]
+            messages = [it for it in messages if not (_is_notice(it) and node_of(it.to) in unused)]
         self.peers.send(CELL_GROUP, messages)
 
     def _send(self, peer: str, data: bytes) -> None:
@@ -136,7 +214,8 @@ class Host:
 
     def receive(self, peer: str, data: bytes) -> None:
         """Node data that begins with `MARK`."""
-        if self._group is not None and peer in self.charter.replicas:
+        # A new replica may lead before this node's map names it.
+        if self._group is not None and (self.config.epoch or peer in self.charter.replicas):
             try:
                 self._group.receive(peer, memoryview(data)[len(MARK) :])
             except FormatError:
@@ -150,6 +229,7 @@ class Host:
             return
         if self.shard.failed is not None:
             self.port.stop()
+        self._follow()
         self.shard.bound_log()
         self.port.bound_memory()
         refused = self.cell.floor.refused + self.port.refused
@@ -160,13 +240,13 @@ class Host:
     def status(self) -> LocksStatus | None:
         if not self.is_replica:
             return None
-        port = self.config.node(self.peers.name).locks_port
+        port = self._own.locks_port
         if self.shard is None or self.cell is None:
             return LocksStatus(port=port, waiting=self.waiting or "its replica has not begun")
         shard, machine, floor = self.shard, self.cell.machine, self.cell.floor
         return LocksStatus(
             port=port,
-            waiting=None,
+            waiting=self._deaf,
             failed=None if shard.failed is None else str(shard.failed),
             leader=self.cell.group.leadership()[0],
             term=shard.term,

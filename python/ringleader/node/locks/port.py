@@ -52,6 +52,10 @@ class Port:
         self.refused: Counter[str] = Counter()
         self._listener: asyncio.Server | TlsListener | None = None
 
+    @property
+    def is_open(self) -> bool:
+        return self._listener is not None
+
     async def start(self, host: str, port: int, context: ssl.SSLContext | None) -> None:
         """Listen.
 
@@ -63,20 +67,21 @@ class Port:
                 lambda: _Connection(self), host, port, backlog=CLIENT_BACKLOG_MAX
             )
         else:
-            self._listener = TlsListener(
+            listener = TlsListener(
                 lambda: _Connection(self),
                 context,
                 seconds=CLIENT_TLS_SECONDS,
                 admits=lambda count: count < min(CELL_STRANGERS_MAX, self.clients_max),
             )
-            await self._listener.listen(host, port, CLIENT_BACKLOG_MAX)
+            await listener.listen(host, port, CLIENT_BACKLOG_MAX)
+            self._listener = listener
 
-    def stop(self) -> None:
+    def stop(self, reason: str = "node stops") -> None:
         """Close everything.  Clients go on at other nodes, with their sessions."""
         if self._listener is not None:
             self._listener.close()
         if self.cell is not None:
-            self.cell.close_all("node stops")
+            self.cell.close_all(reason)
         self.cell = self._listener = None
 
     def accept(self, transport: asyncio.Transport) -> Speaker | None:

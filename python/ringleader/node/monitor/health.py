@@ -5,6 +5,7 @@
     GET /health     the same, if also its shards have leaders
     GET /health/all the same, if also disk space and certificate are in order
     GET /status     the node's `status()` as JSON, which `ringleader status` collects
+    GET /layout     the cluster's nodes and shards as JSON (`cluster.outline`)
     GET /metrics    metrics for Prometheus
 
 The event loop that serves clients also serves this port, so an answer proves that the loop runs.
@@ -46,8 +47,10 @@ class ShardStatus(TypedDict, total=False):
         commit, applied: index of the last committed entry, and of the last one applied here.
         lag: for each other replica, by name, the entries that it lacks; only on the leader.
         has_lease: whether the leader can read without asking a quorum.
+        rests: it is idle, and shares its heartbeats with other shards.
         keys, bytes: number of keys, and their approximate size with values.
         failed: why the replica has stopped for good, or None.
+        moving: it is still coming, or is going, so it need not know a leader.
     """
 
     id: int
@@ -58,9 +61,11 @@ class ShardStatus(TypedDict, total=False):
     applied: int
     lag: dict[str, int]
     has_lease: bool
+    rests: bool
     keys: int
     bytes: int
     failed: str | None
+    moving: bool
 
 
 class LocksStatus(TypedDict, total=False):
@@ -97,6 +102,8 @@ class NodeStatus(TypedDict, total=False):
     Attributes:
         name, dc, pid, version: the node's name, datacenter, process id and release.
         level: the level in force on this node; see `node.cluster.level`.
+        epoch: of its cluster map; 0 without one.
+        moves: replicas that are on their way, in the whole cluster.
         knows: the highest level that it knows.
         host, port: the address for clients.
         started: start time, in seconds since 1970.
@@ -128,6 +135,8 @@ class NodeStatus(TypedDict, total=False):
     pid: int
     version: str
     level: int
+    epoch: int
+    moves: int
     knows: int
     host: str
     port: int
@@ -203,6 +212,7 @@ def leaderless(status: NodeStatus) -> list[int]:
         shard["id"]
         for shard in status.get("shards", [])
         if not (shard.get("leader") or shard.get("role") == "leader" or shard.get("failed"))
+        and not shard.get("moving")
     ]
 
 
@@ -230,11 +240,16 @@ class HealthServer:
     Args:
         status: the node's.
         metrics: the page of metrics, as `metrics.Metrics.page` makes it.
+        layout: the page of that name.
     """
 
     def __init__(
-        self, status: Callable[[], NodeStatus], metrics: Callable[[], bytes] | None = None
+        self,
+        status: Callable[[], NodeStatus],
+        metrics: Callable[[], bytes] | None = None,
+        layout: Callable[[], bytes] | None = None,
     ) -> None:
+        self._layout = layout
         self._status = status
         self._metrics = metrics
         self._server: asyncio.Server | None = None
@@ -291,10 +306,12 @@ class HealthServer:
                 return HTTPStatus.OK, TEXT, b"ok\n"
             case "/status":
                 return HTTPStatus.OK, JSON, msgspec.json.encode(self._looked_up()) + b"\n"
+            case "/layout" if self._layout is not None:
+                return HTTPStatus.OK, JSON, self._layout() + b"\n"
             case "/metrics" if self._metrics is not None:
                 return HTTPStatus.OK, PROMETHEUS, self._metrics()
             case _:
-                known = b"/live\n/ready\n/health\n/health/all\n/status\n/metrics\n"
+                known = b"/live\n/ready\n/health\n/health/all\n/status\n/layout\n/metrics\n"
                 return HTTPStatus.NOT_FOUND, TEXT, b"not found; the paths are:\n" + known
 
 

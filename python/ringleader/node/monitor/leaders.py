@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
-from ringleader.limits import CELL_GROUP
+from ringleader.limits import CELL_GROUP, SHARDS_MAX
 from ringleader.node.cluster.layout import ShardLayout
 from ringleader.node.monitor.logs import Logger
 
@@ -43,16 +43,25 @@ class Leaders:
         absence: Callable[[str], str],
         patience_s: float,
     ) -> None:
-        self._groups = {spec.number: _Group(spec) for spec in specs}
+        self._groups: dict[int, _Group] = {}
         self._logger = logger
         self._absence = absence
         self._patience_s = patience_s
+        self.use(specs)
+
+    def use(self, specs: Iterable[ShardLayout]) -> None:
+        """These are the node's groups now."""
+        known, self._groups = self._groups, {}
+        for spec in specs:
+            group = self._groups[spec.number] = known.get(spec.number) or _Group(spec)
+            group.spec = spec
 
     def see(self, leaders: Mapping[int, tuple[object, int]], now_s: float) -> None:
         """Log what has changed.  `leaders` has each group's leader or None, and its term."""
         lines: dict[tuple[str, tuple[tuple[str, str], ...]], list[str]] = {}
         for number, (leader, term) in leaders.items():
-            group = self._groups[number]
+            if (group := self._groups.get(number)) is None:
+                continue  # the replica is still coming, or is going
             news = self._led(group, str(leader), term) if leader else self._unled(group, now_s)
             if news is not None:
                 lines.setdefault((news[0], tuple(news[1].items())), []).append(label(number))
@@ -94,4 +103,4 @@ class Leaders:
 
 def label(number: int) -> str:
     """A group's name in the log."""
-    return "locks" if number == CELL_GROUP else str(number)
+    return {CELL_GROUP: "locks", SHARDS_MAX: "map"}.get(number, str(number))

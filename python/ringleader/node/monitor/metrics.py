@@ -87,6 +87,7 @@ class Metrics:
         self._latencies = {kind: Latencies() for kind in KINDS}
         self._outcomes: Counter[tuple[str, str]] = Counter()
         self._refused: Counter[str] = Counter()
+        self.write_counts = self._latencies["write"].counts
         self._syncs = Latencies()
         self._page = b""
         self._page_at = -math.inf
@@ -163,6 +164,8 @@ class _Collector:
             bool(status.get("timing_warning")),
         )
         yield _gauge("level", "The level in force on the node.", status.get("level", 1))
+        yield _gauge("epoch", "The epoch of the node's cluster map.", status.get("epoch", 0))
+        yield _gauge("moves", "Replicas on their way in the cluster.", status.get("moves", 0))
         yield _gauge("memory_bytes", "Resident memory of the process.", resident_bytes())
         yield CounterMetricFamily(
             "ringleader_slow_turns", "Turns of the loop above 50 ms.", status.get("slow_turns", 0)
@@ -215,7 +218,7 @@ class _Collector:
         yield _gauge(
             "shards_leaderless",
             "Shards of the node whose leader it does not know.",
-            sum(shard.get("leader") is None for shard in shards),
+            sum(shard.get("leader") is None and not shard.get("moving") for shard in shards),
         )
         yield _gauge(
             "shards_failed",

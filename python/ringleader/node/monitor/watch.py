@@ -29,6 +29,7 @@ from typing import Any
 import msgspec
 
 from ringleader.limits import STATUS_BYTES_MAX
+from ringleader.node.cluster import outline
 from ringleader.node.cluster.config import ClusterConfig, NodeConfig
 from ringleader.node.cluster.level import FIRST
 from ringleader.node.monitor.health import (
@@ -100,14 +101,33 @@ async def ask(node: NodeConfig, *, seconds: float = ANSWER_SECONDS) -> NodeStatu
 async def watch(
     config: ClusterConfig, *, pids: Mapping[str, int] | None = None, seconds: float = ANSWER_SECONDS
 ) -> dict[str, Any]:
-    """The current status of the whole cluster.
+    """The status of the whole cluster.  If it has a map, `config` only tells whom to ask first.
 
     Args:
         pids: process ids of local nodes, shown for nodes that do not answer.
         seconds: time to wait for the answers.  All nodes are asked at once.
     """
-    answers = await asyncio.gather(*(ask(node, seconds=seconds) for node in config.nodes))
-    return merged(config, dict(zip((n.name for n in config.nodes), answers, strict=True)), pids)
+    answers: dict[str, NodeStatus | str] = {}
+    asked: set[tuple[str, str, int]] = set()
+
+    async def hear(node: NodeConfig) -> None:
+        place = node.name, node.host, node.http_port
+        if place not in asked and isinstance(answers.get(node.name, ""), str):
+            asked.add(place)
+            answers[node.name] = await ask(node, seconds=seconds)
+
+    await asyncio.gather(*map(hear, config.nodes))
+    epochs = {name: it.get("epoch", 0) for name, it in answers.items() if not isinstance(it, str)}
+    newest = max(config.nodes, key=lambda node: epochs.get(node.name, 0))
+    if epochs.get(newest.name, 0) > config.epoch:
+        try:
+            _, page = await fetch(newest.host, newest.http_port, "/layout", seconds=seconds)
+            if (found := outline.decode(page)).is_newer(config):
+                config = found.applied(config)
+        except (OSError, ValueError) as error:
+            answers[newest.name] = f"its layout cannot be read: {error}"
+        await asyncio.gather(*map(hear, config.nodes))
+    return merged(config, answers, pids)
 
 
 def merged(
@@ -231,7 +251,8 @@ def _locks(config: ClusterConfig, answers: Mapping[str, NodeStatus | str]) -> di
         if isinstance(answer, str):
             troubles[name] = "no answer"
         elif not (own := answer.get("locks")):
-            troubles[name] = "it runs with a cluster file that gives it no replica"
+            source = "map" if config.epoch else "file"
+            troubles[name] = f"it runs with a cluster {source} that gives it no replica"
         elif why := own.get("failed") or own.get("waiting"):
             troubles[name] = why
         else:

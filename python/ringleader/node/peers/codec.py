@@ -11,6 +11,7 @@ A connection carries a sequence of frames (docs/formats/wire.md, "Frame between 
     REQUESTS, RESPONSES    commands forwarded to a shard's leader, and their outcomes
     PING, PONG             round trip times and clock skew
     BYE                    why the sender closes
+    KNOCK, SEALED          in place of all these: an encrypted request and its reply (`visit.py`)
 
 The control part of MESSAGES is one flat array of integers for all groups, encoded by one call of
 msgspec.  A message has its group, a word (its kind's number in `consensus.wire.Codec.kinds`, with
@@ -28,7 +29,7 @@ import mmap
 import operator
 import struct
 from collections.abc import Callable, Sequence
-from functools import cache
+from functools import cache, lru_cache
 from typing import Annotated, Any, Final, Literal
 
 import msgspec
@@ -54,9 +55,11 @@ from ringleader.limits import (
     PEER_HELLO_BYTES_MAX,
     PEER_READ_BYTES,
     PEER_REQUESTS_MAX,
+    PEER_VISIT_BYTES_MAX,
     REQUEST_ARGS_MAX,
 )
 from ringleader.node.cluster.about import About
+from ringleader.node.cluster.lives import LIFE_BITS, LIFE_MAX, life_of, member
 
 __all__ = [
     "BYE",
@@ -94,6 +97,8 @@ RESPONSES: Final = 4
 PING: Final = 5
 PONG: Final = 6
 BYE: Final = 7
+KNOCK: Final = 8
+SEALED: Final = 9
 
 MAGIC: Final = b"RLPF"
 #: Magic, version, kind, 0, bytes of the control part, bytes of the tail; the CRC follows.
@@ -118,6 +123,9 @@ _FLAG_SHIFT = 8
 _NUMBER_MASK = 2**_FLAG_SHIFT - 1
 #: In place of a kind: opaque node data, of no group.
 _NODE_DATA = 0
+#: With this bit, a message's group has the lives of sender and receiver above `_GROUP_BITS`.
+_HAS_LIVES = 1 << 62
+_GROUP_BITS = 62 - 2 * LIFE_BITS
 
 Status = Literal["done", "refused", "unknown", "lost", "unsent"]
 #: Outcomes that only the caller's own node may report.
@@ -176,6 +184,19 @@ class Bye(msgspec.Struct, array_like=True, frozen=True):
     text: Annotated[str, Meta(max_length=1000)] = ""
 
 
+def printable(text: str) -> str:
+    """A peer's text, made printable and cut to 300 characters."""
+    return "".join(letter if letter.isprintable() else "?" for letter in text)[:300]
+
+
+class Knock(msgspec.Struct, array_like=True, frozen=True):
+    """The first frame of each side of a visit; see `seal.py`."""
+
+    purpose: Annotated[str, Meta(max_length=32)]
+    label: bytes
+    public: bytes
+
+
 class Request(msgspec.Struct, array_like=True, gc=False):
     """A command for the leader of a shard.
 
@@ -228,6 +249,8 @@ _DECODE: dict[int, Callable[[Any], Any]] = {
     PING: msgspec.msgpack.Decoder(Ping).decode,
     PONG: msgspec.msgpack.Decoder(Pong).decode,
     BYE: msgspec.msgpack.Decoder(Bye).decode,
+    KNOCK: msgspec.msgpack.Decoder(Knock).decode,
+    SEALED: msgspec.msgpack.Decoder(bytes).decode,
 }
 
 
@@ -240,7 +263,7 @@ def _head(kind: int, control: bytes, tail_bytes: int) -> bytes:
 
 
 def frame(
-    kind: int, value: Hello | Ping | Pong | Bye | Sequence[Request] | Sequence[Response]
+    kind: int, value: Hello | Ping | Pong | Bye | Knock | bytes | Sequence[Request | Response]
 ) -> bytes:
     """One frame of any kind but MESSAGES.
 
@@ -287,6 +310,22 @@ def _put_frame(kind: int, values: Sequence[Any], made: list[bytes], too_large: l
 
 
 # --- consensus messages -----------------------------------------------------------------------
+
+
+@lru_cache(maxsize=2**14)
+def lives_bits(sender: NodeId, to: NodeId) -> int:
+    """What to add to the group of a message between these members; 0 for founding replicas."""
+    both = life_of(sender) << LIFE_BITS | life_of(to)
+    return both and _HAS_LIVES | both << _GROUP_BITS
+
+
+@lru_cache(maxsize=2**14)
+def _with_lives(number: int, ends: tuple[NodeId, NodeId]) -> tuple[int, NodeId, NodeId]:
+    """The group, sender and receiver of a message between these nodes."""
+    both, group = divmod(number - _HAS_LIVES, 1 << _GROUP_BITS)
+    if both <= 0:
+        raise FormatError(f"there is no group {number}")
+    return group, member(str(ends[0]), both >> LIFE_BITS), member(str(ends[1]), both & LIFE_MAX)
 
 
 class _Plan:
@@ -469,7 +508,7 @@ class MessagesWriter:
 
 
 def _read_messages(
-    plans: dict[int, _Plan], sender: NodeId, to: NodeId, control: memoryview, tail: memoryview
+    plans: dict[int, _Plan], ends: tuple[NodeId, NodeId], control: memoryview, tail: memoryview
 ) -> tuple[list[tuple[int, Message]], list[bytes]]:
     """The messages of one frame with their groups, and the pieces of node data."""
     ints = _decode_ints(control)
@@ -483,8 +522,10 @@ def _read_messages(
             raise FormatError("a frame ends inside a message")
         group, word = ints[at], ints[at + 1]
         at += 2
-        if not 0 <= group <= GROUP_ID_MAX:
-            raise FormatError(f"there is no group {group}")
+        if 0 <= group <= GROUP_ID_MAX:
+            sender, to = ends
+        else:
+            group, sender, to = _with_lives(group, ends)
         plan = plans.get(word & _NUMBER_MASK)
         if plan is None:
             if word != _NODE_DATA:
@@ -615,6 +656,10 @@ class Frames:
         self._names = sender, to
         self._bytes_max = PEER_FRAME_BYTES_MAX
 
+    def trust(self) -> None:
+        """From now on, the large frames of a visit are allowed."""
+        self._bytes_max = PEER_VISIT_BYTES_MAX
+
     @property
     def wanted_bytes(self) -> int:
         """The size of the frame that is arriving, once its head is read."""
@@ -691,7 +736,7 @@ class Frames:
                 if control_bytes > PEER_CONTROL_BYTES_MAX:
                     raise FormatError(f"a control part of {control_bytes} bytes")
                 tail = self._view[after : start + total]
-                return kind, _read_messages(self._plans, *self._names, control, tail)
+                return kind, _read_messages(self._plans, self._names, control, tail)
             decode = _DECODE.get(kind)
             if decode is None:
                 raise FormatError(f"unknown frame kind {kind}")

@@ -4,6 +4,9 @@ Both sides first send a `codec.Hello`.  A peer is refused if it has another clus
 consensus or shard layout, is not in the cluster file, claims this node's name, is an outdated
 incarnation, does not know the level in force, or has a certificate for another name.  The refusal
 is sent as a `codec.Bye` with the reason, logged and counted.  Such a peer is retried slowly.
+
+With a cluster map, `use` changes the peers.  Two nodes whose maps differ may refuse each other, or
+know no address of each other.  `on_estranged` reports that, and a visit (`visit.py`) mends it.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ import socket
 import ssl
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Any, Protocol
 
@@ -40,13 +43,15 @@ from ringleader.node.accept import TlsListener
 from ringleader.node.clock import NodeClock
 from ringleader.node.cluster.about import About
 from ringleader.node.cluster.charter import Charter
-from ringleader.node.cluster.disks import Disks
+from ringleader.node.cluster.disks import OF_ANOTHER_CLUSTER, Disks
 from ringleader.node.cluster.identity import Identity
 from ringleader.node.cluster.level import FIRST, NEWEST, Level
 from ringleader.node.handshake import names_of, reasoned, verdict
 from ringleader.node.peers import codec as c
 from ringleader.node.peers.link import Link
 from ringleader.node.peers.peer import Peer, PeerNode
+from ringleader.node.peers.seal import label
+from ringleader.node.peers.visit import Office, Visit
 
 CODECS = {"raft": RAFT, "paxos": PAXOS}
 
@@ -59,9 +64,11 @@ _ACCEPT_TURNS = 5
 _LASTING = frozenset(
     {
         *("certificate", "cluster", "consensus", "disk", "duplicate", "layout", "misdirected"),
-        *("record", "self", "unknown", "version"),
+        *("record", "removed", "self", "unknown", "version"),
     }
 )
+#: Reasons for refusal that may come from an old map, on either side.
+_OF_THE_MAP = frozenset({"disk", "removed", "unknown"})
 #: The interval at which the same problem with the same peer is logged.
 _REPEAT_SECONDS = 60.0
 
@@ -123,6 +130,15 @@ class Connections(ABC):
         self.no_room = False
         #: Connections refused, by reason.
         self.refused: Counter[str] = Counter()
+        #: The epoch of the cluster map in use; 0: the cluster file rules.
+        self.epoch = 0
+        #: Who serves visits, by purpose.
+        self.offices: dict[str, Office] = {}
+        #: Called, again and again, with a node that listens but may have another map.
+        self.on_estranged: Callable[[PeerNode], None] = lambda node: None
+        self._map_label = b""
+        self._removed: Collection[str] = ()
+        self._visits: dict[Link[Peer], Visit] = {}
         self._own = own
         self._codec = CODECS[config.consensus]
         self._server_ssl = server_ssl
@@ -131,16 +147,12 @@ class Connections(ABC):
         self._listen = listen
         self._wall_ms = wall_ms
         self._peers: dict[object, Peer] = {}
-        for node in config.nodes:
-            if node.name != name:
-                round_trip_ms = config.wan.get(frozenset((own.dc, node.dc)), 0.0)
-                delay_seconds = round_trip_ms / 2000 if node.dc != own.dc else 0.0
-                self._peers[node.name] = Peer(node, delay_seconds, c.MessagesWriter(self._codec))
+        self._meet(config.nodes)
         self._links: set[Link[Peer]] = set()
         #: Accepted links without a HELLO; oldest first.
         self._strangers: dict[Link[Peer], None] = {}
         self._server: asyncio.AbstractServer | TlsListener | None = None
-        self._dialling: list[asyncio.Task[None]] = []
+        self._dialling: dict[Peer, asyncio.Task[None]] = {}
         self._is_stopping = False
         self._random = random.Random()
         self._log = structlog.get_logger("ringleader.peers").bind(node=name)
@@ -190,19 +202,16 @@ class Connections(ABC):
             self._server = await self.loop.create_server(accept, sock=self._listen)
         else:
             self._server = await self.loop.create_server(accept, host, port)
-        for peer in self._peers.values():
-            task = self.loop.create_task(self._dial(peer), name=f"dial {peer.name}")
-            task.add_done_callback(self._on_dial_end)
-            self._dialling.append(task)
+        self._dial_all()
 
     async def stop(self) -> None:
         """Stops listening and dialling, and closes all links with a BYE."""
         self._is_stopping = True
         if self._server is not None:
             self._server.close()
-        for task in self._dialling:
+        for task in self._dialling.values():
             task.cancel()
-        await asyncio.gather(*self._dialling, return_exceptions=True)
+        await asyncio.gather(*self._dialling.values(), return_exceptions=True)
         for _ in range(_ACCEPT_TURNS):
             await asyncio.sleep(0)
         bye = c.frame(c.BYE, c.Bye("drain"))
@@ -219,7 +228,84 @@ class Connections(ABC):
         if self._server is not None:
             await self._server.wait_closed()
 
+    # --- peers come and go -----------------------------------------------------------------------
+
+    def use(
+        self,
+        config: PeerConfig,
+        *,
+        epoch: int,
+        disks: Mapping[str, bytes],
+        removed: Collection[str] = (),
+        admin_key: bytes = b"",
+    ) -> None:
+        """Follow a cluster map.  Calls to nodes that have left it end as "lost" or "unsent".
+
+        A connection that works stays if its node gets another address: the node has yet to hear
+        of that.  This node's own port changes at its next start.
+
+        Args:
+            config: has the map's nodes.  If this node is not among them, it has no peers.
+            disks: the disk of each node, as far as the map knows.
+            removed: nodes that are told so when they dial.
+            admin_key: peers whose map has another one are refused.
+        """
+        self.config, self.epoch, self._removed = config, epoch, removed
+        nodes = {node.name: node for node in config.nodes}
+        if self.name not in nodes:
+            nodes = {}
+        self._own = nodes.get(self.name, self._own)
+        if self.disks is not None:
+            self.disks.expect({name: disks.get(name, b"") for name in nodes if name != self.name})
+        gone = [peer for peer in self._peers.values() if peer.name not in nodes]
+        # A new table, since the caller may be inside a loop over the old one.
+        self._peers = {name: peer for name, peer in self._peers.items() if name in nodes}
+        self._meet(nodes.values())
+        for peer in gone:
+            self._drop(peer, c.Bye(*self._stranger(peer.name)) if nodes else c.Bye("drain"))
+        if admin_key and not self._map_label:
+            self._map_label = label(admin_key)
+            self.announce()
+        self._dial_all()
+
+    def _meet(self, nodes: Collection[PeerNode]) -> None:
+        dc = self._own.dc
+        for node in nodes:
+            if node.name == self.name:
+                continue
+            peer = self._peers.get(node.name)
+            if peer is None:
+                peer = self._peers[node.name] = Peer(node, 0.0, c.MessagesWriter(self._codec))
+            elif (peer.node.host, peer.node.peer_port) != (node.host, node.peer_port):
+                peer.wake.set()
+            peer.node = node
+            round_trip_ms = self.config.wan.get(frozenset((dc, node.dc)), 0.0)
+            peer.delay_seconds = round_trip_ms / 2000 if node.dc != dc else 0.0
+
+    def _drop(self, peer: Peer, bye: c.Bye) -> None:
+        if (task := self._dialling.pop(peer, None)) is not None:
+            task.cancel()
+        for link in [link for link in self._links if link.peer is peer]:
+            link.close(c.frame(c.BYE, bye))
+            self._end(link, "is no peer any more")
+
+    def _stranger(self, name: str) -> tuple[str, str]:
+        """Why this node is no peer, like `_problem`."""
+        if name in self._removed:
+            return "removed", f"{name!r} was removed from the cluster"
+        source = f"map of epoch {self.epoch}" if self.epoch else "file"
+        return "unknown", f"{name!r} is not in the cluster {source}"
+
     # --- dialling -------------------------------------------------------------------------------
+
+    def _dial_all(self) -> None:
+        if self._server is None or self._is_stopping:
+            return
+        for peer in self._peers.values():
+            if peer not in self._dialling:
+                task = self.loop.create_task(self._dial(peer), name=f"dial {peer.name}")
+                task.add_done_callback(self._on_dial_end)
+                self._dialling[peer] = task
 
     async def _dial(self, peer: Peer) -> None:
         """Keeps one connection to `peer` open, until cancelled."""
@@ -303,6 +389,7 @@ class Connections(ABC):
     def on_link_lost(self, link: Link[Peer], error: Exception | None) -> None:
         """A connection is gone."""
         self._links.discard(link)
+        self._visits.pop(link, None)
         why = str(error) if error is not None else "closed by the other side"
         peer = link.peer
         if link.dialled and peer is not None and not (link.was_ready or link.ended):
@@ -368,6 +455,7 @@ class Connections(ABC):
         level, disks = self.level, self.disks
         more = {} if disks is None else disks.about(peer.name)
         more |= {"no_room": self.no_room, "second_port": self._own.second_port}
+        more["map"] = self._map_label
         if self.charter is not None:
             more |= {"cell": self.charter.id, "has_cell": self.charter.is_founded}
         if self.clock is not None:
@@ -402,12 +490,28 @@ class Connections(ABC):
                     self._say_hello(peer, link)
 
     def _on_first_frame(self, link: Link[Peer], kind: int, value: Any) -> None:
-        if kind == c.HELLO:
+        if link in self._visits or (kind == c.KNOCK and not link.dialled):
+            try:
+                self._on_visitor(link, kind, value)
+            except FormatError as error:
+                self.on_bad_bytes(link, error)
+        elif kind == c.HELLO:
             self._on_hello(link, value)
         elif kind == c.BYE and link.dialled:
             self._on_bye(link, value)
         else:
             self._refuse(link, "format", f"the first frame is of kind {kind}, not a HELLO")
+
+    def _on_visitor(self, link: Link[Peer], kind: int, value: Any) -> None:
+        """A visitor counts as a stranger to the end, so their number is bounded."""
+        if link in self._visits:
+            self._visits[link].receive(kind, value)
+        elif (office := self.offices.get(value.purpose)) is None:
+            self._refuse(link, "early", f"{self.name} has no cluster map in use")
+        elif (key := office.key_for(value)) is None:
+            self._refuse(link, "secret", office.wrong_key)
+        else:
+            self._visits[link] = Visit(link, value, office, key)
 
     def _on_hello(self, link: Link[Peer], hello: c.Hello) -> None:
         peer = self._peers.get(hello.name)
@@ -472,6 +576,8 @@ class Connections(ABC):
                 f"{peer.name!r} and {self.name!r} are not of the same restore: restore all nodes "
                 "from one backup with one token, or --refetch the odd one into an empty directory"
             )
+        if self._map_label and about.map not in (b"", self._map_label):
+            return "disk", f"{peer.name!r} {OF_ANOTHER_CLUSTER}"
         peer.about = about
         try:
             self.raise_level(about.level)
@@ -516,7 +622,7 @@ class Connections(ABC):
         if hello.name == self.name:
             return "self", f"claims to be {self.name!r}, which is this node"
         if peer is None:
-            return "unknown", f"{hello.name!r} is not in the cluster file"
+            return self._stranger(hello.name)
         if link.peer is not None and link.peer is not peer:
             return "misdirected", f"{hello.name!r} answers at the address of {link.peer.name!r}"
         if hello.to != self.name:
@@ -547,11 +653,11 @@ class Connections(ABC):
         if reason == "strangers":
             link.abort()
         else:
-            link.close(c.frame(c.BYE, c.Bye(reason, _clean(text))))
+            link.close(c.frame(c.BYE, c.Bye(reason, c.printable(text))))
         self._end(link, f"refused by us ({reason}): {text}")
 
     def _on_bye(self, link: Link[Peer], bye: c.Bye) -> None:
-        reason, text = _clean(bye.reason), _clean(bye.text)
+        reason, text = c.printable(bye.reason), c.printable(bye.text)
         peer = link.peer
         if reason == "drain":
             if peer is not None:
@@ -563,6 +669,8 @@ class Connections(ABC):
             if link.dialled and peer is not None:
                 self.refused["by peer"] += 1
                 self._complain(peer.name, f"by peer: {reason}", text)
+                if reason in _OF_THE_MAP:
+                    self.on_estranged(peer.node)
         link.close()
         self._end(link, why)
 
@@ -570,7 +678,7 @@ class Connections(ABC):
 
     def _trouble(self, peer: Peer, why: str) -> None:
         """Logs that a peer is unreachable: when the reason changes, or after a minute."""
-        if self._is_stopping:
+        if self._is_stopping or peer.name not in self._peers:
             return
         now = self.loop.time()
         if why != peer.trouble or now - peer.trouble_at > _REPEAT_SECONDS:
@@ -588,14 +696,12 @@ class Connections(ABC):
         if len(self._logged) >= 1000:
             self._logged.clear()
         self._logged[key] = now
-        self._log.error(event, peer=where, reason=reason, why=_clean(text))
+        # A map reaches the nodes one by one: that is part of each join and removal.
+        is_usual = self.epoch and reason.removeprefix("by peer: ") in ("removed", "unknown")
+        log = self._log.info if is_usual and last is None else self._log.error
+        log(event, peer=where, reason=reason, why=c.printable(text))
 
 
 def _address(link: Link[Peer]) -> str:
     found = link.transport.get_extra_info("peername")
     return f"{found[0]} port {found[1]}" if isinstance(found, tuple) else "an unknown address"
-
-
-def _clean(text: str) -> str:
-    """A peer's text, made printable and cut to 300 characters."""
-    return "".join(letter if letter.isprintable() else "?" for letter in text)[:300]

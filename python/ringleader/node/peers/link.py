@@ -157,6 +157,13 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
             self.deadline.cancel()
             self.deadline = None
 
+    def trust(self, seconds: float) -> None:
+        """Let a visitor that has proved its key send a large frame, and stay for this long."""
+        self._frames.trust()
+        if self.deadline is not None:
+            self.deadline.cancel()
+        self.deadline = self.loop.call_later(seconds, self.abort)
+
     @property
     def is_closing(self) -> bool:
         return self._closing

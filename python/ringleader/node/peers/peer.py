@@ -98,6 +98,8 @@ class Peer:
         #: their total size.
         self.written_answers: deque[tuple[int, int]] = deque()
         self.written_answer_bytes = 0
+        #: Ticks for which the peer has not dialled back.
+        self.one_way_ticks = 0
         self.is_dirty = False
         self.is_draining = False
         #: Set when there is a reason to dial at once.

@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict
 from typing import Any
 
-from ringleader.consensus.message import Message
+from ringleader.consensus.message import Message, SnapshotChunk
 from ringleader.errors import (
     FormatError,
     NodeNotFound,
@@ -45,6 +45,7 @@ from ringleader.node import replies
 from ringleader.node.cluster.about import About
 from ringleader.node.cluster.disks import MEMBER, Disks
 from ringleader.node.cluster.level import Level
+from ringleader.node.cluster.lives import node_of
 from ringleader.node.peers import codec as c
 from ringleader.node.peers.codec import Request, Response
 from ringleader.node.peers.dial import Connections, PeerConfig
@@ -58,6 +59,8 @@ __all__ = ["Peers"]
 _ALPHA = 0.125
 #: Number of unanswered pings kept for each link.
 _PINGS_MAX = 64
+#: A peer that has not dialled back for this many ticks may not know our address.
+_ONE_WAY_TICKS = 6
 _DROPPED = "message dropped"
 #: UNCERTAIN, because this module does not know whether the command was a write.
 _TOO_LARGE = replies.pack(
@@ -151,6 +154,11 @@ class Peers(Connections):
         self._quiet_ticks_max = max(2, round(silent_seconds / PEER_PING_SECONDS))
         #: Called with the sender of a very large frame; within `flush` with "".
         self.on_slower: Callable[[str], None] = lambda sender: None
+        #: Is offered each piece of a snapshot for a later life.  True: it has taken the piece.
+        self.holds: Callable[[int, SnapshotChunk], bool] = lambda group, chunk: False
+        #: Stands for all nodes that the map does not have: it is never connected.
+        self._nobody = Peer(self._own, 0.0, c.MessagesWriter(self._codec))
+        self._nobody.trouble = "is not in the cluster map"
         self._bulk_ms = 0
         self._bulk_until_s = 0.0
         self._dirty: list[Peer] = []
@@ -189,22 +197,31 @@ class Peers(Connections):
 
     # --- sending --------------------------------------------------------------------------------
 
-    def send(self, group: int, messages: Sequence[Message]) -> None:
-        """Queues the messages of one group, each for the node that it names.
+    def send(self, group: int, messages: Sequence[Message], *, may_wait: bool = True) -> None:
+        """Queues the messages of one group, each for the node of the member that it names.
 
         If that node is not connected or its queue is full, the message is dropped and counted.
+        Without `may_wait`, none is offered to `holds`.
         """
         for message in messages:
             peer = self._peers.get(message.to)
-            if peer is None:
-                self._complain(str(message.to), "unknown", "it is not in the cluster", _DROPPED)
-                continue
+            number = group
+            if peer is None or message.sender != self.name:
+                peer = self._peers.get(node_of(message.to))
+                if peer is None:
+                    if not self.epoch:  # a group's log may be ahead of the map, or behind it
+                        why = "it is not in the cluster"
+                        self._complain(str(message.to), "unknown", why, _DROPPED)
+                    continue
+                if may_wait and isinstance(message, SnapshotChunk) and self.holds(group, message):
+                    continue
+                number += c.lives_bits(message.sender, message.to)
             writer = peer.writer
             if writer.bytes >= peer.room and not self._find_room(peer):
                 peer.counters.messages_dropped += 1
                 continue
             try:
-                writer.add(group, message)
+                writer.add(number, message)
             except FormatError as error:
                 peer.counters.messages_dropped += 1
                 self._complain(peer.name, "message", str(error), _DROPPED)
@@ -364,6 +381,8 @@ class Peers(Connections):
     def _peer(self, name: str) -> Peer:
         peer = self._peers.get(name)
         if peer is None:
+            if self.epoch:  # a hint or a group can name a node before the map does, and after
+                return self._nobody
             raise NodeNotFound(f"the node {self.name!r} has no peer {name!r}")
         return peer
 
@@ -486,8 +505,10 @@ class Peers(Connections):
             self._on_pong(peer, link, value)
         elif kind == c.BYE:
             self._on_bye(link, value)
-        else:
+        elif kind == c.HELLO:
             self._on_news(link, peer, value)
+        else:
+            self._refuse(link, "format", f"a frame of kind {kind} is for visits only")
 
     @property
     def bulk_ms(self) -> int:
@@ -538,6 +559,9 @@ class Peers(Connections):
                 self._end(link, "stopped responding")
             elif peer.out is link:
                 self._ping(peer, link)
+                peer.one_way_ticks = peer.one_way_ticks + 1 if peer.incoming is None else 0
+                if peer.one_way_ticks >= _ONE_WAY_TICKS:
+                    self.on_estranged(peer.node)
         for peer in self._peers.values():
             late = [number for number, (_, until) in peer.calls.items() if until < now]
             if late:

@@ -4,13 +4,13 @@ A Redis node is a master or a replica, but our nodes lead some shards and follow
 SLOTS and SHARDS show the roles by shard.  CLUSTER NODES has one role for each node.  There, a node
 that leads shards is the master of their slots, and any other is a replica of one such master.
 
-Any node answers for any key, so clients are never redirected.  The topology only saves a hop.
+Any node answers for any key, so the topology only saves a hop.  See also `redirects`.
 
 Cluster clients send SCAN, KEYS and DBSIZE to every master, and add up the replies.  Nothing that
 they send tells them from plain clients, so the port does: a node's `second_port` lists no keys.
 Each topology names the first master by its `port`, and all other nodes by their second.  So it has
 one address that lists all keys, however old it is.  If each node listed the shards that it leads, a
-client would lose those of a new leader: without redirects, it never learns of one.
+client would lose those of a new leader: it is not told of an election.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ def _advertised(topology: Topology, first: str | None = None) -> Topology:
         node if first in (node.name, None) else replace(node, port=node.second_port or node.port)
         for node in topology.nodes
     )
-    return Topology(tuple(nodes), topology.shards)
+    return replace(topology, nodes=tuple(nodes))
 
 
 def slots(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
@@ -110,6 +110,11 @@ def _led(topology: Topology, name: str) -> list[ShardView]:
     return [shard for shard in topology.shards if shard.leader == name]
 
 
+def _epoch(topology: Topology, shards: Sequence[ShardView]) -> int:
+    """That of the cluster map; without one, the highest term of these shards."""
+    return topology.epoch or max((shard.term for shard in shards), default=0)
+
+
 def _ranges(led: Sequence[ShardView]) -> list[tuple[int, int]]:
     """The slot ranges of some shards, with adjacent ranges merged."""
     joined: list[tuple[int, int]] = []
@@ -147,7 +152,7 @@ def nodes(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
             master = followed.id
         if not node.alive:
             flags.append("fail")
-        epoch = max((shard.term for shard in led), default=0)
+        epoch = _epoch(topology, led)
         bus = node.peer_port or node.port + _BUS_OFFSET
         parts = [
             node.id,
@@ -184,8 +189,8 @@ def info(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
         "cluster_slots_fail": assigned - led,
         "cluster_known_nodes": len(topology.nodes),
         "cluster_size": len(masters),
-        "cluster_current_epoch": max((shard.term for shard in topology.shards), default=0),
-        "cluster_my_epoch": max((shard.term for shard in own), default=0),
+        "cluster_current_epoch": _epoch(topology, topology.shards),
+        "cluster_my_epoch": _epoch(topology, own),
         "cluster_stats_messages_sent": 0,
         "cluster_stats_messages_received": 0,
         "total_cluster_links_buffer_limit_exceeded": 0,
@@ -277,6 +282,8 @@ def backup(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
         raise wrong_arity(b"cluster|backup")
     if args[2].upper() == b"NEXT":
         return session.service.cluster.backups.next(session.origin, waiter)
+    if args[2].upper() == b"LAYOUT":
+        return session.service.cluster.backups.layout()
     group, password = integer(args[2]), b"".join(args[3:])
     return session.service.cluster.backups.begin(session.origin, group, password, waiter)
 
@@ -298,7 +305,7 @@ _CLUSTER: Final = Subcommands(
         "SLOTS": (2, slots),
     },
     (
-        "BACKUP (<shard> [<password>] | NEXT)",
+        "BACKUP (<shard> [<password>] | NEXT | LAYOUT)",
         "    Begin a snapshot for `ringleader backup`, or return its next piece.",
         "COUNTKEYSINSLOT <slot>",
         "    Return the number of keys in <slot>.",

@@ -21,27 +21,37 @@ from ringleader.node.cluster.slots import SLOTS
 from ringleader.node.store.scan import CURSOR_GRAIN
 
 _LEVEL: Final = 3
+#: From this level on, shards can be split.
+_SPLIT_LEVEL: Final = 4
 _BASE: Final = 2**53 - 2**48 + CURSOR_GRAIN // 2
 
 
-def decode(cursor: int, shard_of_slot: Sequence[int]) -> tuple[int, int]:
-    """The shard, and the position in it.  Shards are numbered in the order of their slots."""
+def _first_slot(shard: int, shard_of_slot: Sequence[int]) -> int:
+    """Until a split, shards are numbered in the order of their slots."""
+    slot = bisect_left(shard_of_slot, shard, hi=SLOTS - 1)
+    return slot if shard_of_slot[slot] == shard else shard_of_slot.index(shard)
+
+
+def decode(cursor: int, shard_of_slot: Sequence[int], level: int = _LEVEL) -> tuple[int, int]:
+    """The shard, and the position in it."""
     grains, slot = divmod(cursor - _BASE, CURSOR_GRAIN)
     if _BASE <= cursor < 2**53 and slot < SLOTS:
         shard = shard_of_slot[slot]
-        if slot == bisect_left(shard_of_slot, shard):
+        if slot == 0 or shard_of_slot[slot - 1] != shard:
             return shard, grains * CURSOR_GRAIN
+        if level >= _SPLIT_LEVEL:
+            return shard, 0  # from a node that knows of a later split
     position, shard = divmod(cursor, shard_of_slot[-1] + 1)
     return shard, position
 
 
 def following(shard: int, position: int, shard_of_slot: Sequence[int], level: int) -> int:
     """The cursor after a shard has answered with this position.  For both, 0 is the end."""
-    count = shard_of_slot[-1] + 1
+    slot = _first_slot(shard, shard_of_slot)
     if not position:
-        shard += 1
-    if shard == count:
+        slot = bisect_left(shard_of_slot, True, slot, key=shard.__ne__)
+    if slot == SLOTS:
         return 0
     if level < _LEVEL:
-        return position * count + shard
-    return _BASE + position - position % CURSOR_GRAIN + bisect_left(shard_of_slot, shard)
+        return position * (shard_of_slot[-1] + 1) + shard_of_slot[slot]
+    return _BASE + position - position % CURSOR_GRAIN + slot

@@ -31,15 +31,21 @@ class Plan(NamedTuple):
     merge: Callable[[list[Reply]], Reply]
 
     def run(
-        self, session: Session, waiter: Waiting, known: tuple[int, Reply] = (-1, None)
+        self,
+        session: Session,
+        waiter: Waiting,
+        known: tuple[int, Reply] = (-1, None),
+        among: int = 0,
     ) -> Reply:
-        """The reply, or PENDING.  `known` is a shard that has answered already, and its reply."""
+        """The reply, or PENDING.  `known` is a shard that has answered already, and its reply.
+        `among` is for `Session.execute`."""
         gather = Gather(waiter, len(self.shards), self.merge)
         for at, number in enumerate(self.shards):
             if number == known[0]:
                 gather.put(at, known[1])
             else:
-                gather.put(at, session.execute(self.command, self.args, number, gather.part(at)))
+                part = gather.part(at)
+                gather.put(at, session.execute(self.command, self.args, number, part, among))
         return gather.answer()
 
 

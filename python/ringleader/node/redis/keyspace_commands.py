@@ -1,16 +1,13 @@
 """Commands over several shards: MGET, MSET, DEL and the like are split; SCAN and KEYS visit all.
 
 Within one shard these commands are atomic, as in Redis.  Across shards only each part is atomic, so
-other clients may see partial results.  If a part fails and any part may have taken effect, the
-reply is `-UNCERTAIN`.  If certainly none has, it is the first error.
+other clients may see partial results.  `store.parts` merges the replies.
 """
 
 from __future__ import annotations
 
-import random
 from collections import defaultdict
 from collections.abc import Callable
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from ringleader.limits import WORK_STEP_ITEMS, WORK_WAVE_ARGS
@@ -18,63 +15,15 @@ from ringleader.node.cluster.slots import slot_of
 from ringleader.node.redis import cursors
 from ringleader.node.redis.dispatch import Local, Plan, Run, wrong_arity
 from ringleader.node.replies import OK, CommandError, Reply, ReplyError
-from ringleader.node.shards.routing import PENDING, Gather, Waiting
+from ringleader.node.shards.routing import PENDING, Gather, Waiting, execute_since
 from ringleader.node.store.commands import COMMANDS as DATA
 from ringleader.node.store.commands import INTERNAL, Command, check_level, check_sizes
 from ringleader.node.store.generic import parse_cursor
-from ringleader.node.streams import Joined, room_after
+from ringleader.node.store.parts import by_shard, error_of, merge_of
 from ringleader.node.work import Job, Later, Steps
 
 if TYPE_CHECKING:
     from ringleader.node.redis.session import Session
-
-_PARTLY: Final = "UNCERTAIN parts of this command on other shards took effect, this one did not: "
-
-
-def _error_of(replies: list[Reply], is_write: bool) -> ReplyError | None:
-    """The error for the whole command, if any part failed."""
-    errors = [reply for reply in replies if reply.__class__ is ReplyError]
-    if not errors:
-        return None
-    error: ReplyError = errors[0]
-    if not is_write:
-        return error
-    for other in errors:
-        if other.text.startswith("UNCERTAIN "):
-            return other
-    return error if len(errors) == len(replies) else ReplyError(_PARTLY + error.text)
-
-
-def _merge_sum(replies: list[Reply], is_write: bool) -> Reply:
-    error = _error_of(replies, is_write)
-    return error if error is not None else sum(replies)
-
-
-def _merge_ok(replies: list[Reply]) -> Reply:
-    error = _error_of(replies, True)
-    return error if error is not None else OK
-
-
-def _merge_values(places: list[list[int]], count: int, replies: list[Reply]) -> Reply:
-    """Values back in the order of their keys."""
-    error = _error_of(replies, False)
-    if error is not None:
-        return error
-    values: list[Reply] = [None] * count
-    for positions, part in zip(places, replies, strict=True):
-        for position, value in zip(positions, part, strict=True):
-            values[position] = value
-    return values
-
-
-def _merge_keys(args: list[bytes], replies: list[Reply]) -> Reply:
-    if error := _error_of(replies, False):
-        return error
-    if room_after(replies) >= 0:
-        return [item for part in replies for item in part]
-    stream = Joined(replies)
-    stream.args = args
-    return stream
 
 
 def _long(session: Session, command: Command, args: list[bytes], waiter: Waiting) -> Job:
@@ -98,6 +47,7 @@ def _long_reply(session: Session, command: Command, args: list[bytes]) -> Steps[
     shards, step = session.service.router.shard_of_slot, command.step
     parts: dict[int, list[bytes]] = defaultdict(lambda: args[:1])
     order = []
+    shard_count = session.service.router.shard_count
     for start in range(1, len(args), WORK_STEP_ITEMS):
         some = args[start : start + WORK_STEP_ITEMS]
         check_sizes(command, args[:1] + some)  # the parser has checked the total
@@ -106,8 +56,8 @@ def _long_reply(session: Session, command: Command, args: list[bytes]) -> Steps[
             parts[number] += some[step * at : step * at + step]
         order.append(numbers)
         yield None
-    replies = yield from _in_waves(session, command, parts)
-    if error := _error_of(replies, command.is_write):
+    replies = yield from _in_waves(session, command, parts, shard_count)
+    if error := error_of(replies, command.is_write):
         return error
     if command.name != b"MGET":
         return OK if command.name == b"MSET" else sum(replies)
@@ -120,16 +70,16 @@ def _long_reply(session: Session, command: Command, args: list[bytes]) -> Steps[
 
 
 def _in_waves(
-    session: Session, command: Command, parts: dict[int, list[bytes]]
+    session: Session, command: Command, parts: dict[int, list[bytes]], shard_count: int
 ) -> Steps[list[Reply]]:
     """The replies of the parts, up to the first wave with an error.  A part is atomic, so it is one
     step.  Parts that are sent together would also be applied in one turn."""
     replies: list[Reply] = []
     wave: list[Later] = []
-    count = 0
+    router, count = session.service.router, 0
     for number, part in parts.items():
         wave.append(later := Later())
-        reply = session.service.router.execute(session.origin, command, part, number, later)
+        reply = execute_since(router, shard_count, session.origin, command, part, number, later)
         if reply is not PENDING:
             later.resolve(reply)
         yield None
@@ -138,7 +88,7 @@ def _in_waves(
             yield from wave
             replies += [each.reply for each in wave]
             wave, count = [], 0
-            if _error_of(replies, False):
+            if error_of(replies, False):
                 break
     return replies
 
@@ -147,7 +97,6 @@ def _splitter(name: bytes) -> Run:
     """The function that splits a command with several keys by shard."""
     command = DATA[name]
     step = command.step
-    is_write = command.is_write
 
     def run(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
         if step == 2 and len(args) % 2 == 0:
@@ -161,23 +110,7 @@ def _splitter(name: bytes) -> Run:
         if numbers.count(first) == len(numbers):
             return session.execute(command, args, first, waiter)
         check_sizes(command, args)  # before any part is begun
-        places: dict[int, list[int]] = {}
-        for position, number in enumerate(numbers):
-            places.setdefault(number, []).append(position)
-        merge: Callable[[list[Reply]], Reply]
-        if name == b"MGET":
-            merge = partial(_merge_values, list(places.values()), len(keys))
-        elif name == b"MSET":
-            merge = _merge_ok
-        else:
-            merge = partial(_merge_sum, is_write=is_write)
-        parts: list[tuple[int, list[bytes]]] = []
-        for number, positions in places.items():
-            part = [args[0]]
-            for position in positions:
-                start = 1 + step * position
-                part += args[start : start + step]
-            parts.append((number, part))
+        parts, merge = by_shard(name, args, numbers)
         gather = Gather(waiter, len(parts), merge)
         for index, (number, part) in enumerate(parts):
             gather.put(index, session.execute(command, part, number, gather.part(index)))
@@ -189,34 +122,25 @@ def _splitter(name: bytes) -> Run:
 # --- commands without keys -----------------------------------------------------------------------
 
 
-def _merge_random(replies: list[Reply]) -> Reply:
-    error = _error_of(replies, False)
-    if error is not None:
-        return error
-    keys = [key for key in replies if key is not None]
-    return random.choice(keys) if keys else None
-
-
 def _all(session: Session) -> range:
     return range(session.service.router.shard_count)
 
 
 def _listed(session: Session) -> range:
     """The shards whose keys this connection lists.  `cluster_commands` explains the second port."""
-    is_second = session.local_address.endswith(f":{session.service.second_port}")
-    return range(0) if is_second else _all(session)
+    return range(0) if session.is_second else _all(session)
 
 
 def all_keys(session: Session, args: list[bytes]) -> Plan:
-    return Plan(DATA[b"KEYS"], args, _listed(session), partial(_merge_keys, args))
+    return Plan(DATA[b"KEYS"], args, _listed(session), merge_of(b"KEYS", args))
 
 
 def dbsize(session: Session, args: list[bytes]) -> Plan:
-    return Plan(DATA[b"DBSIZE"], args, _listed(session), partial(_merge_sum, is_write=False))
+    return Plan(DATA[b"DBSIZE"], args, _listed(session), merge_of(b"DBSIZE", args))
 
 
 def randomkey(session: Session, args: list[bytes]) -> Plan:
-    return Plan(DATA[b"RANDOMKEY"], args, _all(session), _merge_random)
+    return Plan(DATA[b"RANDOMKEY"], args, _all(session), merge_of(b"RANDOMKEY", args))
 
 
 def flush(session: Session, args: list[bytes]) -> Plan:
@@ -225,7 +149,7 @@ def flush(session: Session, args: list[bytes]) -> Plan:
         raise CommandError("ERR syntax error")
     command = INTERNAL[b"FLUSHDB"]
     check_level(command, session.service.cluster.level.in_force)
-    return Plan(command, [command.name], _all(session), _merge_ok)
+    return Plan(command, [command.name], _all(session), merge_of(command.name, args))
 
 
 def scan(session: Session, args: list[bytes]) -> Plan:
@@ -235,7 +159,7 @@ def scan(session: Session, args: list[bytes]) -> Plan:
         return Plan(DATA[b"SCAN"], args, (), lambda _: [b"0", []])
     shards = session.service.router.shard_of_slot
     level = session.service.cluster.level.in_force
-    number, position = cursors.decode(cursor, shards)
+    number, position = cursors.decode(cursor, shards, level)
 
     def merge(replies: list[Reply]) -> Reply:
         (reply,) = replies

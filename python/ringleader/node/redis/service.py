@@ -26,6 +26,7 @@ from ringleader.node.redis import (
     transactions,
 )
 from ringleader.node.redis.dispatch import Entry, build_table
+from ringleader.node.redis.redirects import Redirects
 from ringleader.node.redis.requests import RequestLimits
 from ringleader.node.redis.turn import Turn
 from ringleader.node.shards.routing import Cluster, Router
@@ -111,6 +112,7 @@ class Service:
         self.idle_s_max = idle_s_max
         self.port = port
         self.second_port = 0
+        self.redirects = Redirects(cluster.name, router, clock_s)
         self.turn = turn if turn is not None else Turn()
         self.clock_s = clock_s
         self._warn = warn

@@ -50,8 +50,9 @@ from ringleader.node.redis.dispatch import Entry, Local, unknown_command, wrong_
 from ringleader.node.redis.requests import RequestParser
 from ringleader.node.redis.waiters import BLOCKED, SILENCE, Flow, Muted, Waiter
 from ringleader.node.replies import OK, CommandError, Reply, ReplyError, encode
-from ringleader.node.shards.routing import PENDING, Origin, Waiting
+from ringleader.node.shards.routing import PENDING, Origin, Waiting, execute_since
 from ringleader.node.store.commands import Command, check_sizes, has_arity, keys_of
+from ringleader.node.store.parts import CROSSSLOT
 from ringleader.node.streams import room_after
 from ringleader.node.work import Job
 
@@ -69,7 +70,6 @@ _MANY: Final = frozenset((list, dict))
 _HTTP: Final = frozenset({b"POST", b"HOST:"})
 _NO_ENTRY: Final[Entry] = (None, -1, None)
 NOAUTH: Final = ReplyError("NOAUTH Authentication required.")
-CROSSSLOT: Final = "CROSSSLOT Keys in request don't hash to the same slot"
 
 
 @final
@@ -106,6 +106,7 @@ class Session:
         "_chunks",
         "_ending",
         "_execute",
+        "_gate",
         "_is_blocked",
         "_large",
         "_out",
@@ -129,6 +130,7 @@ class Session:
         "is_full",
         "is_held_up",
         "is_plain",
+        "is_second",
         "last_command",
         "last_s",
         "library",
@@ -160,6 +162,8 @@ class Session:
         self.wake = wake
         self.address = address
         self.local_address = local_address
+        self.is_second = local_address.endswith(f":{service.second_port}")
+        self._gate = service.redirects.second if self.is_second else service.redirects.first
         self.id = service.new_id()
         self._parser = RequestParser(service.limits)
         self._table: dict[bytes, Entry] = service.table
@@ -457,7 +461,7 @@ class Session:
         out = self._out
         find = self._table.get
         shards = self._shards
-        execute = self._execute
+        execute = self._gate.execute if self._gate.shards else self._execute
         origin = self.origin
         spare = self._spare
         protocol = self.protocol
@@ -658,6 +662,8 @@ class Session:
             if not self.user and not (local is not None and local.is_open):
                 return NOAUTH
             self.last_command = args[0]
+            if self._gate.shards and (moved := self._gate.reply(self.origin, command, args)):
+                raise CommandError(moved)
             if transaction is not None and not (local is not None and local.is_immediate):
                 return transaction.queue(command, local, args)
             if local is not None:
@@ -688,14 +694,20 @@ class Session:
             shard = numbers.pop()
         return self.execute(command, args, shard, waiter)
 
-    def execute(self, command: Command, args: list[bytes], shard: int, waiter: Waiting) -> Reply:
-        """Execute a data command on a shard that the caller knows.
+    def execute(
+        self, command: Command, args: list[bytes], shard: int, waiter: Waiting, among: int = 0
+    ) -> Reply:
+        """Execute a data command on a shard that the caller knows.  If that was chosen in an
+        earlier turn, `among` is the number of shards of that time.
 
         Raises:
             CommandError: an argument is too long.
         """
         if self._large:
             check_sizes(command, args)
+        if among:
+            router = self.service.router
+            return execute_since(router, among, self.origin, command, args, shard, waiter)
         return self._execute(self.origin, command, args, shard, waiter)
 
     def run_alone(self, job: Job) -> Reply:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from ringleader.limits import (
@@ -23,7 +24,6 @@ from ringleader.limits import (
 from ringleader.node.cluster.slots import slot_of
 from ringleader.node.redis.connection_commands import wait_in_transaction
 from ringleader.node.redis.dispatch import Local, Plan, wrong_arity
-from ringleader.node.redis.session import CROSSSLOT
 from ringleader.node.redis.waiters import BLOCKED
 from ringleader.node.replies import OK, CommandError, Reply, ReplyError
 from ringleader.node.shards.routing import PENDING, Mapped, Waiting
@@ -36,6 +36,7 @@ from ringleader.node.store.commands import (
     keys_of,
 )
 from ringleader.node.store.internal import exec_args
+from ringleader.node.store.parts import CROSSSLOT, SPLIT_MEANWHILE
 from ringleader.node.work import Job, Later, Steps
 
 if TYPE_CHECKING:
@@ -48,14 +49,14 @@ _ARGUMENT_BYTES: Final = 8
 _NOT_HERE: Final = "ERR Command not allowed inside a transaction"
 
 
-def _one_shard(session: Session, keys: Iterable[bytes], known: Iterable[int] = ()) -> set[int]:
-    """The shards of these keys, and the known ones: one or none.
+def _one_shard(session: Session, keys: Iterable[bytes], slots: Iterable[int] = ()) -> set[int]:
+    """The shards of these keys and slots: one or none.
 
     Raises:
         CommandError: there are more.
     """
     shards = session.service.router.shard_of_slot
-    numbers = {shards[slot_of(key)] for key in keys}.union(known)
+    numbers = {shards[slot_of(key)] for key in keys}.union(map(shards.__getitem__, slots))
     if len(numbers) > 1:
         raise CommandError(CROSSSLOT)
     return numbers
@@ -73,7 +74,7 @@ class Transaction:
         failed: a command was refused; EXEC will be, too.
     """
 
-    __slots__ = ("_bytes", "_data", "_is_alone", "_order", "_session", "_shards", "failed")
+    __slots__ = ("_bytes", "_data", "_is_alone", "_order", "_session", "_slots", "failed")
 
     def __init__(self, session: Session) -> None:
         self.failed = False
@@ -82,8 +83,8 @@ class Transaction:
         self._data: list[list[bytes]] = []
         #: All commands in order: a local one, or None for the next one of `_data`.
         self._order: list[tuple[Local, list[bytes]] | None] = []
-        #: The shard of `_data`, once it has one.
-        self._shards: set[int] = set()
+        #: The slots of `_data`.  Their shard may be split before EXEC.
+        self._slots: set[int] = set()
         self._is_alone = False
         self._bytes = 0
 
@@ -125,7 +126,9 @@ class Transaction:
             raise wrong_arity(args[0])
         check_level(command, level)
         check_sizes(command, args)
-        self._shards = _one_shard(self._session, keys_of(command, args), self._shards)
+        slots = set(map(slot_of, keys_of(command, args)))
+        _one_shard(self._session, (), [*slots, *islice(self._slots, 1)])
+        self._slots |= slots
         self._data.append(args)
         self._order.append(None)
         return "QUEUED"
@@ -138,9 +141,10 @@ class Transaction:
         """
         session = self._session
         watched = session.watched
-        shard = max(_one_shard(session, watched, self._shards), default=-1)
+        shard = max(_one_shard(session, watched, self._slots), default=-1)
         if self._is_alone:
-            return session.run_alone(self._job(shard, watched, waiter))
+            steps = self._steps(shard, session.service.router.shard_count, watched)
+            return session.run_alone(self._job(steps, waiter))
         if shard < 0:
             return self._merge([], waiter)
         mapped = Mapped(waiter, partial(self._answered, waiter))
@@ -166,9 +170,9 @@ class Transaction:
         except CommandError as error:
             return error.reply
 
-    def _job(self, shard: int, watched: dict[bytes, int], waiter: Waiting) -> Job:
+    def _job(self, steps: Steps[Reply], waiter: Waiting) -> Job:
         try:
-            reply = yield from self._steps(shard, watched)
+            reply = yield from steps
         except CommandError as error:
             reply = error.reply
         except Exception:
@@ -176,10 +180,10 @@ class Transaction:
             raise
         waiter.resolve(reply)
 
-    def _steps(self, shard: int, watched: dict[bytes, int]) -> Steps[Reply]:
+    def _steps(self, shard: int, shard_count: int, watched: dict[bytes, int]) -> Steps[Reply]:
         """`execute`, when local commands may have to wait for shards."""
         session = self._session
-        if session.service.router.shard_count == 1:
+        if shard_count == 1:
             shard = 0
         commands, data = [], iter(self._data)
         plans: list[Plan | ReplyError | None] = []
@@ -190,6 +194,8 @@ class Transaction:
             elif isinstance(plan, Plan) and shard in plan.shards:
                 commands.append(plan.args)
             yield None
+        if session.service.router.shard_count != shard_count:
+            raise CommandError(SPLIT_MEANWHILE)
         replies: Reply = []
         if commands or watched:
             later, args = Later(), exec_args(watched.items(), commands)
@@ -201,7 +207,7 @@ class Transaction:
             later = Later()
             if isinstance(plan, Plan):
                 own = next(left) if shard in plan.shards else None
-                reply = plan.run(session, later, (shard, own))
+                reply = plan.run(session, later, (shard, own), shard_count)
             elif queued is None:
                 reply = next(left)
             else:

@@ -6,7 +6,7 @@ table of commands.
 
 from __future__ import annotations
 
-from collections.abc import Sized
+from collections.abc import Callable, Sequence, Sized
 from typing import Any, Protocol
 
 from ringleader.consensus import driver
@@ -33,6 +33,13 @@ class Commands(Protocol):
         """Whether the command may need more memory: it is refused when there is none left."""
         ...
 
+    def divided(
+        self, command: Any, args: list[bytes], shard_of_slot: Sequence[int], heirs: Sequence[int], /
+    ) -> tuple[list[tuple[int, list[bytes]]], Callable[[list[Any]], Any]]:
+        """For a command whose shard was split into `heirs`: its parts with their shards, and how
+        their replies become one.  Raises `CommandError` if it cannot be divided."""
+        ...
+
 
 class Machine(driver.StateMachine, Protocol):
     """A state machine with its own time.
@@ -40,9 +47,12 @@ class Machine(driver.StateMachine, Protocol):
     now         the latest time of any batch, in ms since 1970; it never goes back.
     answering   whether `apply` has to return replies; the shard sets it.
     expires     the items that have an expiry.  If empty, no read depends on the time.
+    generation  rises with each split.  A batch that was encoded before it does nothing, and its
+                result is None.
     """
 
     answering: bool
+    generation: int
 
     @property
     def now(self) -> int: ...

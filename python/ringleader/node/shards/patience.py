@@ -38,7 +38,8 @@ class Patience:
         missed heartbeat at most.  A node that always stalls still campaigns in the end."""
         for shard in self._groups.values():
             core = shard.core
-            if not shard.leads and count > core.config.heartbeat_ticks:
+            is_awake = shard.driver.on_wake is None  # `Rest` excuses the others
+            if is_awake and not shard.leads and count > core.config.heartbeat_ticks:
                 core.deadline += count - core.config.heartbeat_ticks
                 # The core would learn of the stall from a late timer, and excuse its disk.
                 if count > core.config.election_ticks and core.deadline > core.now + count:

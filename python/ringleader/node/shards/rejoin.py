@@ -33,7 +33,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from ringleader.consensus.driver import Outcome
 from ringleader.consensus.membership import ConfChange
 from ringleader.errors import RingleaderError
-from ringleader.limits import CELL_GROUP
+from ringleader.limits import CELL_GROUP, SHARDS_MAX
 from ringleader.node.cluster.layout import ShardLayout
 from ringleader.node.peers.codec import Request, Response
 from ringleader.node.replies import pack
@@ -141,10 +141,12 @@ def lacking(
 
 def in_words(lacks: Mapping[int, Iterable[str]]) -> str:
     """What a node waits for, from the result of `lacking`."""
-    shards = [str(number) for number in sorted(lacks) if number != CELL_GROUP]
+    shards = [str(number) for number in sorted(lacks) if number < SHARDS_MAX]
     groups = [f"shard {', '.join(shards[:8])}{', ...' if shards[8:] else ''}"] if shards else []
     if CELL_GROUP in lacks:
         groups.append("the lock service")
+    if SHARDS_MAX in lacks:
+        groups.append("the cluster map")
     down = ", ".join(sorted({name for names in lacks.values() for name in names}))
     why = f"down or without data: {down}" if down else "they have no leader"
     return f"it waits for the other replicas of {' and '.join(groups)} ({why})"

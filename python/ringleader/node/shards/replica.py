@@ -6,7 +6,7 @@ import os
 from collections.abc import Sequence
 from typing import Any
 
-from ringleader.consensus.driver import Driver, StateMachine, Storage, Transport
+from ringleader.consensus.driver import Driver, Recovered, StateMachine, Storage, Transport
 from ringleader.consensus.pacing import Pacer
 from ringleader.consensus.paxos.config import Config as PaxosConfig
 from ringleader.consensus.paxos.core import MultiPaxos
@@ -45,9 +45,10 @@ def driver_of(
     transport: Transport,
     machine: StateMachine,
     pacer: Pacer | None = None,
+    recovered: Recovered | None = None,
 ) -> Driver:
     """Recover a replica from its storage.  `members` is its group until the log says otherwise."""
-    recovered = storage.load()
+    recovered = recovered or storage.load()
     is_wan = len({node.dc for node in config.nodes}) > 1
     inflight_bytes = SHARD_WAN_INFLIGHT_BYTES_MAX if is_wan else SHARD_INFLIGHT_BYTES_MAX
     settings: dict[str, Any] = {

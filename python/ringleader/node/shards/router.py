@@ -15,12 +15,17 @@ On each shard, the commands of one connection take effect in order, however ofte
 A command is held back while an older one of its connection waits here, or is elsewhere and may be
 refused.  After a node refuses a request, it refuses all later ones, until the router has seen the
 refusal and begins a new *epoch* of requests to that node.
+
+After a split, commands for the old shard are parked until all earlier ones are answered or back.
+Then the table of slots changes, and they are routed anew, in order.  A request carries its shard's
+generation in the upper bits of its epoch, and a node that routes by another one refuses it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import takewhile
 from typing import Any, Literal, Protocol, TypeAlias
 
 from ringleader.consensus.constants import LEADER
@@ -30,11 +35,11 @@ from ringleader.node import replies
 from ringleader.node.cluster.level import Level
 from ringleader.node.peers.codec import Request, Response
 from ringleader.node.peers.peer import Responder
-from ringleader.node.replies import ReplyError
+from ringleader.node.replies import CommandError, ReplyError
 from ringleader.node.shards.expiry import Expiry
 from ringleader.node.shards.machine import Command, Commands
 from ringleader.node.shards.relay import NO_SHARD, Relay
-from ringleader.node.shards.routing import PENDING, Origin
+from ringleader.node.shards.routing import PENDING, Gather, Origin
 from ringleader.node.shards.shard import BUSY, Args, Clock, Shard, Waiter
 from ringleader.node.streams import Value
 from ringleader.node.work import Work
@@ -53,6 +58,7 @@ _NOT_UNDER_WAY = (0, "", 0)
 _BROKEN = -1
 #: Larger than the order of any errand.
 _EARLIER = 2**62
+_GENERATION_SHIFT = 48
 
 
 class Calls(Protocol):
@@ -213,7 +219,7 @@ class Router:
         work: runs long jobs; by default at once.
         level: decides whether other nodes get streams; by default not.
 
-    `shards[number]` is this node's replica, or None; the node fills it in.
+    `shards[number]` is this node's replica, or None: see `add` and `lose`.
     """
 
     def __init__(
@@ -230,8 +236,15 @@ class Router:
     ) -> None:
         self.name = name
         self.replicas = [tuple(names) for names in replicas]
-        self.shard_of_slot = shard_of_slot
+        self.shard_of_slot = list(shard_of_slot)
         self.shard_count = len(self.replicas)
+        self._generations = [0] * self.shard_count
+        #: The shards that were split; and the table and generations that wait for them to drain.
+        self._draining: set[int] = set()
+        self._next: tuple[Sequence[int], Sequence[int]] = (), ()
+        #: Under a map: the local replicas that knew less of their leader than its last claim.
+        self._unaware: set[int] = set()
+        self._has_map = False
         self.commands = commands
         self.peers = peers
         self.clock = clock
@@ -268,6 +281,78 @@ class Router:
         self._waits_seen: list[list[int]] = []
         self._waits_due_s = 0.0
 
+    # --- a cluster that changes -----------------------------------------------------------------
+
+    def use(
+        self,
+        replicas: Sequence[Sequence[str]],
+        shard_of_slot: Sequence[int],
+        generations: Sequence[int],
+    ) -> None:
+        """Route by a newer map.  `replicas` and `generations` are by shard, and may have grown."""
+        self._has_map = True
+        self.replicas = [tuple(names) for names in replicas]
+        self.shards += [None] * (len(replicas) - len(self.shards))
+        self._next = shard_of_slot, generations
+        self._draining = {at for at, old in enumerate(self._generations) if generations[at] != old}
+        for number in self._draining:
+            self._parked.setdefault(number, [])
+        if self._draining:
+            self._switch()
+
+    def add(self, shard: Shard) -> None:
+        """Use a local replica."""
+        number = shard.number
+        self.shards += [None] * (number + 1 - len(self.shards))
+        self.shards[number] = shard
+        self._unaware.add(number)
+        is_routed = number < self.shard_count and number not in self._draining
+        shard.generation = self._generations[number] if is_routed else -1
+
+    def _switch(self) -> None:
+        """Take the next table, unless commands for a split shard are still under way."""
+        numbers = sorted(self._draining)
+        here = [shard for number in numbers if (shard := self.shards[number]) and not shard.drain()]
+        away = (each.number for errands in self.under_way.values() for each in errands.values())
+        if here or not self._draining.isdisjoint(away):
+            return
+        among, self._draining = self.shard_count, set()
+        self.shard_of_slot[:], self._generations[:] = self._next
+        self.shard_count = len(self._generations)
+        for shard, generation in zip(self.shards, self._generations, strict=False):
+            if shard is not None:
+                shard.generation = generation
+        for number in numbers:
+            heirs = self._heirs(number, among)
+            for errand in self._unpark(number):
+                self._divide(errand, heirs)
+
+    def _heirs(self, number: int, among: int) -> list[int]:
+        """A shard, and those that were split off it since there were `among`: they follow it."""
+        later = dict.fromkeys(self.shard_of_slot[self.shard_of_slot.index(number) :])
+        return list(takewhile(lambda each: each == number or each >= among, later))
+
+    def _divide(self, errand: _Errand, heirs: list[int]) -> None:
+        """Park the parts of an errand."""
+        command, since_s = errand.command, errand.deadline_s - self.patience_s
+        try:
+            parts, merge = self.commands.divided(command, errand.args, self.shard_of_slot, heirs)
+        except CommandError as error:
+            errand.waiter.resolve(error.reply)
+            return
+        gather = Gather(errand.waiter, len(parts), merge)
+        gather.answer()
+        for at, (number, args) in enumerate(parts):
+            self.park(_Errand(self, errand.origin, command, args, number, gather.part(at), since_s))
+
+    def execute_divided(
+        self, among: int, origin: Origin, command: Command, args: Args, number: int, waiter: Waiter
+    ) -> Any:
+        """`execute` on what has become of shard `number` since there were `among` shards."""
+        errand = _Errand(self, origin, command, args, number, waiter, self.clock.now_s())
+        self._divide(errand, self._heirs(number, among))
+        return PENDING
+
     # --- commands of local clients --------------------------------------------------------------
 
     def execute(
@@ -296,7 +381,7 @@ class Router:
                     if reply is PENDING:
                         origin.pending[number] = shard.frontier
                     return reply
-            if origin.readonly and not command.is_write:
+            if origin.readonly and not command.is_write and self._is_readable(shard):
                 return shard.read_stale(args, waiter, origin.lag_max_s)
         if self._parked_count >= ERRANDS_MAX:
             return BUSY
@@ -336,14 +421,15 @@ class Router:
         number = errand.number
         shard = self.shards[number]
         command, origin = errand.command, errand.origin
-        if shard is not None and errand.is_local and not (shard.leads and shard.driver.reads_now()):
+        is_local = shard is not None and errand.is_local and self._is_readable(shard)
+        if shard is not None and is_local and not (shard.leads and shard.driver.reads_now()):
             reply = shard.read_stale(errand.args, errand.waiter, origin.lag_max_s)
             if reply is not PENDING:
                 errand.waiter.resolve(reply)
             return
         under_way, busy, epoch = origin.remote.get(number, _NOT_UNDER_WAY)
         if shard is not None and shard.leads:
-            if under_way:
+            if under_way or shard.is_astray:
                 self.park(errand)
                 return
             if command.is_write:
@@ -379,9 +465,18 @@ class Router:
         errand.peer, errand.epoch = leader, current
         errand.attempt += 1
         self.under_way.setdefault(leader, {})[errand.order] = errand
-        request = Request(0, number, mode, errand.args, budget_ms, current)
+        epoch = self._generations[number] << _GENERATION_SHIFT | current
+        request = Request(0, number, mode, errand.args, budget_ms, epoch)
         if not self.peers.call(leader, request, partial(errand.answered, errand.attempt)):
             origin.remote[number] = under_way + 1, leader, _BROKEN  # until "unsent" is reported
+
+    def _is_readable(self, shard: Shard) -> bool:
+        """Whether READONLY reads stay here.  Not while the replica comes, goes or is split."""
+        return not self._has_map or (
+            not shard.is_astray
+            and self.name in self.replicas[shard.number]
+            and not self._is_unaware(shard)
+        )
 
     def take_order(self) -> int:
         """The order of the next errand."""
@@ -392,6 +487,11 @@ class Router:
         """Let an errand wait for a leader."""
         self._parked_count += 1
         self._parked.setdefault(errand.number, []).append(errand)
+
+    def _unpark(self, number: int) -> list[_Errand]:
+        errands = self._parked.pop(number)
+        self._parked_count -= len(errands)
+        return sorted(errands, key=_order)
 
     def end_epoch(self, peer: str, number: int, epoch: int) -> None:
         """Begin a new epoch: after one refusal, the peer refuses the rest of this one."""
@@ -405,6 +505,8 @@ class Router:
         for peer, errands in self.under_way.items():
             if errands and self.peers.silent(peer):
                 self._give_up(peer, errands)
+        if self._draining:
+            self._switch()
         if self._parked:
             self._retry()
         if self._waits:
@@ -429,13 +531,13 @@ class Router:
             )
             if not is_known and shard is None:
                 self._hints[number] = self._next_replica(number, leader)
-            errands = self._parked.pop(number)
-            self._parked_count -= len(errands)
-            errands.sort(key=_order)
+            errands = self._unpark(number)
+            if is_draining := number in self._draining:
+                self._parked[number] = []
             for errand in errands:
                 if errand.deadline_s <= now_s:
                     errand.waiter.resolve(self._given_up(number))
-                elif is_known or (shard is not None and errand.is_local):
+                elif not is_draining and (is_known or (shard is not None and errand.is_local)):
                     self._send(errand)
                 else:
                     self.park(errand)
@@ -451,9 +553,21 @@ class Router:
     def known_leader(self, number: int) -> str | None:
         """The leader of a shard, if it is known."""
         shard = self.shards[number]
-        if shard is not None:
+        if shard is not None and not (number in self._unaware and self._is_unaware(shard)):
             leader = shard.leader
             return None if leader is None else str(leader)
+        return self._claimant(number)
+
+    def _is_unaware(self, shard: Shard) -> bool:
+        """No leader talks to a replica that is not yet a member, or no longer one."""
+        return (
+            self._has_map
+            and shard.number in self._unaware
+            and (shard.leader is None or shard.term < self.claimed_term(shard.number))
+            and self._claimant(shard.number) is not None
+        )
+
+    def _claimant(self, number: int) -> str | None:
         _, name = self._claims.get(number, (0, ""))
         leads = number in self._led.get(name, ()) and self.peers.connected(name)
         return name if leads else None
@@ -482,7 +596,7 @@ class Router:
         """A node has refused a request.  `leader` is its hint, or empty."""
         if self.shards[number] is not None:
             return
-        if leader in self.replicas[number]:
+        if leader in self.replicas[number] or (self._has_map and leader not in ("", self.name)):
             self._hints[number] = leader
         else:
             self._hints[number] = self._next_replica(number, self.leader_of(number))
@@ -494,20 +608,27 @@ class Router:
 
     def claims(self) -> list[tuple[int, int]]:
         """The shards that this node leads, and the term of each."""
-        return [
-            (shard.number, shard.term) for shard in self.shards if shard is not None and shard.leads
-        ]
+        led = [shard for shard in self.shards if shard is not None and shard.leads]
+        self._unaware.difference_update(shard.number for shard in led)
+        return [(shard.number, shard.term) for shard in led]
 
     def learn_claims(self, peer: str, claims: Sequence[tuple[int, int]]) -> None:
         """Record the shards that a node claims to lead."""
         self._led[peer] = frozenset(number for number, _ in claims)
         for number, term in claims:
-            if not 0 <= number < self.shard_count or peer not in self.replicas[number]:
+            if not 0 <= number < self.shard_count:
+                continue
+            if not self._has_map and peer not in self.replicas[number]:  # a map may be behind
                 continue
             known = self._claims.get(number)
             if known is None or term >= known[0]:
                 self._claims[number] = (term, peer)
                 self._hints.pop(number, None)
+                shard = self.shards[number]
+                if shard is not None and (shard.leader is None or shard.term < term):
+                    self._unaware.add(number)
+                else:
+                    self._unaware.discard(number)
 
     # --- commands that shards did not answer ----------------------------------------------------
 
@@ -568,6 +689,7 @@ class Router:
                 shard is None
                 or command is None
                 or not shard.leads
+                or epoch >> _GENERATION_SHIFT != shard.generation
                 or stood_ms > request.budget_ms
                 or respond.refuses(number, epoch)
             ):

@@ -88,6 +88,8 @@ class ShardView:
 class Topology:
     nodes: tuple[NodeView, ...]
     shards: tuple[ShardView, ...]
+    #: Of the cluster map; 0 without one.
+    epoch: int = 0
     by_name: Mapping[str, NodeView] = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -98,11 +100,11 @@ class Router(Protocol):
     """Routes commands to shards.
 
     Attributes:
-        shard_of_slot: the shard of each of the 16384 slots.
+        shard_of_slot: the shard of each of the 16384 slots.  A split changes it in place.
     """
 
     shard_count: int
-    shard_of_slot: Sequence[int]
+    shard_of_slot: list[int]
     work: Work
 
     def execute(
@@ -112,11 +114,27 @@ class Router(Protocol):
         checked."""
         ...
 
+    def execute_divided(
+        self,
+        among: int,
+        origin: Origin,
+        command: Command,
+        args: list[bytes],
+        number: int,
+        waiter: Waiting,
+    ) -> Reply:
+        """`execute` on what has become of shard `number` since there were `among` shards."""
+        ...
+
     def begin_writes(
         self, origin: Origin, commands: list[list[bytes]], number: int, waiters: Sequence[Waiting]
     ) -> bool:
         """`execute` for several writes on one shard.  True: all are `PENDING`.  False: nothing was
         done; call `execute` for each."""
+        ...
+
+    def known_leader(self, number: int) -> str | None:
+        """The node that leads a shard, if it is known."""
         ...
 
     def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: Waiting) -> Reply:
@@ -125,10 +143,26 @@ class Router(Protocol):
         ...
 
 
+def execute_since(
+    router: Router,
+    among: int,
+    origin: Origin,
+    command: Command,
+    args: list[bytes],
+    number: int,
+    waiter: Waiting,
+) -> Reply:
+    """`execute` for a job that chose the shard in an earlier turn, when there were `among`."""
+    if router.shard_count == among:
+        return router.execute(origin, command, args, number, waiter)
+    return router.execute_divided(among, origin, command, args, number, waiter)
+
+
 class Backups(Protocol):
     """Serves CLUSTER BACKUP; see `node.backup.source`."""
 
     def begin(self, origin: Origin, group: int, password: bytes, waiter: Waiting) -> Reply: ...
+    def layout(self) -> bytes: ...
     def next(self, origin: Origin, waiter: Waiting) -> Reply: ...
 
 

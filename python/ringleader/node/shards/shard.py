@@ -19,6 +19,7 @@ guarantees:
     ago.  The replica learns its age by occasional reads through the leader (*probes*): a read index
     requested at time t covers every write acknowledged before t.
  7. No command waits here for longer than the patience of `end_waits`, plus two of its periods.
+ 8. A command meets only a machine of the `generation` that it was routed by.  Else it is refused.
 
 A leader's time is its wall clock.  After a leader with a fast clock, the store's time may be ahead
 of it.  Time then continues from the store's, slowed by `CLOCK_SLEW`, until the wall clock has
@@ -34,7 +35,7 @@ import contextlib
 import math
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, NamedTuple, Protocol, TypeAlias
+from typing import Any, TypeAlias
 
 import structlog
 
@@ -56,10 +57,14 @@ from ringleader.limits import (
     SHARD_SNAPSHOT_BYTES_MIN,
     SHARD_SNAPSHOT_DIVISOR,
 )
+from ringleader.node.cluster.lives import node_of
 from ringleader.node.replies import ReplyError
 from ringleader.node.shards.arrivals import Arrivals
 from ringleader.node.shards.machine import Command, Machine
 from ringleader.node.shards.routing import PENDING, Origin
+from ringleader.node.shards.surroundings import Clock, Meter, ReplicaStatus, Unmetered, Waiter
+
+__all__ = ["BUSY", "UNSPEAKABLE", "Args", "Clock", "Meter", "ReplicaStatus", "Shard", "Waiter"]
 
 #: The command was not executed: the queue is full.
 BUSY = ReplyError("TRYAGAIN too many commands wait for this shard: try again later")
@@ -67,66 +72,9 @@ BUSY = ReplyError("TRYAGAIN too many commands wait for this shard: try again lat
 UNSPEAKABLE = ReplyError("UNCERTAIN internal error: this command took effect, its reply is lost")
 
 Args = list[bytes]
-
-
-class Waiter(Protocol):
-    """Receives the reply to a command."""
-
-    def resolve(self, reply: Any) -> None: ...
-
-
-class Clock(Protocol):
-    """A shard's source of time.
-
-    now_s       seconds of a clock that never goes back and runs while the process is stopped.
-    wall_ms     milliseconds since 1970.
-    """
-
-    def now_s(self) -> float: ...
-    def wall_ms(self) -> int: ...
-    def catch_up(self) -> float:
-        """Report all elapsed ticks to every driver.  Returns `now_s()`."""
-        ...
-
-
 _Read: TypeAlias = tuple[Command, Args, Waiter, Origin | None]
 
-
-class Meter(Protocol):
-    """Counts commands; implemented by `metrics.Metrics`."""
-
-    def commands(
-        self, kind: str, outcome: str, count: int, seconds: float | None = None
-    ) -> None: ...
-
-
 _log = structlog.get_logger("ringleader.shard")
-
-
-class _Unmetered:
-    """Counts nothing."""
-
-    def commands(self, kind: str, outcome: str, count: int, seconds: float | None = None) -> None:
-        pass
-
-
-class ReplicaStatus(NamedTuple):
-    """One replica of a group, at one moment.
-
-    role        "leader", "follower", "candidate" or "learner".
-    term        the term or ballot.
-    commit      index of the last entry that this replica knows to be committed.
-    applied     index of the last entry that its machine has applied.
-    lag         on a leader: how many entries each other replica lacks.
-    has_lease   whether it reads without asking a quorum.
-    """
-
-    role: str
-    term: int
-    commit: int
-    applied: int
-    lag: dict[str, int]
-    has_lease: bool
 
 
 class _Batch:
@@ -136,6 +84,7 @@ class _Batch:
         "begun_s",
         "commands",
         "ended",
+        "generation",
         "is_given_back",
         "is_new",
         "last",
@@ -159,6 +108,7 @@ class _Batch:
         self.origins = origins
         self.last = last
         self.begun_s = begun_s
+        self.generation = shard.generation
         #: True until `Driver.propose` returns.
         self.is_new = True
         self.ended = False
@@ -175,11 +125,15 @@ class _Batch:
         count = len(self.commands)
         kind = outcome.kind
         is_too_much = kind == "refused" and self.is_new and shard.is_pressed
+        if self.generation != shard.machine.generation and [*outcome.results] == [None]:
+            kind = "refused"  # a split came before it in the log
         if kind == "refused" and not is_too_much:
             self.is_given_back = shard._is_giving_back = True
         given_back: list[_Batch] = []
         batches = shard._batches
         while batches and batches[0].ended:
+            if batches[0].is_given_back and shard.inflight:
+                break  # the queue goes back with it, and must not overtake later batches
             batch = batches.popleft()
             shard.settled = batch.last
             if batch.is_given_back:
@@ -219,6 +173,7 @@ class Shard:
         inflight    number of batches without an outcome.
         reads, stale_reads      answered at once since `count_reads`.
         fresh_s     everything acknowledged before this time is in the store.
+        generation  by which the caller routes.  Change it only when `drain` returns True.
         stall       the ticks of the node's last long stall that the core has not noticed.
     """
 
@@ -242,7 +197,10 @@ class Shard:
         self.on_dirty = on_dirty
         self.on_refused = on_refused
         self.on_unknown = on_unknown
-        self.meter: Meter = meter if meter is not None else _Unmetered()
+        self.meter: Meter = meter if meter is not None else Unmetered()
+        self.generation = 0
+        self._led_by: NodeId | None = None
+        self._leader: NodeId | None = None
         self.sequence = 0
         self.settled = 0
         self.inflight = 0
@@ -257,7 +215,7 @@ class Shard:
         self._commands: list[Args] = []
         self._waiters: list[Waiter] = []
         self._origins: list[Origin | None] = []
-        #: A batch was refused.  It is reported when all earlier batches have ended.
+        #: A batch was refused.  It is reported when all other batches have ended.
         self._is_giving_back = False
         #: A time of the store, and `now_s` at that moment; used while the wall clock is behind.
         self._reached_ms = 0
@@ -280,15 +238,22 @@ class Shard:
     # --- state ---------------------------------------------------------------------------------
 
     @property
+    def is_voter(self) -> bool:
+        return bool(self.core.membership.is_voter(self.core.id))
+
+    @property
     def leads(self) -> bool:
         """Whether this node believes that it leads the group."""
         return bool(self.core.role_number == LEADER)
 
     @property
     def leader(self) -> NodeId | None:
-        """The leader that this node knows of."""
+        """The node of the leader that this replica knows of."""
         leader: NodeId | None = self.core.leader
-        return leader
+        if leader is not self._led_by:  # every forwarded command asks
+            self._led_by = leader
+            self._leader = node_of(leader) if isinstance(leader, str) else leader
+        return self._leader
 
     @property
     def term(self) -> int:
@@ -304,6 +269,17 @@ class Shard:
     def restoring(self) -> bool:
         """Whether the machine holds only a part of a snapshot, and must not be read."""
         return self.driver.restoring
+
+    @property
+    def is_astray(self) -> bool:
+        """Whether the machine's slots are not those that the caller routes here (rule 8)."""
+        return self.generation != self.machine.generation
+
+    @property
+    def rests(self) -> bool:
+        """Whether the group rests (`consensus.rest`), and nothing here needs attending."""
+        is_used = self.reads or self.stale_reads or self._stale
+        return self.driver.on_wake is not None and not is_used
 
     def status(self) -> ReplicaStatus:
         core = self.core
@@ -326,6 +302,7 @@ class Shard:
             self.leads
             and core.transferee is None
             and core.commit >= core.term_start
+            and (core.terms_stay or not core.is_changing)  # Multi-Paxos fills its window then
             and self.driver.failed is None
         )
 
@@ -350,14 +327,15 @@ class Shard:
         self.driver.receive_all(messages)
 
     def held(self) -> dict[str, int]:
-        """For a leader: the index up to which each other replica is known to hold the whole log."""
-        return {str(peer.id): peer.held() for peer in self.core.progress.values()}
+        """For a leader: the index up to which each other node is known to hold the whole log."""
+        return {node_of(peer.id): peer.held() for peer in self.core.progress.values()}
 
     def heir(self, names: Iterable[str]) -> str | None:
-        """The next leader: the first of these replicas that has all committed entries, else the one
+        """The next leader: the first of these nodes that has all committed entries, else the one
         with the longest log.  Replicas that do not answer are left out: their disk hangs, or was
         lost."""
-        progress = self.core.progress
+        is_voter = self.core.membership.is_voter
+        progress = {node_of(id): each for id, each in self.core.progress.items() if is_voter(id)}
         held: dict[str, int] = {
             name: progress[name].held()
             for name in names
@@ -369,12 +347,13 @@ class Shard:
         return max(held, key=held.__getitem__, default=None)
 
     def transfer(self, heir: str) -> None:
-        """Hand leadership to another replica.
+        """Hand leadership to the replica on another node.
 
         Raises:
             RingleaderError: this replica does not lead, or the heir cannot.
         """
-        self.driver.transfer(heir)
+        voters = self.core.membership.voters
+        self.driver.transfer(next((id for id in voters if node_of(id) == heir), heir))
 
     def when_current(self, call: Callable[[], None]) -> None:
         """Call once reading the machine is linearizable: maybe at once, or never."""
@@ -492,6 +471,8 @@ class Shard:
         machine = self.machine
         self.clock.catch_up()
         behind = after > self.settled
+        if self.generation != machine.generation:
+            return PENDING if self.enqueue(args, waiter, origin) else BUSY  # refused in its turn
         if behind and self.settled < self.sequence:
             return PENDING if self.enqueue(args, waiter, origin) else BUSY
         if (behind and self._waiting) or not self.driver.reads_now():
@@ -531,6 +512,10 @@ class Shard:
             self.driver.read(lambda outcome: self._read_all(reads, outcome))
         now_s = self.clock.now_s()
         while self._commands and not self._is_giving_back:
+            if self.generation != self.machine.generation:
+                if not self.inflight:
+                    self._give_back([])
+                break
             if self.inflight and (
                 self.inflight >= SHARD_BATCHES_MAX
                 or now_s < self._proposed_s + SHARD_GATHER_S
@@ -539,6 +524,17 @@ class Shard:
                 return True
             self._propose(now_s)
         return False
+
+    def drain(self) -> bool:
+        """Refuse all commands until `generation` is set.  Returns whether none is left here."""
+        self.generation = -1
+        if self._waiting:
+            self._read_all(self._waiting[0], Outcome("refused"))
+        self.flush()
+        waiting, self._stale = self._stale, []
+        for args, waiter, _, _ in waiting:
+            self._answer_stale(args, waiter)
+        return self.settled == self.sequence
 
     def _propose(self, now_s: float) -> None:
         count = min(len(self._commands), SHARD_BATCH_COMMANDS_MAX)
@@ -580,10 +576,7 @@ class Shard:
         commands, self._commands = self._commands, []
         waiters, self._waiters = self._waiters, []
         origins, self._origins = self._origins, []
-        if self._batches:
-            self._batches[-1].last = self.sequence
-        else:
-            self.settled = self.sequence
+        self.settled = self.sequence
         self.meter.commands("write", "refused", len(commands))
         since_s = self._arrivals.of(self.sequence - len(commands) + 1, self.clock.now_s())
         self.on_refused(self, commands, waiters, origins, since_s)
@@ -613,6 +606,7 @@ class Shard:
             return  # they were answered, or went into the queue
         waiting = self._waiting
         refused = outcome.kind != "applied"
+        refused |= self.is_astray
         # This barrier also covers earlier reads, which are answered first.  If it was refused, all
         # reads are refused in order, so that no later one overtakes.
         at = next(place for place, other in enumerate(waiting) if other is reads)
@@ -647,8 +641,9 @@ class Shard:
         age_s = now_s - self.fresh_s
         if age_s + age_s > lag_max_s:
             self._probe(now_s)
+            age_s = now_s - self.fresh_s  # a lease answers the probe at once
         is_whole = not self.driver.restoring and not self.driver.defers(self._read_fresh)
-        if age_s <= lag_max_s and self.driver.failed is None and is_whole:
+        if age_s <= lag_max_s and self.driver.failed is None and is_whole and not self.is_astray:
             self.stale_reads += 1
             return self._read_here(args)
         if len(self._stale) >= SHARD_QUEUE_COMMANDS_MAX:
@@ -661,6 +656,12 @@ class Shard:
         if self.machine.expires:
             return self.machine.read(args, hide_due_ms=self.clock.wall_ms())
         return self.machine.read(args)
+
+    def _answer_stale(self, args: Args, waiter: Waiter) -> None:
+        if self.is_astray:  # a leader answers it, as if it had come alone
+            self.on_refused(self, [args], [waiter], [Origin(0.0)], self.clock.now_s())
+        else:
+            self._answer([waiter], [self._read_here(args)])
 
     def _probe(self, now_s: float) -> None:
         """Learn how fresh the store is."""
@@ -680,7 +681,7 @@ class Shard:
         now_s = self.clock.now_s()
         for args, waiter, lag_max_s, _ in waiting:
             if now_s - self.fresh_s <= lag_max_s and self.failed is None and not self.restoring:
-                waiter.resolve(self._read_here(args))
+                self._answer_stale(args, waiter)
             else:
                 waiter.resolve(self._too_old(lag_max_s))
 
@@ -691,7 +692,7 @@ class Shard:
         for item in waiting:
             args, waiter, lag_max_s, _ = item
             if self.failed is None and lag_max_s >= age_s:
-                self._answer([waiter], [self._read_here(args)])
+                self._answer_stale(args, waiter)
             else:
                 self._stale.append(item)
 
@@ -701,7 +702,7 @@ class Shard:
         old_s = now_s - patience_s
         self._arrivals.note(self.sequence, now_s, self.settled)
         while self._batches and self._arrivals.of(self.settled + 1, now_s) < old_s:
-            self._batches[0].done(Outcome("unknown"))
+            next(each for each in self._batches if not each.ended).done(Outcome("unknown"))
         if self._arrivals.of(self.settled + 1, now_s) < old_s:
             self._give_back([])
         if self._waiting and self._waiting_s[0] < old_s:

@@ -6,10 +6,12 @@ A session checks a command (`has_arity`, `check_sizes`), a router sends it to th
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from operator import itemgetter
 from typing import Any, Final, TypeAlias, final
 
 from ringleader.errors import FormatError
+from ringleader.kernels import hashing
 from ringleader.limits import (
     COMMAND_BYTES_MAX,
     COMMAND_SPELLINGS_MAX,
@@ -17,7 +19,7 @@ from ringleader.limits import (
     STORE_VALUE_BYTES_MAX,
 )
 from ringleader.node.replies import CommandError, Reply
-from ringleader.node.store import generic, hashes, internal, strings
+from ringleader.node.store import generic, hashes, internal, parts, strings
 from ringleader.node.store.keys import Keys
 from ringleader.node.store.strings import wrong_arity
 
@@ -255,4 +257,40 @@ def keys_of(command: Command, args: list[bytes]) -> list[bytes]:
     keys = args[first :: command.step]
     if command.step == 2 and len(args) % 2 == 0:
         raise wrong_arity(args)
+    return keys
+
+
+def divided(
+    command: Command, args: list[bytes], shard_of_slot: Sequence[int], heirs: Sequence[int]
+) -> parts.Parts:
+    """What becomes of a command that was meant for a shard which is now split into `heirs`.
+
+    Raises:
+        CommandError: it must be atomic, and cannot be any more.
+    """
+    name = command.name
+    if name == b"SCAN":
+        numbers = [heirs[0]]  # the others follow it in the scan
+    elif name.startswith(b"SLOT."):
+        numbers = [shard_of_slot[int(args[1])]]
+    elif command.first_key or name == b"EXEC":
+        keys = keys_of(command, args) or _keys_inside(args)
+        numbers = [shard_of_slot[hashing.redis_slot(key)] for key in keys]
+    else:
+        return [(number, args) for number in heirs], parts.merge_of(name, args)
+    if len(set(numbers)) == 1:
+        return [(numbers[0], args)], itemgetter(0)
+    if name not in parts.DIVISIBLE:
+        raise CommandError(parts.CROSSSLOT)
+    return parts.by_shard(name, args, numbers)
+
+
+def _keys_inside(transaction: list[bytes]) -> list[bytes]:
+    watches, commands = internal.exec_parts(transaction)
+    keys = [key for key, _ in watches]
+    for args in commands:
+        command = _ALL[args[0].upper()]
+        if not command.first_key:
+            raise CommandError(parts.SPLIT_MEANWHILE)
+        keys += keys_of(command, args)
     return keys

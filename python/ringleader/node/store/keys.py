@@ -16,6 +16,7 @@ from ringleader.limits import SLOT_DUE_KEYS_MAX, STORE_STEP_ITEMS, STORE_STEP_PA
 from ringleader.node.replies import INT64_MAX, CommandError, Reply
 
 WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
+SLOTS: Final = 2**14
 NEVER: Final = 2**63
 #: As `hide_ms`: before every expiry.
 HIDE_NONE: Final = -1
@@ -34,7 +35,7 @@ def sweeping() -> Iterator[None]:
 
 def count_in_slot(data: keyspace.Keyspace, slot: int, hide_ms: int = HIDE_NONE) -> int:
     """The keys of a slot.  Of the shard's due keys, `SLOT_DUE_KEYS_MAX` at most are left out."""
-    if not 0 <= slot < 2**14:
+    if not 0 <= slot < SLOTS:
         return 0
     return data.count_in_slot(slot, min(data.due_count(hide_ms), SLOT_DUE_KEYS_MAX))
 

@@ -1,12 +1,13 @@
 """A store's snapshot, written and read in pieces.  docs/formats/log.md has the bytes.
 
 Version 1 has its checksum before the body, so writing it takes two passes.  Version 2 has it after.
+Version 3 is for stores that came of a split: see `halves`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, final
 
@@ -16,13 +17,15 @@ from ringleader.errors import FormatError, VersionError
 from ringleader.kernels import hashing, keyspace
 from ringleader.limits import CLOCK_MS_MAX, STORE_PIECE_BYTES, STORE_RESTORE_BYTES
 from ringleader.node.replies import INT64_MAX
+from ringleader.node.store.keys import SLOTS
 
 if TYPE_CHECKING:
     from ringleader.consensus.ready import SnapshotSource
 
 SNAPSHOT_MAGIC: Final = b"RLSTORE"
-SNAPSHOT_VERSION: Final = 2
-#: The level from which that version is written.
+SNAPSHOT_VERSION: Final = 3
+GENERATION_MAX: Final = 255
+#: The level from which version 2 is written.
 _LEVEL: Final = 3
 _READ_BYTES: Final = 2**18
 
@@ -45,6 +48,15 @@ class State:
     data: keyspace.Keyspace = field(default_factory=keyspace.Keyspace)
     armed: dict[bytes, int] = field(default_factory=dict)
     armed_until: dict[bytes, int] = field(default_factory=dict)
+    generation: int = 0
+    slots: range = field(default=range(0))
+    seed: State | None = None
+
+    def copy(self) -> State:
+        """O(watched)."""
+        armed, until = self.armed.copy(), self.armed_until.copy()
+        seed = self.seed and self.seed.copy()
+        return replace(self, data=self.data.copy(), armed=armed, armed_until=until, seed=seed)
 
 
 # --- writing -----------------------------------------------------------------------------------
@@ -57,7 +69,7 @@ class Cut:
     __slots__ = ("_pieces",)
 
     def __init__(self, state: State, level: int) -> None:
-        write = _version_2 if level >= _LEVEL else _version_1
+        write = _version_2_or_3 if level >= _LEVEL or state.generation else _version_1
         self._pieces: Iterator[bytes] | None = write(state)
 
     def read(self) -> bytes:
@@ -83,6 +95,11 @@ def _body(state: State) -> Iterator[bytes]:
     yield from data.pieces(min(about, STORE_PIECE_BYTES))
     yield _encode(state.armed)
     yield _encode(state.armed_until)
+    if state.generation:
+        slots, seeds = state.slots, int(state.seed is not None)
+        yield b"".join(map(_encode, (state.generation, slots.start, slots.stop, seeds)))
+    if state.seed is not None:
+        yield from _body(state.seed)
 
 
 def _version_1(state: State) -> Iterator[bytes]:
@@ -93,8 +110,8 @@ def _version_1(state: State) -> Iterator[bytes]:
     yield from _body(state)
 
 
-def _version_2(state: State) -> Iterator[bytes]:
-    yield SNAPSHOT_MAGIC + b"\x02"
+def _version_2_or_3(state: State) -> Iterator[bytes]:
+    yield SNAPSHOT_MAGIC + (b"\x03" if state.generation else b"\x02")
     checksum = 0
     for piece in _body(state):
         checksum = hashing.crc32c(piece, checksum)
@@ -199,12 +216,7 @@ def reading(source: SnapshotSource, state: State) -> Iterator[None]:
     if version == 0:
         raise FormatError(f"invalid snapshot version {version}")
     reader = _Reader(source, 12, end) if version == 1 else _Reader(source, 8, end - 4)
-    reader.number({_ARRAY_OF_7: (0, 7)})
-    state.now = reader.number(_NUMBER, CLOCK_MS_MAX)
-    state.applied = reader.number(_NUMBER)
-    state.mark = reader.number(_NUMBER)
-    yield from _read_keys(reader, state.data)
-    yield from _read_watches(reader, state)
+    yield from _read_body(reader, state, version, seeds_max=1)
     if reader.left:
         raise _invalid("extra bytes follow it")
     if version == 1:
@@ -213,6 +225,24 @@ def reading(source: SnapshotSource, state: State) -> Iterator[None]:
         is_whole = source.read(end - 4, 4) == _trailer(reader.checksum)
     if not is_whole:
         raise FormatError("a damaged snapshot: its checksum is wrong")
+
+
+def _read_body(reader: _Reader, state: State, version: int, seeds_max: int) -> Iterator[None]:
+    reader.number({_ARRAY_OF_7: (0, 7)})
+    state.now = reader.number(_NUMBER, CLOCK_MS_MAX)
+    state.applied = reader.number(_NUMBER)
+    state.mark = reader.number(_NUMBER)
+    yield from _read_keys(reader, state.data)
+    yield from _read_watches(reader, state)
+    if version < 3:
+        return
+    state.generation = reader.number(_NUMBER, GENERATION_MAX)
+    state.slots = range(reader.number(_NUMBER, SLOTS), reader.number(_NUMBER, SLOTS))
+    if not state.generation or not state.slots:
+        raise _invalid("a half without a generation or without slots")
+    if reader.number(_NUMBER, seeds_max):
+        state.seed = State()
+        yield from _read_body(reader, state.seed, version, seeds_max=0)
 
 
 def _read_keys(reader: _Reader, data: keyspace.Keyspace) -> Iterator[None]:

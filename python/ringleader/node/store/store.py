@@ -12,12 +12,13 @@ Rules:
         hidden too (`read`).
     S4  A command that answers an error has changed nothing.
     S5  An invalid batch changes nothing and gets the same error on every replica.
+    S6  A batch from before a split changes nothing, and has no replies (`halves`).
 """
 
 from __future__ import annotations
 
 from itertools import islice, takewhile
-from typing import TYPE_CHECKING, Final, final
+from typing import TYPE_CHECKING, Final, cast, final
 
 from ringleader.kernels import keyspace
 from ringleader.limits import (
@@ -28,7 +29,7 @@ from ringleader.limits import (
     STORE_STEP_ITEMS,
 )
 from ringleader.node.replies import INT64_MAX, OK, CommandError, Reply, ReplyError
-from ringleader.node.store import long_reads, slices
+from ringleader.node.store import halves, long_reads, slices
 from ringleader.node.store.batches import (
     BAD_BATCH,
     decode_batch,
@@ -73,9 +74,26 @@ class Store(Keys):
     faults      number of invalid entries, and of commands that hit a bug.
     level       returns the level in force, which decides the version of snapshots.
     reply_bytes_max     if set, long reads give a `Stream`, and larger MGETs are refused.
+    generation, seed    see `halves`.
+    slots       those of its keys; empty in generation 0, which does not know them.
+    released    the index of the last release applied here.
+    on_split    called when a split entry has made a seed.
+    saved_as    a snapshot of exactly this state, which the next `restoring` need not read.
     """
 
-    __slots__ = ("answering", "applied", "faults", "level", "reply_bytes_max")
+    __slots__ = (
+        "answering",
+        "applied",
+        "faults",
+        "generation",
+        "level",
+        "on_split",
+        "released",
+        "reply_bytes_max",
+        "saved_as",
+        "seed",
+        "slots",
+    )
 
     def __init__(self, level: Callable[[], int] = lambda: 1, reply_bytes_max: int = 0) -> None:
         super().__init__()
@@ -84,6 +102,12 @@ class Store(Keys):
         self.applied = 0
         self.answering = True
         self.faults = 0
+        self.generation = 0
+        self.slots = range(0)
+        self.seed: State | None = None
+        self.released = 0
+        self.on_split: Callable[[], None] = lambda: None
+        self.saved_as: SnapshotSource | None = None
 
     # --- applying ------------------------------------------------------------------------------
 
@@ -91,12 +115,18 @@ class Store(Keys):
         """Apply committed entries, (index, payload).
 
         Returns:
-            For each entry the replies to its commands, or None when not `answering`.
+            For each entry the replies to its commands, or None when not `answering`, and by S6.
         """
         return [self._apply_entry(index, payload) for index, payload in entries]
 
     def _apply_entry(self, index: int, payload: bytes) -> list[Reply] | None:
         self.applied = index
+        if self.generation or payload[:1] == halves.MARK:
+            if payload[: halves.HEAD_BYTES] != halves.head(halves.BATCH, self.generation):
+                for _ in self._splitting(payload):
+                    pass
+                return None
+            payload = payload[halves.HEAD_BYTES :]
         if not self.armed:
             replies = self._set_batch(payload)
             if replies is not None:
@@ -116,6 +146,11 @@ class Store(Keys):
     def applying(self, index: int, payload: bytes) -> slices.Steps:
         """`apply` of one entry, in short steps.  Do not read the store between them."""
         self.applied = index
+        if self.generation or payload[:1] == halves.MARK:
+            if payload[: halves.HEAD_BYTES] != halves.head(halves.BATCH, self.generation):
+                yield from self._splitting(payload)
+                return None
+            payload = cast("bytes", memoryview(payload)[halves.HEAD_BYTES :])
         replies = None if self.armed else self._set_batch(payload)
         if replies is None:
             try:
@@ -129,6 +164,18 @@ class Store(Keys):
             finally:
                 self.hide_ms = HIDE_NONE
         return replies if self.answering else None
+
+    def _splitting(self, entry: bytes) -> Iterator[None]:
+        """Apply an entry that is no batch of this generation."""
+        if halves.generation_of(entry) != self.generation:
+            return
+        if entry[:2] == halves.RELEASE:
+            self.seed, self.released = None, self.applied
+        elif state := (yield from halves.splitting(self, self.applied, entry)):
+            self._become(state)
+            self.on_split()
+        else:
+            self.faults += 1
 
     def _bad_batch(self) -> list[Reply]:
         self.faults += 1
@@ -301,7 +348,10 @@ class Store(Keys):
         visible = self.data.count_of(keys, wall_ms)
         return visible < len(keys) and visible < self.data.count_of(keys)
 
-    encode = staticmethod(encode_batch)
+    def encode(self, now_ms: int, commands: list[list[bytes]]) -> bytes:
+        """The entry that executes these commands, unless a split comes before it."""
+        batch = encode_batch(now_ms, commands)
+        return halves.head(halves.BATCH, self.generation) + batch if self.generation else batch
 
     # --- time ----------------------------------------------------------------------------------
 
@@ -323,8 +373,15 @@ class Store(Keys):
 
     def cut(self) -> Cut:
         """The state as it is now, for another thread to read while writes go on.  O(watched)."""
-        copies = self.data.copy(), self.armed.copy(), self.armed_until.copy()
-        return Cut(State(self.now, self.applied, self.mark, *copies), self.level())
+        state = State(self.now, self.applied, self.mark, self.data, self.armed, self.armed_until)
+        state.generation, state.slots, state.seed = self.generation, self.slots, self.seed
+        return Cut(state.copy(), self.level())
+
+    def adopt(self, seed: State) -> None:
+        """Begin as a copy of a seed."""
+        state = seed.copy()
+        state.data, seed.data = seed.data, state.data  # a copy lacks the counts of the slots
+        self._become(state)
 
     def snapshot(self) -> bytes:
         """The whole state in one piece, for `restore`."""
@@ -345,6 +402,9 @@ class Store(Keys):
     def restoring(self, source: SnapshotSource) -> Iterator[None]:
         """`restore` in short steps.  The old state goes first, so that the new one can use its
         memory.  The store is empty until the last step, and after an error."""
+        saved_as, self.saved_as = self.saved_as, None
+        if source is saved_as:
+            return
         steps = self.size // (8 * STORE_STEP_ITEMS)  # so that others' garbage cannot hold it up
         self._become(State())
         yield from islice(sweeping(), steps)
@@ -353,6 +413,8 @@ class Store(Keys):
             yield from reading(source, state)
         except BaseException:
             state.data.clear()  # a failed replica keeps the error, whose traceback holds the state
+            if state.seed is not None:
+                state.seed.data.clear()
             raise
         self._become(state)
 
@@ -364,3 +426,4 @@ class Store(Keys):
         self.expires = Expiries(state.data)
         self.armed = state.armed
         self.armed_until = state.armed_until
+        self.generation, self.slots, self.seed = state.generation, state.slots, state.seed

@@ -1,0 +1,194 @@
+"""What each command of `ringleader cluster` wishes and waits for.  Each returns its last line."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import click
+import msgspec
+from rich.text import Text
+
+from ringleader.cli.cluster import screens, settings
+from ringleader.cli.cluster.screens import about, counted
+from ringleader.cli.cluster.wishing import Errand, NotYet
+from ringleader.errors import RingleaderError
+from ringleader.node.elastic import requests
+from ringleader.node.elastic.report import Status
+from ringleader.node.elastic.wishes import INVITATION_MS
+from ringleader.node.peers import secret
+
+
+def run(
+    command: str, directory: str, as_json: bool, dry_run: bool = False, wait: str = "", **given: Any
+) -> bool:
+    """Run a command.  Returns whether it is done."""
+    errand = Errand(directory, as_json=as_json, dry_run=dry_run)
+    try:
+        errand.wait_s = settings.seconds("--wait", wait) if wait else math.inf
+        last = _COMMANDS[command](errand, **given)
+        outcome, words = "done", "dry run: nothing was changed" if dry_run else last
+        if words:
+            errand.say(words)
+    except NotYet as error:
+        outcome, words = "not yet", str(error)
+        if words:
+            click.echo(f"Not done: {words}", err=True)
+    except (RingleaderError, OSError) as error:
+        if as_json:
+            _print_json(outcome="refused", message=str(error))
+        raise
+    if as_json:
+        _print_json(outcome=outcome, message=words, **errand.result)
+    return outcome == "done"
+
+
+def _print_json(**result: Any) -> None:
+    click.echo(msgspec.json.format(msgspec.json.encode(result)).decode())
+
+
+def _status(errand: Errand, watch: bool) -> str:
+    def pending(status: Status) -> list[Text]:
+        running = [job for job in status.jobs if job.state == "running"]
+        lines = [line for job in running for line in screens.job_lines(status, job)]
+        return lines or screens.move_lines(status.moves)
+
+    if not errand.status().epoch:
+        raise NotYet("; ".join(errand.seen.problems))
+    status = errand.watch(pending) if watch else errand.seen
+    errand.result |= msgspec.structs.asdict(status)
+    errand.result["policy"] = msgspec.structs.asdict(status.policy)  # with its defaults
+    for part in screens.status_screen(status):
+        errand.out.print(part)
+    if status.problems:
+        raise NotYet
+    return ""
+
+
+def _add(errand: Errand, name: str, dc: str | None, zone: str, weight: float) -> str:
+    made = secret.new()
+    errand.wish(requests.Add(name, secret.key_of(made), dc, zone, weight))
+    return _invitation(errand, name, made)
+
+
+def _invitation(errand: Errand, name: str, made: str, leaving: str = "") -> str:
+    if errand.dry_run:
+        return ""
+    nodes = errand.status().nodes
+    node = min(nodes, key=lambda n: (n.state == "down", n.state != "up", n.name == leaving))
+    address = f"{f'[{node.host}]' if ':' in node.host else node.host}:{node.peer_port}"
+    errand.result |= {"address": address, "secret": made}
+    errand.say(f"on the new machine, within {about(INVITATION_MS / 1000)}:")
+    return f"ringleader join {address} --secret {made} --dir {name}"
+
+
+def _set(errand: Errand, words: Sequence[str]) -> str:
+    wish = settings.wish_of(words)
+    plan = errand.wish(wish)
+    placing = ("replicas", "cell_replicas", "weight", "dc", "zone")
+    if any(getattr(wish, key, None) is not None for key in placing):
+        _follow_all(errand, plan.job)
+    return f"{'set' if plan.changes or plan.job else 'already set'}: {' '.join(words)}"
+
+
+def _drain(errand: Errand, node: str, time: str) -> str:
+    def pending(status: Status) -> list[Text]:
+        found = next((each for each in status.nodes if each.name == node), None)
+        if found is None or not (found.leads or found.leads_services):
+            return []
+        if found.state in ("up", "joining"):
+            raise NotYet(f"the drain has ended, and {node} leads")
+        led = counted(found.leads, "shard") if found.leads else "the map or the lock service"
+        return [Text(f"{node} still leads {led}")]
+
+    seconds = settings.seconds("--for", time)
+    would = f"keep leads and repair from {node} for {about(seconds)}"
+    plan = errand.wish(requests.Drain(node, seconds), would if seconds else f"let {node} lead")
+    if not seconds:
+        return f"{node} may lead again"
+    errand.watch(pending)
+    if plan.notes and not errand.dry_run:
+        raise NotYet(f"{node} leads nothing, but it is not safe to stop")
+    return f"{node} leads nothing for {about(seconds)}: stop it when you like"
+
+
+def _remove(errand: Errand, node: str) -> str:
+    plan = errand.wish(requests.Remove(node))
+    if not plan.job:
+        return f"{node} is {'no longer invited' if plan.changes else 'removed already'}"
+    errand.follow(plan.job)
+    return f"{node} is removed: its machine may go"
+
+
+def _replace(errand: Errand, old: str, new: str) -> str:
+    made = secret.new()
+    plan = errand.wish(requests.Replace(old, new, secret.key_of(made)))
+    if plan.invited:
+        return _invitation(errand, new, made, leaving=old)
+    errand.follow(plan.job)
+    return f"{old} is {f'replaced by {new}' if plan.job else 'removed already'}: its machine may go"
+
+
+def _rebalance(errand: Errand) -> str:
+    plan = errand.wish(requests.Rebalance())
+    if not plan.moves and not plan.changes:
+        return "already there: nothing moves"
+    if errand.dry_run:
+        return "`ringleader cluster rebalance` does this" if plan.changes else "this is under way"
+    _follow_all(errand, plan.job)
+    return "the cluster is balanced"
+
+
+def _follow_all(errand: Errand, own: int) -> None:
+    """Watch a job, and the earlier ones: they may do a part of its work, or all."""
+    running = {job.id for job in errand.watch().jobs if job.state == "running"}
+    for id in sorted(running | {own}):
+        errand.follow(id)
+
+
+def _plan(errand: Errand) -> str:
+    errand.dry_run = True
+    return _rebalance(errand)
+
+
+def _pause(errand: Errand) -> str:
+    errand.wish(requests.Pause(), "halt all moves, splits and repairs")
+    halted = [move for move in errand.watch().moves if move.step != "waits"]
+    for line in screens.move_lines(halted):
+        errand.out.print(line)
+    return f"paused: {counted(len(halted), 'move')} halted" if halted else "paused: no move begins"
+
+
+def _resume(errand: Errand) -> str:
+    return "resumed" if errand.wish(requests.Resume()).changes else "it was not paused"
+
+
+def _cancel(errand: Errand, job: int) -> str:
+    errand.wish(requests.Cancel(job), f"end job {job}, and drop its copies under way")
+    status = errand.watch(lambda now: screens.move_lines([m for m in now.moves if m.job == job]))
+    found = errand.result["job"] = next((each for each in status.jobs if each.id == job), None)
+    if found and found.kind == "split":
+        return f"job {job} cancelled at {counted(status.shards, 'shard')}"
+    if found and found.moves_done:
+        return (
+            f"job {job} cancelled after {counted(found.moves_done, 'move')}: what has moved stays"
+        )
+    return f"job {job} cancelled: nothing has moved"
+
+
+def _split(errand: Errand, shards: int) -> str:
+    before = counted(errand.status().shards, "shard")
+    would = f"split {before} into {shards}, one at a time; no data leaves its node"
+    plan = errand.wish(requests.Split(shards), would)
+    if not plan.job:
+        return f"already there: {counted(shards, 'shard')}"
+    errand.follow(plan.job)
+    return f"there are {shards} shards now"
+
+
+_COMMANDS: dict[str, Callable[..., str]] = {
+    "status": _status, "add": _add, "set": _set, "drain": _drain, "remove": _remove,
+    "replace": _replace, "rebalance": _rebalance, "plan": _plan, "pause": _pause,
+    "resume": _resume, "cancel": _cancel, "split": _split,
+}  # fmt: skip

@@ -1,0 +1,190 @@
+"""What `ringleader cluster` prints: the status, plans, and the progress of jobs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from rich.console import RenderableType
+from rich.table import Table
+from rich.text import Text
+
+from ringleader.cli.rings.amounts import bytes_in_words, seconds_in_words
+from ringleader.cli.tables import TABLE_STYLE
+from ringleader.node.elastic.forecast import MOVE_SECONDS
+from ringleader.node.elastic.map import MAP_GROUP, Policy, title
+from ringleader.node.elastic.report import JobStatus, MoveStatus, Status
+from ringleader.node.elastic.requests import Plan, Planned, Survives
+
+BAR_WIDTH: Final = 16
+#: Moves listed under a job, beside those that are stuck.  --json has all.
+MOVES_SHOWN: Final = 6
+#: Shards named in a row of a plan.
+SHARDS_SHOWN: Final = 12
+_COLOURS: Final = {"up": "green", "down": "bold red"}
+
+
+def counted(count: int, noun: str) -> str:
+    """1 node, 2 nodes."""
+    return f"{count:,} {noun}{'s' * (count != 1)}"
+
+
+def about(seconds: float) -> str:
+    """A time, without the fractions that an estimate does not have."""
+    return f"{max(1, round(seconds))} s" if seconds < 59.5 else seconds_in_words(round(seconds))
+
+
+def policy_line(policy: Policy) -> str:
+    """The policy, under the names that `set` takes."""
+    replicas = policy.replicas
+    by_dc = [] if isinstance(replicas, int) else [f"{dc}={n}" for dc, n in replicas.items()]
+    values = {
+        "replicas": ",".join(by_dc) or replicas,
+        "lock-replicas": policy.cell_replicas,
+        "leaders": ",".join(policy.leaders),
+        "rate": f"{bytes_in_words(policy.rate)}/s",
+        "moves": policy.moves,
+        "repair-after": about(policy.repair_after_s) if policy.repair_after_s else "never",
+        "moved": policy.moved,
+    }
+    return "   ".join(f"{key} {value}" for key, value in values.items() if value)
+
+
+def status_screen(status: Status) -> Iterator[RenderableType]:
+    """The cluster, its nodes, its problems, and its jobs."""
+    problems = counted(len(status.problems), "problem")
+    yield Text.assemble(
+        (status.name, "bold"),
+        f"   epoch {status.epoch}   level {status.level}   {counted(status.shards, 'shard')}   ",
+        (problems, "bold red") if status.problems else ("healthy", "green"),
+        ("   paused" * status.policy.paused, "yellow"),
+    )
+    yield Text(policy_line(status.policy) + "\n", "dim")
+    yield _nodes_table(status)
+    lines = [Text(problem, "red") for problem in status.problems]
+    lines += [Text(f"{name} is invited, and has not joined yet") for name in status.invited]
+    lines += [
+        Text(f"{node.name} will delete {counted(node.debts, 'former replica')} when it is back")
+        for node in status.nodes
+        if node.debts and node.state == "down"
+    ]
+    shown = [job for job in status.jobs if job.state == "running"] or status.jobs[-1:]
+    for job in shown:
+        lines += job_lines(status, job)
+    if others := [move for move in status.moves if all(move.job != job.id for job in shown)]:
+        lines += [Text("other moves"), *move_lines(others)]
+    if lines:
+        yield Text("\n").join([Text(), *lines])
+
+
+def _nodes_table(status: Status) -> Table:
+    table = Table(**TABLE_STYLE)
+    places = [key for key in ("dc", "zone") if any(getattr(node, key) for node in status.nodes)]
+    for header in ("node", *places, "state"):
+        table.add_column(header)
+    for header in ("weight", "shards", "goal", "leads", "data", "version"):
+        table.add_column(header, justify="right")
+    for node in status.nodes:
+        is_down = node.state == "down"
+        state = f"down {about(node.down_s)}" if is_down else node.state
+        table.add_row(
+            node.name,
+            *(getattr(node, key) for key in places),
+            Text(state, _COLOURS.get(node.state, "yellow")),
+            *(f"{number:g}" for number in (node.weight, node.shards, node.goal, node.leads)),
+            "" if is_down else bytes_in_words(node.bytes),
+            node.version,
+        )
+    return table
+
+
+def job_lines(status: Status, job: JobStatus) -> list[Text]:
+    """A job with its bar, then its moves."""
+    lines = [Text.assemble((f"job {job.id}  {job.title}", "bold"))]
+    if job.state == "running":
+        lines.append(Text(f"  {_progress(status, job)}"))
+    else:
+        lines[0].append(f"  {job.state}")
+    if job.note:
+        lines.append(Text(f"  {job.note}", "yellow"))
+    return lines + move_lines([move for move in status.moves if move.job == job.id])
+
+
+def _progress(status: Status, job: JobStatus) -> str:
+    move_bytes = MOVE_SECONDS * status.policy.rate  # an empty shard takes its time, too
+    done = job.bytes_done + job.moves_done * move_bytes
+    share = done / (job.bytes + job.moves * move_bytes or 1)
+    parts = [f"{job.moves_done}/{job.moves} {'splits' if job.kind == 'split' else 'moves'}"]
+    if job.bytes:
+        parts.append(f"{bytes_in_words(job.bytes_done)} of {bytes_in_words(job.bytes)}")
+    if status.policy.paused:
+        parts.append("paused")
+    elif job.moves_done == job.moves:
+        later = any(move.job > job.id for move in status.moves)
+        parts.append("goes on in a later job" if later else "finishing")
+    else:
+        parts += [f"{bytes_in_words(job.rate)}/s"] if job.rate else []
+        parts += [f"{about(job.left_s)} left"] if job.left_s else []
+    return "  ".join([f"[{'#' * int(share * BAR_WIDTH):.<{BAR_WIDTH}}]", *parts])
+
+
+def move_lines(moves: Sequence[MoveStatus]) -> list[Text]:
+    """The first few moves, and all that are stuck."""
+    shown = [move for at, move in enumerate(moves) if at < MOVES_SHOWN or move.is_stuck]
+    width = max((len(title(move.group)) for move in shown), default=0)
+    lines = []
+    for move in shown:
+        words = f"  {title(move.group):{width}}  {_way(move)}  {move.step}"
+        if move.step == "copy" and move.bytes:
+            words += f" {100 * move.bytes_done // move.bytes} %"
+        if move.is_stuck:
+            words += f", stuck for {about(move.still_s)}"
+        lines.append(Text(f"{words}: {move.why}" if move.why else words, "red" * move.is_stuck))
+    return lines + [Text("  ...")] * (len(shown) < len(moves))
+
+
+def _way(move: MoveStatus | Planned) -> str:
+    if move.source and move.target:
+        return f"{move.source} > {move.target}"
+    return f"new on {move.target}" if move.target else f"off {move.source}"
+
+
+def plan_table(plan: Plan) -> Table:
+    """A row for each pair of nodes."""
+    ways: dict[str, list[Planned]] = {}
+    for move in plan.moves:
+        ways.setdefault(_way(move), []).append(move)
+    table = Table("move", "data", "of", **TABLE_STYLE)
+    table.columns[1].justify = "right"
+    for way, moves in sorted(ways.items()):
+        shards = [str(move.group) for move in moves if move.group < MAP_GROUP]
+        names = [title(move.group) for move in moves if move.group >= MAP_GROUP]
+        if len(shards) > SHARDS_SHOWN:
+            names.insert(0, counted(len(shards), "shard"))
+        elif shards:
+            names.insert(0, f"shard{'s' * (len(shards) > 1)} {', '.join(shards)}")
+        table.add_row(way, bytes_in_words(sum(move.bytes for move in moves)), "; ".join(names))
+    return table
+
+
+def plan_lines(plan: Plan) -> Iterator[str]:
+    """The sums of a plan, and what the cluster survives after it."""
+    when = f"once {plan.invited} joins: " if plan.invited else ""
+    if plan.moves:
+        targets = {move.target for move in plan.moves}
+        where = f" to {plan.moves[0].target}" if len(targets) == 1 and "" not in targets else ""
+        pace = f" at {bytes_in_words(plan.rate)}/s" if plan.bytes else ""
+        yield (
+            f"{when}{counted(len(plan.moves), 'move')}{where}, {bytes_in_words(plan.bytes)}, "
+            f"about {about(plan.seconds)}{pace}"
+        )
+    elif plan.leads:
+        yield f"{when}another leader for {counted(plan.leads, 'shard')}; nothing is copied"
+    if plan.moves or plan.before != plan.after:
+        now = ", as now" if plan.before == plan.after else f" (now: {_losses(plan.before)})"
+        yield f"after it: survives the loss of {_losses(plan.after)}{now}"
+
+
+def _losses(survives: Survives) -> str:
+    kinds = ((survives.nodes, "node"), (survives.zones, "zone"), (survives.dcs, "datacenter"))
+    return " or ".join(counted(count, kind) for count, kind in kinds if count) or "no node"

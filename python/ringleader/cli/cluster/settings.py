@@ -1,0 +1,109 @@
+"""Reads the words of `ringleader cluster set`."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
+
+from ringleader.cli.rings.amounts import parse_rate
+from ringleader.errors import SettingError
+from ringleader.node.cluster.tables import listed, nearest
+from ringleader.node.elastic.refusals import PORTS
+from ringleader.node.elastic.requests import SetNode, SetPolicy
+
+_SECONDS: Final = {"s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400}
+
+
+def seconds(key: str, text: str) -> int:
+    """A time with its unit, or 0."""
+    if text == "0":
+        return 0
+    parts = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]+)?) ?(s|m|min|h|d)", text)
+    if not parts:
+        raise SettingError(f"{key} {text!r}: use a time such as 90s, 30m or 2h")
+    return math.ceil(float(parts[1]) * _SECONDS[parts[2]])
+
+
+def _whole(key: str, text: str) -> int:
+    if not re.fullmatch(r"[0-9]{1,9}", text):
+        raise SettingError(f"{key} {text!r}: use a whole number")
+    return int(text)
+
+
+def _real(key: str, text: str) -> float:
+    try:
+        return float(text)
+    except ValueError:
+        raise SettingError(f"{key} {text!r}: use a number") from None
+
+
+def _replicas(key: str, text: str) -> int | dict[str, int]:
+    if "=" not in text:
+        return _whole(key, text)
+    pairs = [part.strip().partition("=") for part in text.split(",")]
+    counts = {dc: _whole(f"{key} of {dc}", count) for dc, _, count in pairs}
+    if len(counts) < len(pairs):
+        raise SettingError(f"{key} {text!r}: a datacenter is listed twice")
+    return {dc: count for dc, count in counts.items() if count}
+
+
+def _repair_after(key: str, text: str) -> int:
+    if text == "never":
+        return 0
+    if not (found := seconds(key, text)):
+        raise SettingError(f"{key} {text!r}: use at least 1s, or never")
+    return found
+
+
+#: For each key: the field of the wish, and what reads its value.
+_Keys = Mapping[str, tuple[str, Callable[[str, str], Any]]]
+_POLICY: Final[_Keys] = {
+    "replicas": ("replicas", _replicas),
+    "lock-replicas": ("cell_replicas", _whole),
+    "leaders": ("leaders", lambda _, text: tuple(text.replace(",", " ").split())),
+    "rate": ("rate", lambda key, text: min(round(parse_rate(key, text)), 2**62)),
+    "moves": ("moves", _whole),
+    "repair-after": ("repair_after_s", _repair_after),
+    "moved": ("moved", lambda _, text: text),
+}
+_NODE: Final[_Keys] = {
+    "weight": ("weight", _real),
+    **{key: (key, lambda _, text: text) for key in ("dc", "zone", "host")},
+    **{key.replace("_", "-"): (key, _whole) for key in PORTS},
+}
+
+
+def wish_of(words: Sequence[str]) -> SetNode | SetPolicy:
+    """NODE KEY=VALUE ..., or KEY VALUE ... of the policy.  A space and "=" mean the same.
+
+    Raises:
+        SettingError: an unknown key, or an invalid value.
+    """
+    first, second = (word.partition("=")[0].replace("_", "-") for word in (*words, "")[:2])
+    if first == "shards":
+        raise SettingError("shards: use `ringleader cluster split --shards N`")
+    # A node may have the name of a setting, and a datacenter may be called "dc".
+    is_of_node = second in _NODE and (first, second) != ("replicas", "dc")
+    is_misspelt = not nearest(first, _POLICY) and ("=" in "".join(words) or len(words) == 3)
+    if "=" not in words[0] and (is_of_node or is_misspelt):
+        return SetNode(words[0], **_values(words[1:], _NODE))
+    if first in _NODE:
+        raise SettingError(f"{first}: name the node first, as in `set eu-1 {first}=...`")
+    return SetPolicy(**_values(words, _POLICY))
+
+
+def _values(words: Sequence[str], keys: _Keys) -> dict[str, Any]:
+    values, rest = {}, iter(words)
+    for word in rest:
+        written, equals, text = word.partition("=")
+        if (key := written.replace("_", "-")) not in keys:
+            raise SettingError(
+                f"unknown setting {written!r}{nearest(key, keys)}: use {listed(keys)}"
+            )
+        field, read = keys[key]
+        if (value := text if equals else next(rest, None)) is None or field in values:
+            raise SettingError(f"{key}: give it exactly one value")
+        values[field] = read(key, value)
+    return values

@@ -1,0 +1,196 @@
+"""Takes a wish to a cluster, prints the plan, and watches the work."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import click
+import msgspec
+from rich.live import Live
+from rich.text import Text
+
+from ringleader.cli.cluster import screens
+from ringleader.cli.tables import console
+from ringleader.errors import RefusedError, SettingError, UnreachableError
+from ringleader.node.cluster import identity, level, local
+from ringleader.node.elastic.report import Status
+from ringleader.node.elastic.requests import Plan, Reply, Request, Wish
+from ringleader.node.peers import admin
+
+POLL_S: Final = 0.25
+#: How long the cluster may take to find a coordinator.
+COORDINATOR_S: Final = 10.0
+#: How long the watching goes on without a coordinator's answer.
+SILENCE_S: Final = 60.0
+#: Without a terminal, progress is printed this often.
+PRINT_S: Final = 5.0
+
+_T = TypeVar("_T")
+#: What is still to happen, as lines to show; none when it has happened.
+Pending = Callable[[Status], list[Text]]
+
+
+class NotYet(Exception):
+    """The command ends before its wish has come true."""
+
+
+def _with_key(directory: Path) -> Path:
+    """The directory itself; for that of `ringleader up`, the node's with the newest addresses."""
+    if (directory / admin.FILE_NAME).exists() or not (directory / local.FILE_NAME).exists():
+        return directory
+    keys = list(Path(local.found(directory).data_dir).glob(f"*/{admin.FILE_NAME}"))
+    return max(keys, key=lambda path: path.stat().st_mtime).parent if keys else directory
+
+
+def _await_key(directory: Path) -> None:
+    """A node writes its key soon after `upgrade --finish`, with the first map."""
+    until = time.monotonic() + COORDINATOR_S
+    while not (directory / admin.FILE_NAME).exists() and (directory / identity.FILE_NAME).exists():
+        if identity.level(directory).in_force < level.MAPPED:
+            return
+        if time.monotonic() > until:
+            raise NotYet(f"{directory} has no {admin.FILE_NAME} yet: see `ringleader status`")
+        time.sleep(POLL_S)
+
+
+class Errand:
+    """One run of a command.
+
+    Attributes:
+        result: what --json prints at the end.
+        seen: the last status.
+        wait_s: how long to watch.
+    """
+
+    def __init__(self, directory: str, *, as_json: bool, dry_run: bool = False) -> None:
+        self.dry_run = dry_run
+        self.result: dict[str, Any] = {}
+        self.seen = Status()
+        self.out = console()
+        self.out.quiet = as_json
+        self._directory = Path(directory)
+        self.wait_s = math.inf
+        self._epoch = 0
+
+    def say(self, words: str, style: str = "") -> None:
+        """Print a line without breaking it, so that it can be copied."""
+        self.out.print(words, style=style, soft_wrap=True)
+
+    def _ask(self, request: Request, kind: type[_T]) -> _T:
+        try:
+            data = msgspec.msgpack.encode(request)
+        except (OverflowError, UnicodeError):
+            raise SettingError("a number is too large, or a name is not valid text") from None
+        _await_key(self._directory)
+        try:
+            return msgspec.msgpack.decode(admin.ask(_with_key(self._directory), data), type=kind)
+        except UnreachableError as error:
+            raise NotYet(str(error)) from None
+        except msgspec.DecodeError as error:
+            raise NotYet(f"cannot read the answer ({error}): use the nodes' release") from None
+
+    def status(self) -> Status:
+        """Ask for the status."""
+        self.seen = self._ask(Request(), Status)
+        return self.seen
+
+    def wish(self, wish: Wish, would: str = "") -> Plan:
+        """Make a wish, and print its plan.
+
+        Args:
+            would: for a wish that plans no moves: what a dry run says instead.
+
+        Raises:
+            RefusedError: nothing has changed.
+            NotYet: it is unknown whether the wish arrived.
+        """
+        until = time.monotonic() + COORDINATOR_S
+        while (reply := self._ask(Request(wish, self.dry_run), Reply)).outcome == "later":
+            if time.monotonic() > until:
+                raise NotYet(f"{reply.reason}.  It is safe to run the command again")
+            time.sleep(POLL_S)
+        if reply.outcome == "refused":
+            raise RefusedError(reply.reason)
+        plan, self._epoch = reply.plan, reply.epoch
+        self.result |= {"dry_run": self.dry_run, "epoch": reply.epoch, "plan": plan}
+        if would:
+            if self.dry_run and plan.changes:
+                self.say(f"this would {would}")
+        else:
+            if self.dry_run and plan.moves:
+                self.out.print(screens.plan_table(plan), "")
+            for line in screens.plan_lines(plan):
+                self.say(line)
+        for note in plan.notes:
+            self.say(f"note: {note}", "yellow")
+        return plan
+
+    def watch(self, pending: Pending = lambda status: []) -> Status:
+        """Show what is pending until nothing is, by a coordinator that knows of the wish.
+
+        Raises:
+            NotYet: the time to wait is over, or the cluster has stopped answering.
+        """
+        if self.dry_run:
+            return self.seen
+        out, began = self.out, time.monotonic()
+        heard = printed = began
+        live = Live(console=out, auto_refresh=False, transient=True)
+        try:
+            if out.is_terminal and not out.quiet:
+                live.start()
+            while True:
+                if self._is_heard():
+                    heard, lines = time.monotonic(), pending(self.seen)
+                    if not lines:
+                        return self.seen
+                else:
+                    lines = [Text("waiting for a coordinator")]
+                now = time.monotonic()
+                if now - heard > SILENCE_S:
+                    raise NotYet("no coordinator answers: the work goes on when there is one")
+                if now - began >= self.wait_s:
+                    raise NotYet("the work goes on: see `ringleader cluster status`")
+                if live.is_started:
+                    live.update(Text("\n").join(lines), refresh=True)
+                elif now - printed >= PRINT_S:
+                    printed = now
+                    out.print(*lines, sep="\n")
+                time.sleep(POLL_S)
+        except KeyboardInterrupt:
+            live.stop()
+            click.echo("The work goes on: see `ringleader cluster status`.", err=True)
+            raise
+        finally:
+            live.stop()
+
+    def _is_heard(self) -> bool:
+        try:
+            return bool(self.status().coordinator) and self.seen.epoch >= self._epoch
+        except (NotYet, RefusedError, OSError):  # the wish is made: this is no refusal of it
+            return False
+
+    def follow(self, id: int) -> None:
+        """Watch a job to its end; 0: there is none.
+
+        Raises:
+            NotYet: as in `watch`, or the job is paused, was cancelled, or fell short.
+        """
+
+        def pending(status: Status) -> list[Text]:
+            job = self.result["job"] = next((job for job in status.jobs if job.id == id), None)
+            if job is None:
+                return []
+            if job.state == "running" and status.policy.paused:
+                raise NotYet(f"job {id} is paused")
+            if job.state == "running":
+                return screens.job_lines(status, job)
+            if job.state == "cancelled" or job.note:
+                raise NotYet(f"job {id}: {job.note or 'it was cancelled'}")
+            return []
+
+        self.watch(pending)

@@ -1,0 +1,88 @@
+"""What the nodes last said of themselves.  It may be stale: it decides only what is tried."""
+
+from __future__ import annotations
+
+from ringleader.node.elastic.host import Host
+from ringleader.node.elastic.map import Group, Map
+from ringleader.node.elastic.messages import Report
+
+
+class Census:
+    """The last report of each node, this one included.
+
+    Args:
+        silent_s: a node without a report for this long is down.
+
+    Attributes:
+        sizes: of each group, in bytes, as its last leader said.
+    """
+
+    def __init__(self, host: Host, silent_s: float) -> None:
+        self.host = host
+        self.reports: dict[str, Report] = {}
+        self.sizes: dict[int, int] = {}
+        self._silent_s = silent_s
+        self._heard_s: dict[str, float] = {}
+
+    def use(self, map: Map) -> None:
+        """Forget removed nodes.  The absence of a new one counts from now."""
+        now_s = self.host.now_s()
+        self._heard_s = {name: self._heard_s.get(name, now_s) for name in map.nodes}
+        self.reports = {name: each for name, each in self.reports.items() if name in map.nodes}
+
+    def hear(self, node: str, report: Report) -> None:
+        """Keep a report, unless a later one has overtaken it."""
+        last = self.reports.get(node)
+        if last is None or last.boot != report.boot or last.sequence < report.sequence:
+            self.reports[node] = report
+            self.sizes.update(report.leads)
+            self._heard_s[node] = self.host.now_s()
+
+    def up(self) -> dict[str, Report]:
+        """The reports of the nodes that are up."""
+        host = self.host
+        since_s = host.now_s() - self._silent_s
+        return {
+            name: report
+            for name, report in self.reports.items()
+            if name == host.name or (self._heard_s[name] >= since_s and host.is_up(name))
+        }
+
+    def down(self, map: Map) -> dict[str, int]:
+        """For each other node: the ms since it was heard."""
+        up, now_s = self.up(), self.host.now_s()
+        return {
+            name: round(1000 * (now_s - self._heard_s.get(name, now_s)))
+            for name in map.nodes
+            if name not in up
+        }
+
+    def misplaced(self, map: Map) -> list[str]:
+        """The nodes that are up, but have not restarted since they got another address."""
+        return sorted(
+            name
+            for name, report in self.up().items()
+            if report.setup and name in map.nodes
+            # A locks_port of 0 stands for the default.
+            if any(
+                getattr(map.nodes[name], k, 0) not in (0, v)
+                for k, v in report.setup.address.items()
+            )
+        )
+
+    def patience_ms(self) -> int:
+        """The least of any node; 0: unknown."""
+        return min((it.setup.patience_ms for it in self.reports.values() if it.setup), default=0)
+
+    def copies(self, group: Group) -> int:
+        """A group's replicas, and the former ones that are not known to be deleted."""
+        return len(group.replicas) + sum(
+            debt.node not in self.reports
+            or (group.number, debt.life) not in self.reports[debt.node].deleted
+            for debt in group.debts
+        )
+
+    def coordinator(self) -> str | None:
+        """The node that leads the map group in the highest term."""
+        terms = {name: report.term for name, report in self.up().items() if report.term}
+        return max(terms, key=terms.__getitem__, default=None)

@@ -1,0 +1,159 @@
+"""The checks of a wish.  Each raises `Refused` with what is wrong, and what to do instead."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ringleader import limits
+from ringleader.errors import RingleaderError
+from ringleader.limits import CELL_GROUP
+from ringleader.node.cluster import names
+from ringleader.node.cluster.tables import listed, nearest
+from ringleader.node.elastic import goal
+from ringleader.node.elastic.balance import Sliced, breath, in_all
+from ringleader.node.elastic.goal import Facts
+from ringleader.node.elastic.map import MAP_GROUP, Map, Node, title
+from ringleader.node.elastic.requests import SetPolicy
+
+PORTS: Final = ("port", "peer_port", "http_port", "locks_port", "second_port")
+YEAR_S: Final = 365 * 86_400
+
+
+class Refused(RingleaderError):
+    """A wish is invalid, or could never end.  Nothing has changed."""
+
+
+def within(what: str, value: float | None, low: int, high: int, unit: str = "") -> None:
+    """A number is in its range, if it is given."""
+    if value is not None and not low <= value <= high:  # refuses NaN, too
+        raise Refused(f"{what}: {value} is not between {low:,} and {high:,} {unit}".rstrip())
+
+
+def known(map: Map, name: str) -> Node:
+    """The node of this name."""
+    if name in map.nodes:
+        return map.nodes[name]
+    if name in map.invitations:
+        raise Refused(f"{name} is invited, but has not joined yet")
+    there = sorted(map.nodes)
+    raise Refused(f"no node {name[:80]!r}{nearest(name, there)}: the nodes are {listed(there)}")
+
+
+def check_place(node: Node) -> None:
+    """A node's name, place and weight would be valid in a cluster file."""
+    for what, value, pattern, rule in (
+        ("name", node.name, names.NAME, names.NAME_RULE),
+        ("dc", node.dc, names.DC, names.DC_RULE),
+        ("zone", node.zone, names.NAME, names.NAME_RULE),
+    ):
+        if (value or what == "name") and not pattern.fullmatch(value):
+            raise Refused(f"invalid {what} {value[:80]!r}: use {rule}")
+    within("weight", node.weight, 0, names.WEIGHT_MAX)
+
+
+def check_new_name(map: Map, name: str) -> None:
+    """There is room for a node of this name."""
+    if name in map.nodes:
+        raise Refused(f"{name} is in the cluster already: choose another name")
+    others = sorted({*map.nodes, *map.invitations} - {name})
+    for other in others:
+        if other.casefold() == name.casefold():
+            raise Refused(f"{name} and {other} differ only in case: choose another name")
+    if len(others) >= limits.CLUSTER_NODES_MAX:
+        raise Refused(f"a cluster has at most {limits.CLUSTER_NODES_MAX} nodes, with those invited")
+
+
+def check_address(map: Map, node: Node, but: str = "") -> None:
+    """A node's addresses are valid, and nobody else's.  It may take those of the node `but`."""
+    for kind in PORTS:
+        within(kind, getattr(node, kind), 0, 65_535)
+    if not node.host and not any(other.host for other in map.nodes.values()):
+        return  # a simulated cluster
+    if not names.HOST.fullmatch(node.host) or not names.is_host(node.host):
+        raise Refused(f"invalid host {node.host[:80]!r}: use a name or address, without a port")
+    if node.host in ("0.0.0.0", "::"):
+        raise Refused(f"nobody can reach the host {node.host}: it is an address for `bind`")
+    taken: dict[int, str] = {}
+    beside = [each for each in map.nodes.values() if each.name not in (node.name, but)]
+    for each in (*beside, node):
+        for kind in PORTS:
+            port = getattr(each, kind)
+            if each.host != node.host or (kind == "locks_port" and CELL_GROUP not in map.groups):
+                continue
+            if port and each is node and port in taken:
+                raise Refused(f"{kind}: {node.host}:{port} is already {taken[port]}")
+            taken[port] = f"{each.name}'s {kind}"
+
+
+def check_way_back(map: Map, node: Node, facts: Facts) -> None:
+    """A node's new address can be corrected.  Only its restart will show whether it works."""
+    if node.name in facts.down or node.name in facts.misplaced:
+        return
+    check_restarted(facts)
+    group = map.groups[MAP_GROUP]
+    for voters in (group.nodes, goal.wanted(group)):
+        if 2 * len(set(voters) - {node.name, *facts.down}) <= len(voters):
+            way = "edit the cluster file" if "host" in node.filed else "replace it"
+            raise Refused(
+                f"the map has no majority without {node.name}, so a wrong address could not be "
+                f"corrected: start or add nodes, or {way}"
+            )
+
+
+def check_restarted(facts: Facts) -> None:
+    """No node has an untried address."""
+    if facts.misplaced:
+        raise Refused(f"first restart {listed(facts.misplaced)} at the new address, or set it back")
+
+
+def check_policy(map: Map, wish: SetPolicy) -> None:
+    """The values are valid."""
+    by_dc = wish.replicas if isinstance(wish.replicas, dict) else {}
+    leaders = wish.leaders or ()
+    dcs = sorted({node.dc for node in map.nodes.values()})
+    for dc in (*by_dc, *leaders):
+        if dc not in dcs:
+            raise Refused(f"no node is in datacenter {dc[:80]!r}{nearest(dc, dcs)}: add one first")
+    if len(set(leaders)) < len(leaders):
+        raise Refused("leaders: a datacenter is listed twice")
+    for count in () if wish.replicas is None else (*by_dc.values(), in_all(wish.replicas)):
+        within("replicas", count, 1, limits.VOTERS_MAX)
+    if wish.cell_replicas and CELL_GROUP not in map.groups:
+        raise Refused("lock-replicas: this cluster has no lock service")
+    within("lock-replicas", wish.cell_replicas, 0, limits.VOTERS_MAX)
+    within("rate", wish.rate, 100_000, 10**12, "bytes a second")
+    within("moves", wish.moves, 1, 64)
+    within("repair-after", wish.repair_after_s, 0, YEAR_S, "seconds")
+    if wish.moved not in (None, "auto", "always", "never"):
+        raise Refused("moved: use auto, always or never")
+
+
+def check_room(map: Map) -> None:
+    """There are enough nodes for the policy."""
+    nodes, policy = goal.holders(map), map.policy
+    cell = policy.cell_replicas if CELL_GROUP in map.groups else 0
+    for what, key, replicas in (
+        ("each shard", "replicas", policy.replicas),
+        (title(CELL_GROUP), "lock-replicas", cell),
+    ):
+        for dc, missing in goal.shortage(replicas, nodes).items():
+            there = [node.name for node in nodes if dc in (None, node.dc)]
+            count = len(there) + missing
+            raise Refused(
+                f"{what} needs {count} node{'s' * (count > 1)}{f' in {dc}' if dc else ''}, but "
+                f"{f'only {listed(there)}' if there else 'none'} could hold it: "
+                f"add {missing} first, or set fewer {key}"
+            )
+
+
+def check_majorities(old: Map, new: Map, facts: Facts) -> Sliced[None]:
+    """The groups that get other nodes can decide that, and can decide afterwards."""
+    if set(goal.wanted(new.groups[MAP_GROUP])) != set(goal.wanted(old.groups[MAP_GROUP])):
+        check_restarted(facts)
+    for at, (number, group) in enumerate(new.groups.items() if facts.down else ()):
+        if group.goal and set(group.goal) != set(goal.wanted(old.groups[number])):
+            for nodes, verb in ((group.nodes, "has"), (group.goal, "would have")):
+                if not facts.has_majority(nodes):
+                    down = listed(sorted(name for name in nodes if name in facts.down))
+                    raise Refused(f"{title(number)} {verb} no majority: first start {down}")
+        yield from breath(at)

@@ -1,0 +1,191 @@
+"""Begins and drops the replicas of one node, and keeps the record of them.
+
+1. A replica runs only after its life is on disk.  So a log always belongs to one known life.
+2. An empty replica begins only on the word of another node, addressed to this start of the
+   process.  The map alone is not enough: an earlier disk may have voted under the life it names.
+3. A replica is dropped only when the map has no place for it, and its group's leader has confirmed
+   with a quorum that it is no member.  That is recorded first, so a crash cannot bring it back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from ringleader.consensus.driver import Driver
+from ringleader.node.elastic.host import Held, Host, Kept
+from ringleader.node.elastic.machine import Machine
+from ringleader.node.elastic.map import MAP_GROUP, Group, Map, Replica, Step
+from ringleader.node.elastic.messages import Ask, Make, Out, Send
+
+
+def placed(group: Group) -> list[Replica]:
+    """The replicas of a group, and the target of its move."""
+    target = group.move.target if group.move else None
+    return [*group.replicas, target] if target else [*group.replicas]
+
+
+class Replicas:
+    """See the module's docstring.
+
+    Attributes:
+        held: the replicas on this disk, by group.  It may be ahead of `saved`.
+        drivers: those that run.
+    """
+
+    def __init__(
+        self, host: Host, kept: Kept, boot: int, send: Send, on_change: Callable[[], None]
+    ) -> None:
+        self.host = host
+        self.saved = kept
+        self.held = dict(kept.held)
+        self.drivers: dict[int, Driver] = {}
+        self._map = kept.map
+        self._boot = boot
+        self._send = send
+        self._on_change = on_change
+        self._is_saving = False
+        self._after_save: list[Callable[[], None]] = []
+
+    def start(self) -> None:
+        """Run what is on the disk, and finish the drops that a crash interrupted."""
+        for number, held in sorted(self.held.items()):
+            if held.is_out:
+                self._drop(number)
+            else:
+                self._begin(number)
+
+    def use(self, map: Map) -> None:
+        """Keep a newer map."""
+        self._map = map
+        self._save(self._on_change)
+
+    def hold(
+        self,
+        number: int,
+        life: int,
+        founders: Sequence[str] = (),
+        done: Callable[[], None] = lambda: None,
+    ) -> None:
+        """Record a replica, then run it.  If this node has one of that group, it stays as it is."""
+        if number not in self.held:
+            self.held[number] = Held(life, tuple(founders))
+            self._save(partial(self._begin, number))
+        self._save(done)
+
+    def bear(
+        self,
+        number: int,
+        life: int,
+        write: Callable[[Callable[[], None]], None],
+        done: Callable[[], None],
+    ) -> None:
+        """Like `hold`, with a log that `write` makes.  A crash before its end leaves nothing."""
+
+        def written() -> None:
+            del self.held[number]
+            self.hold(number, life, (), done)
+
+        if number not in self.held:
+            self.held[number] = Held(life, is_out=True)
+            self._save(partial(write, written))
+
+    def make(self, make: Make) -> None:
+        """Begin an empty replica; see rule 2."""
+        group = self._map.groups.get(make.group) if self._map else None
+        if make.boot != self._boot or group is None or make.group in self.held:
+            return
+        if Replica(self.host.name, make.life) in placed(group):
+            self.hold(make.group, make.life, make.founders)
+
+    def put_out(self, out: Out) -> None:
+        """Drop a replica; see rule 3."""
+        held = self.held.get(out.group)
+        if held and held.life == out.life and self._is_unplaced(out.group):
+            self.held[out.group] = replace(held, is_out=True)
+            self._save(partial(self._drop, out.group))
+
+    def ask(self) -> None:
+        """Ask the other replicas about those that should go, and those that are lost."""
+        if self._map is None:
+            return
+        unplaced = {n: held.life for n, held in self.held.items() if self._is_unplaced(n)}
+        for lives, is_lost in ((unplaced, False), (self.lost(), True)):
+            for number, life in lives.items():
+                replicas = placed(self._map.groups[number])
+                for node in sorted({each.node for each in replicas} - {self.host.name}):
+                    self._send(node, Ask(number, life, self._boot, is_lost))
+
+    def lost(self) -> dict[int, int]:
+        """By group: the life that should have begun here, and is not on this disk."""
+        found = {}
+        for number, group in self._map.groups.items() if self._map else ():
+            if number not in self.held and group.parent is None:  # else a split brings it
+                is_made = group.move is not None and group.move.step > Step.MAKE
+                for each in placed(group) if is_made else group.replicas:
+                    if each.node == self.host.name:
+                        found[number] = each.life
+        return found
+
+    def moving(self) -> dict[int, int]:
+        """For each group with a move: the life that runs here."""
+        moves = self._map.moves() if self._map else ()
+        numbers = [group.number for group, _ in moves if group.number in self.drivers]
+        return {number: self.held[number].life for number in numbers}
+
+    def deleted(self) -> list[tuple[int, int]]:
+        """The debts of this node that are paid: group and life."""
+        map, held = self.saved.map, self.saved.held
+        return [
+            (number, debt.life)
+            for number, group in (map.groups.items() if map else ())
+            for debt in group.debts
+            if debt.node == self.host.name
+            and (number not in held or held[number].life != debt.life)
+        ]
+
+    def _is_unplaced(self, number: int) -> bool:
+        group = self._map.groups.get(number) if self._map else None
+        held = self.held[number]
+        if group is None or held.is_out:
+            return False
+        return Replica(self.host.name, held.life) not in placed(group)
+
+    def _begin(self, number: int) -> None:
+        held = self.held[number]
+        machine = Machine() if number == MAP_GROUP else None
+        self.drivers[number] = self.host.begin(number, held.life, held.founders, machine)
+        self._on_change()
+
+    def _drop(self, number: int) -> None:
+        def dropped() -> None:
+            del self.held[number]
+            self._save(self._on_change)
+
+        self.drivers.pop(number, None)
+        self.host.drop(number, dropped)
+
+    def _save(self, then: Callable[[], None]) -> None:
+        self._after_save.append(then)
+        self._write()
+
+    def _write(self) -> None:
+        if self._is_saving or not self._after_save:
+            return
+        kept = Kept(self._map, dict(self.held))
+        waiting, self._after_save = self._after_save, []
+
+        def done() -> None:
+            self.saved = kept
+            for call in waiting:
+                call()
+            self._is_saving = False
+            self._write()
+
+        self._is_saving = True
+        if kept.map is self.saved.map and kept.held == self.saved.held:
+            done()
+        else:
+            self.host.save(kept, done)

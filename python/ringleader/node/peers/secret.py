@@ -1,0 +1,34 @@
+"""The one-time secret with which a node joins: `rl1-` and 32 letters and digits."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import os
+import re
+
+from ringleader.errors import SettingError
+
+_PREFIX = "rl1-"
+_BYTES = 20
+_SHAPE = re.compile(_PREFIX + "[A-Z2-7]{32}")
+
+
+def new() -> str:
+    """A secret of 160 random bits."""
+    return _PREFIX + base64.b32encode(os.urandom(_BYTES)).decode()
+
+
+def key_of(secret: str) -> bytes:
+    """The 32 bytes that both sides of a join know.
+
+    Raises:
+        SettingError: this is no secret.  The message does not repeat it.
+    """
+    secret = secret.strip()
+    if not _SHAPE.fullmatch(secret):
+        raise SettingError(
+            f"a secret is {_PREFIX} and 32 capitals and digits: copy it whole from the output of "
+            "`ringleader cluster add`"
+        )
+    return hashlib.sha256(secret.encode()).digest()

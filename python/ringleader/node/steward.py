@@ -1,0 +1,296 @@
+"""Runs a node's `Agent` on real sockets, files and time, from level 4 on.
+
+A node first runs the replicas that its cluster file gives it (`part`).  Then it *enrols*: it writes
+them into `map.json`, and from then on the agent begins and drops replicas.  A node that has not
+enrolled, such as one that lost its disk, only routes by the map.  It reports nothing, so it counts
+as down and gets no replica.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+import threading
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from ringleader import __version__
+from ringleader.errors import FormatError, RingleaderError
+from ringleader.limits import CELL_GROUP
+from ringleader.node.cluster import disks, identity, level
+from ringleader.node.cluster.config import ClusterConfig, Tls
+from ringleader.node.elastic import founding, kept, messages
+from ringleader.node.elastic.agent import Agent
+from ringleader.node.elastic.effective import ADDRESS, effective, overruled
+from ringleader.node.elastic.host import Held, Kept
+from ringleader.node.elastic.map import MAP_GROUP, Map, Replica
+from ringleader.node.elastic.requests import Describe, Reply
+from ringleader.node.groups import Groups
+from ringleader.node.part import Part
+from ringleader.node.peers import admin
+
+#: Begins the node data of agents.
+MARK: Final = b"m"
+#: A write or a wish that failed is repeated after this time.
+AGAIN_S: Final = 0.5
+
+
+class Steward:
+    """The `elastic.host.Host` of a node.
+
+    Args:
+        on_map: is called with each map that has this node, and the settings that follow from it.
+        wake: asks for a turn.
+
+    `removed` is set once the directory has a map without this node.
+    """
+
+    def __init__(
+        self,
+        part: Part,
+        groups: Groups,
+        on_map: Callable[[Map, ClusterConfig], None],
+        wake: Callable[[], None],
+    ) -> None:
+        self.name = part.name
+        self.now_s, self.wall_ms = groups.clock.now_s, groups.clock.wall_ms
+        self.begin, self.bear, self.drop = groups.run, groups.bear, groups.drop
+        self.is_up = groups.is_up
+        self.removed = asyncio.Event()
+        self._part = part
+        self._disk = part.disks.id.hex()
+        self._groups = groups
+        self._peers = groups.peers
+        self._on_map = on_map
+        self._wake = wake
+        self._born = groups.config.identity()
+        self._founders = founding.founders(self._born)
+        self._boot = secrets.randbits(63)
+        self._saving: asyncio.Task[None] | None = None
+        self._is_closed = self._is_work_due = self._has_drafted = self._has_advised = False
+        self._describe_due_s = 0.0
+        #: The groups that have caught up since --refetch.
+        self._fetched: set[int] = set()
+        found = kept.read(part.directory)
+        part.is_enrolled = found is not None
+        election_s = groups.config.election_ms / 1000
+        own = groups.config.node(self.name)
+        address = {key: getattr(own, key) for key in ADDRESS}
+        setup = messages.Setup(address, groups.config.limits.patience_ms)
+        self._tls = groups.config.tls
+        self._key_lock = threading.Lock()
+        self.agent = Agent(
+            self,
+            found or Kept(),
+            boot=self._boot,
+            election_s=election_s,
+            version=__version__,
+            setup=setup,
+        )
+
+    def start(self) -> None:
+        """Run the replicas in `map.json`."""
+        self.agent.start()
+        if self._part.is_enrolled:
+            identity.note(self._part.directory, {identity.MAPPED: True})
+            self._write_key(self.agent.map)
+
+    async def close(self) -> None:
+        """Wait for the last write: another process may use the directory next."""
+        self._is_closed = True
+        if self._saving is not None:
+            await self._saving
+
+    # --- calls of the agent ---------------------------------------------------------------------
+
+    def enter(self) -> None:
+        """Call it before each call of the agent."""
+        self._groups.clock.catch_up()
+        if not self._is_work_due:
+            self._is_work_due = True
+            self._peers.loop.call_soon(self._work)
+        self._wake()
+
+    def _work(self) -> None:
+        self._is_work_due = False
+        if self.agent.has_work and not self._is_closed:
+            self.enter()
+            self.agent.work()
+
+    def tick(self) -> None:
+        """Call it every `agent.PERIOD_S`.  A node whose disk has failed falls silent."""
+        if self._peers.level.in_force < level.MAPPED or self._groups.wal.failed is not None:
+            return
+        self.enter()
+        if not (self._part.is_enrolled or self._enrol()):
+            return
+        if (map := self.agent.map) is None:
+            self._found()
+        elif map.has(self.name, self._disk):
+            self._describe(map)
+            self._follow_refetch(map)
+        self.agent.tick()
+
+    def receive(self, peer: str, data: bytes) -> None:
+        """Node data that begins with `MARK`."""
+        self.enter()
+        data = data[len(MARK) :]
+        try:
+            if self.agent.map is None and type(make := messages.decode(data)) is messages.Make:
+                if (make.group, make.life, make.boot) == (MAP_GROUP, 0, self._boot):  # see `_found`
+                    self.agent.replicas.hold(MAP_GROUP, 0, make.founders)
+            else:
+                self.agent.receive(peer, data)
+        except FormatError:
+            self._peers.refused["format"] += 1
+
+    # --- from the cluster file to the map -------------------------------------------------------
+
+    def advise(self, written: ClusterConfig) -> None:
+        """Log what a cluster file says in vain."""
+        for words in overruled(written, self.agent.map) if self.agent.map else ():
+            self._part.logger.warning("the cluster map overrules the cluster file", advice=words)
+
+    def _enrol(self) -> bool:
+        part, map = self._part, self.agent.map
+        # Before a disk votes in the map group, those who would know an earlier one have their say.
+        heard = sum(name == self.name or self._peers.connected(name) for name in self._founders)
+        is_heard = map or (part.has_tried_all and 2 * heard > len(self._founders))
+        if part.disks.part != disks.MEMBER or not is_heard:
+            return False
+        part.step()  # the cell need not wait for the map
+        held = {number: Held(0, part.specs[number].replicas) for number in self._groups.running}
+        if not part.has_lost and self.name in self._founders:
+            held[MAP_GROUP] = Held(0, self._founders)
+        for number, group in map.groups.items() if map and part.has_lost else ():
+            if group.nodes == (self.name,) and number != MAP_GROUP and not group.move:
+                (only,) = group.replicas  # there is no copy, so it begins empty
+                held.setdefault(number, Held(only.life, (only.member,)))
+        try:
+            kept.write(part.directory, Kept(map, held))
+        except OSError as error:
+            part.say("cannot save the cluster map", self.name, str(error))
+            return False
+        part.is_enrolled = True
+        self.agent.replicas.held.update(held)
+        self.start()
+        return True
+
+    def _found(self) -> None:
+        own = self._part.disks
+        if not self._has_drafted:
+            self._has_drafted = True
+            seen = {name: id for name, id in own.seen.items() if id != disks.UNKNOWN}
+            key = secrets.token_bytes(32)
+            self.agent.found(founding.draft(self._part.written, seen | {self.name: own.id}, key))
+        if len(self._founders) == 2 and MAP_GROUP not in self.agent.replicas.held:
+            # If one of two founders lost its disk this early, no map comes without it.
+            for name in set(self._founders) - {self.name}:
+                self.send(name, messages.encode(messages.Ask(MAP_GROUP, 0, self._boot, True)))
+
+    def _describe(self, map: Map) -> None:
+        """Tell the coordinator where the map differs from this node."""
+        part, node, own = self._part, map.nodes[self.name], self._groups.config.node(self.name)
+        edits = {k: getattr(own, k) for k in node.filed if getattr(own, k) != getattr(node, k)}
+        cell = None if CELL_GROUP in map.groups else part.wanted_cell()
+        disk = self._disk
+        differs = edits or cell is not None or (node.disk, node.knows) != (disk, level.NEWEST)
+        if differs and self.now_s() >= self._describe_due_s:
+            self._describe_due_s = self.now_s() + AGAIN_S
+            count = part.written.locks.replicas if part.written.locks else 0
+            wish = Describe(self.name, disk, level.NEWEST, edits, cell, count)
+            self.agent.wish(wish, self._described)
+
+    def _described(self, reply: Reply) -> None:
+        if reply.outcome == "refused":
+            self._part.say("the cluster map refuses this node's settings", self.name, reply.reason)
+
+    def _join_cell(self, map: Map) -> None:
+        """Begin this node's replica of a new cell.  One that it may have had before is lost."""
+        charter, founders = self._part.charter, map.head.cell_founders
+        if not charter.is_founded and charter.replicas == sorted(founders):
+            with contextlib.suppress(OSError, RingleaderError):  # the map is a record, too
+                charter.found()
+        is_founder = Replica(self.name) in map.groups[CELL_GROUP].replicas
+        if is_founder and self._part.is_enrolled and not charter.may_have_voted:
+            self.agent.replicas.hold(CELL_GROUP, 0, founders)
+
+    def _follow_refetch(self, map: Map) -> None:
+        """A replica is back when the map names its life, and it has all that was committed."""
+        if not self._part.refetch.shards:
+            return
+        left = {n for n, group in map.groups.items() if self.name in group.nodes} - self._fetched
+        for number in left & self._groups.running.keys():
+            life = self.agent.replicas.held[number].life
+            if Replica(self.name, life) in map.groups[number].replicas:
+                self._groups.running[number].when_current(partial(self._fetched.add, number))
+        self._part.still_fetches(left, is_paused=map.policy.paused)
+
+    # --- what the agent calls -------------------------------------------------------------------
+
+    def use(self, map: Map) -> None:
+        if not map.has(self.name, self._disk):
+            return  # it stops as soon as that is saved
+        part = self._part
+        if not self._has_advised:
+            self._has_advised = True
+            self.advise(part.written)
+        if CELL_GROUP in map.groups and CELL_GROUP not in self.agent.replicas.held:
+            self._join_cell(map)
+        cell = part.cell if part.charter.is_founded else None
+        self._on_map(map, effective(part.written, map, self._born, cell))
+
+    def send(self, node: str, data: bytes) -> None:
+        if self._peers.connected(node):
+            self._peers.send_data(node, MARK + data)
+            self._wake()
+
+    def size(self, group: int) -> int:
+        return self._groups.running[group].machine.size
+
+    def log(self, event: str, **fields: object) -> None:
+        self._part.logger.info(event, **fields)
+
+    def save(self, kept: Kept, done: Callable[[], None]) -> None:
+        if self._part.is_enrolled:
+            self._saving = self._peers.loop.create_task(self._save(kept, done))
+        else:
+            self._saved(kept, done)
+
+    async def _save(self, state: Kept, done: Callable[[], None]) -> None:
+        while not self._is_closed:
+            try:
+                await asyncio.to_thread(self._write, state)
+            except OSError as error:
+                self._part.say("cannot save the cluster map", self.name, str(error))
+                await asyncio.sleep(AGAIN_S)
+            else:
+                self._peers.loop.call_soon(self._saved, state, done)
+                return
+
+    def _saved(self, state: Kept, done: Callable[[], None]) -> None:
+        if not self._is_closed:
+            self.enter()
+            done()
+            if state.map and not state.map.has(self.name, self._disk):
+                self.removed.set()
+
+    def _write(self, state: Kept) -> None:
+        kept.write(self._part.directory, state)
+        self._write_key(state.map)
+
+    def use_tls(self, tls: Tls) -> None:
+        """Name these files in `admin.key`.  Any thread may call it.  Raises OSError."""
+        self._tls = tls
+        if self._part.is_enrolled:
+            self._write_key(self.agent.map)
+
+    def _write_key(self, map: Map | None) -> None:
+        if map is not None:
+            config = self._groups.config
+            nodes = sorted(config.nodes, key=lambda node: node.name != self.name)
+            addresses = [(node.host, node.peer_port) for node in nodes if node.name in map.nodes]
+            with self._key_lock:
+                admin.write_key(self._part.directory, map.head.admin_key, addresses, self._tls)

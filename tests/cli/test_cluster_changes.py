@@ -1,0 +1,130 @@
+"""`ringleader cluster` against real agents, in virtual time."""
+
+import json
+from types import SimpleNamespace
+
+import pytest
+from node.elastic.agents import World
+
+from ringleader.cli.cluster import wishing
+from ringleader.cli.cluster.settings import wish_of
+from ringleader.errors import UnreachableError
+from ringleader.node.cluster import local
+from ringleader.node.elastic.agent import PERIOD_S
+from ringleader.node.elastic.requests import SetNode, SetPolicy
+from ringleader.node.peers import admin, secret
+
+
+@pytest.fixture
+def world(monkeypatch):
+    world = World("raft")
+
+    def ask(directory, request):
+        if "a" not in world.up:
+            raise UnreachableError("no node answers")
+        answers = []
+        world.up["a"].agent.admin(request, answers.append)
+        world.until(lambda: answers)
+        return answers[0]
+
+    clock = SimpleNamespace(sleep=world.run, monotonic=lambda: world.ticks * PERIOD_S)
+    monkeypatch.setattr(admin, "ask", ask)
+    monkeypatch.setattr(wishing, "time", clock)
+    monkeypatch.setenv("RINGLEADER_DIR", ".")
+    return world
+
+
+@pytest.fixture
+def cluster(run, world):
+    def invoke(line, code=0):
+        result = run("cluster", *line.split())
+        assert result.exit_code == code, result.output
+        return json.loads(result.stdout) if "--json" in line else result.output
+
+    return invoke
+
+
+def test_a_node_comes_and_another_goes(cluster, world):
+    invited = cluster("add d --json")
+    assert world.map.invitations["d"].secret == secret.key_of(invited["secret"])
+    assert "d is invited" in cluster("status")
+    world.join("d")
+    assert "job 1  add d  done" in cluster("status --watch")
+    assert "already there" in cluster("plan")
+    assert "stop it when you like" in cluster("drain b --for 2h")
+    assert all(world.leader(number).name != "b" for number in world.map.groups)
+    assert "its machine may go" in cluster("remove b")
+    assert "b" in world.map.removed
+    assert "removed already" in cluster("remove b")
+    assert cluster("remove c --json", 2)["outcome"] == "refused"
+
+
+def test_the_key_of_a_local_cluster_is_found(refused, tmp_path):
+    directory = local.prepared(tmp_path, local.Options()).directory("us-1")
+    directory.mkdir(parents=True)
+    (directory / admin.FILE_NAME).write_text("{}")
+    assert "us-1/admin.key: damaged" in refused("cluster", "status", "--dir", ".")
+
+
+def test_dry_runs_change_nothing(cluster, world):
+    before = world.map
+    for line in ("add d", "replace b d", "set replicas 1", "drain a", "pause", "split --shards 4"):
+        said = cluster(f"{line} --dry-run")
+        assert said.endswith("nothing was changed\n")
+        assert "rl1-" not in said
+    assert "survives the loss of no node (now: 1 node)" in cluster("set replicas 1 --dry-run")
+    assert world.map == before
+
+
+def test_work_that_is_not_done_gives_exit_code_1(cluster, world):
+    cluster("pause")
+    assert "job 1 is paused" in cluster("set replicas 1", 1)
+    assert "[................]  0/4 moves  paused" in cluster("status")
+    assert "job 1 is paused" in cluster("set a weight=1", 1)
+    cluster("set rate 1MB/s")
+    assert "would end job 1" in cluster("cancel 1 --dry-run")
+    assert "nothing has moved" in cluster("cancel 1")
+    cluster("resume")
+    assert cluster("set replicas 2 --wait 0 --json", 1)["job"]["state"] == "running"
+    assert cluster("set replicas 2 --json")["job"]["state"] == "done"
+    assert "not safe to stop" in cluster("drain a", 1)
+    del world.up["b"], world.up["c"]
+    world.run(3)
+    assert "no coordinator answers" in cluster("status", 1)
+    assert "run the command again" in cluster("pause", 1)
+    del world.up["a"]
+    assert "no node answers" in cluster("status", 1)
+
+
+@pytest.mark.parametrize(
+    ("words", "wish"),
+    [
+        ("eu-1 weight=2 peer_port 7", SetNode("eu-1", weight=2, peer_port=7)),
+        ("rate zone=b", SetNode("rate", zone="b")),
+        ("replicas eu=3,us=0 leaders eu,us", SetPolicy({"eu": 3}, ("eu", "us"))),
+        ("replicas dc=3", SetPolicy({"dc": 3})),
+        ("rate=1Gbit/s repair-after never", SetPolicy(rate=125_000_000, repair_after_s=0)),
+    ],
+)
+def test_settings(words, wish):
+    assert wish_of(words.split()) == wish
+
+
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [
+        ("set replica eu=3", "did you mean 'replicas'"),
+        ("set eu-1 wieght=2", "did you mean 'weight'"),
+        ("set eu-1 wieght 2", "did you mean 'weight'"),
+        ("set weight=2", "name the node first"),
+        ("set shards 24", "split --shards"),
+        ("set moves", "exactly one value"),
+        ("set repair-after 0", "or never"),
+        ("set replicas eu=1,eu=2", "listed twice"),
+        ("drain a --for 5", "such as 90s"),
+        (f"cancel {2**64}", "too large"),
+        ("status", "admin.key: not found"),
+    ],
+)
+def test_bad_input(refused, line, words):
+    assert words in refused("cluster", *line.split(), "--dir", ".")

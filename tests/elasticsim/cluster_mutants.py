@@ -1,0 +1,101 @@
+"""Mistakes in moves and splits, put in one by one: the simulator must find each.
+
+    cd tests; python -m elasticsim.cluster_mutants [NAME ...]     search, and record the seeds
+
+Only the invariant that a mistake is about counts as finding it.  Any change of an agent changes all
+runs.  The test then searches by itself, which only takes longer.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+from cellsim import cell_mutants
+
+from ringleader.elasticsim.scenario import Elastic
+from ringleader.node.elastic import goal, split, steps
+from ringleader.node.elastic.map import Map
+from ringleader.node.elastic.member import Member
+from ringleader.node.elastic.replicas import Replicas
+from ringleader.node.shards.router import Router
+from ringleader.node.shards.shard import Shard
+from ringleader.sim.runner import Settings, run
+
+SEEDS = range(1, 151)
+RECORD = Path(__file__).with_suffix(".json")
+
+
+def settings(seed: int, **more: Any) -> Settings:
+    """Four seeds in a row have both cores on both networks."""
+    profile = "lan-5" if seed % 4 < 2 else "wan-3dc"
+    return Settings(seed, profile, consensus="raft" if seed % 2 else "paxos", **more)
+
+
+class Mutant(cell_mutants.Mutant):
+    """`found_by` has the numbers of invariants."""
+
+    def search(self, seeds: Iterable[int]) -> tuple[int, str] | None:
+        with self.put_in():
+            for seed in seeds:
+                failure = run(settings(seed, faults=self.faults), scenario=Elastic).failure
+                if failure and str(failure.number) in self.found_by.split():
+                    return seed, failure.text
+        return None
+
+
+# fmt: off
+MUTANTS = {
+    "swap-before-catching-up": Mutant(
+        "1", steps.next_step, "if view.is_copying:", "if not why:\n            continue\n"
+        "        if view.is_copying:"),
+    "leader-removes-itself": Mutant("1", steps.next_step, "view.leader in going", "False"),
+    "source-goes-first": Mutant(
+        "1", steps.next_step, "voters=coming, remove", "voters=() if going else coming, remove"),
+    "zones-ignored": Mutant(
+        "2", goal.balanced, "nodes = holders(map)",
+        "nodes = [replace(node, zone='') for node in holders(map)]", "membership"),
+    "old-coordinator-obeyed": Mutant(
+        "3", Member.obey, "order.epoch >= self._epochs[number]", "True", "network,membership"),
+    "routed-before-the-swap": Mutant(
+        "3", steps.next_step, "Next(Step.CATCH_UP,", "Next(Step.ROUTE,"),
+    "undo-leaves-the-learner": Mutant("3", steps._undo, "if coming and", "if False and"),
+    "no-limit-on-moves": Mutant("3", goal.next_moves, "map.policy.moves", "64"),
+    "delete-without-asking": Mutant(
+        "4", Replicas.ask, "in lives.items():",
+        "in lives.items():\n                self.put_out(Out(number, life))"),
+    "life-reused": Mutant("5", Map.begin, ", next_life=life", ""),
+    "empty-disk-believes-the-map": Mutant(
+        "5", Replicas.ask, "in lives.items():",
+        "in lives.items():\n                self.hold(number, life)", "loss"),
+    "paxos-refuses-writes-during-a-change": Mutant(
+        "7", Shard.is_pressed.fget, "core.terms_stay or", "True or", "membership"),
+    "log-not-dropped": Mutant(
+        "12", Replicas._drop, "self.host.drop(number, dropped)", "dropped()", "none"),
+    "split-ends-before-the-child-is-saved": Mutant(
+        "12", split.advance, "_born(child, reports)", "[True] * len(child.replicas)"),
+    "old-slots-after-a-split": Mutant(
+        "6", Router._switch, "self.shard_of_slot[:], ", "_, ", "membership"),
+}
+# fmt: on
+
+
+def recorded() -> dict[str, int]:
+    return json.loads(RECORD.read_text())
+
+
+def main(names: list[str]) -> int:
+    seeds = recorded()
+    for name in names or MUTANTS:
+        seeds[name], text = MUTANTS[name].search(SEEDS) or (0, "NOT FOUND")
+        print(f"{name}: seed {seeds[name]}: {text.splitlines()[0][:160]}", flush=True)
+    seeds = {name: seeds.get(name, 0) for name in MUTANTS}
+    RECORD.write_text(json.dumps(seeds, indent=2) + "\n")
+    return int(not all(seeds.values()))
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

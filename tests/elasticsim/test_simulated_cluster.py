@@ -1,0 +1,89 @@
+"""A changing cluster in the simulator: its invariants hold, and each mistake is found."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+
+import pytest
+from elasticsim.cluster_mutants import MUTANTS, SEEDS, recorded, settings
+
+from ringleader.elasticsim import ending
+from ringleader.elasticsim.faults import ROLES
+from ringleader.elasticsim.scenario import Elastic, Kill
+from ringleader.errors import InvariantViolation
+from ringleader.node.elastic.map import Step
+from ringleader.node.shards.shard import BUSY
+from ringleader.sim.runner import SECOND, Report, Settings, Subject, Total, run
+
+MUST_HAPPEN = (
+    *(f"jobs done: {kind}" for kind in ("add", "remove", "replace", "set", "split")),
+    "crashes inside a turn",
+    "disks lost",
+    "moves undone",
+    "nodes that learn of their removal",
+    "replicas seen at rest",
+    "step 3: copy",
+    "step 5: lead",
+)
+
+
+def sound(chosen: Settings, scenario: Subject = Elastic) -> Report:
+    report = run(chosen, scenario=scenario)
+    if failure := report.failure:
+        replay = f"{chosen.command} --machine cluster" if scenario is Elastic else str(scenario)
+        pytest.fail("\n".join((*failure.story, failure.text, replay)))
+    return report
+
+
+def test_the_invariants_hold_and_everything_happens() -> None:
+    total = Total()
+    for seed in range(1, 13):
+        total.add(sound(settings(seed, faults="all,pieces" if seed > 8 else "all")))
+    assert [name for name in MUST_HAPPEN if not total.coverage[name]] == []
+    assert total.coverage["operations checked"] > 100 * total.runs
+
+
+def test_no_command_is_refused_for_a_move() -> None:
+    sound(settings(recorded()["paxos-refuses-writes-during-a-change"], faults="membership"))
+
+
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+@pytest.mark.parametrize("role", ROLES)
+@pytest.mark.parametrize("step", Step, ids=lambda step: step.name)
+def test_a_move_ends_whoever_dies_at_any_step(step: Step, role: str, consensus: str) -> None:
+    chosen = Settings(int(step), "lan-5", "none", clients=4, nodes=4, consensus=consensus)
+    coverage = sound(chosen, Kill(step, role)).coverage
+    assert coverage["kills"] == coverage["jobs done: replace"] == 1
+    assert "moves undone" not in coverage
+
+
+@pytest.mark.parametrize("name", MUTANTS)
+def test_a_mistake_is_found(name: str) -> None:
+    assert MUTANTS[name].search(dict.fromkeys([recorded()[name], *SEEDS]))
+
+
+@pytest.mark.parametrize(("lie", "number"), [("lost", 15), ("twice", 15), ("no", 15), ("old", 13)])
+def test_a_false_history_is_found(lie: str, number: int) -> None:
+    cluster = Elastic(settings(1, faults="none", duration_us=SECOND, nodes=3))
+    cluster.run()
+    values, calls = ending.values(cluster.site), cluster.clients.calls
+    write = next(call for call in calls if call.word and call.is_ok)
+    if lie == "lost":
+        del values[write.key]
+    elif lie == "twice":
+        values[write.key] += write.word
+    elif lie == "no":
+        write.reply = BUSY
+    else:
+        next(call for call in reversed(calls) if call.key == write.key).reply = None
+    with pytest.raises(InvariantViolation, match=f"invariant {number} "):
+        cluster.clients.check(values)
+
+
+def test_the_command_replays_a_run_in_another_process() -> None:
+    chosen = settings(3)
+    command = [sys.executable, "-m", *chosen.command.split(), "--machine", "cluster"]
+    said = subprocess.check_output(command, text=True, env=os.environ | {"PYTHONHASHSEED": "7"})
+    assert f"digest {sound(chosen).digest}" in said
