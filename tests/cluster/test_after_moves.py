@@ -72,6 +72,21 @@ def test_a_lock_outlives_the_only_node_that_its_client_knew(
             assert "after" in listed.output
 
 
+def test_a_cluster_client_finds_the_heir_of_the_first_master(tmp_path: Path) -> None:
+    with running(tmp_path, nodes_per_dc=1, shards=2, replicas="1") as cluster:
+        at = cluster.config.nodes[0].host, cluster.config.nodes[0].port
+        with closing(redis.RedisCluster(*at)) as client, redis.Redis(*at) as plain:
+
+            def uses_both() -> bool:
+                assert all(client.set(key, key) and plain.get(key) == key for key in KEYS)
+                return len({client.get_node_from_key(key).port % 100 for key in KEYS}) == 2
+
+            assert not uses_both()
+            cluster.join("eu-2", admin(cluster, "add", "eu-2")["secret"])
+            wait_until(uses_both, "the client uses the new node", step=0.3)
+            assert sorted(client.scan_iter()) == sorted(client.keys()) == KEYS
+
+
 def test_cluster_clients_and_backups_follow(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -30,11 +30,12 @@ def test_each_key_once(tmp_path: Path) -> None:
         cluster.start("eu-2", "eu-3")
         ports = add_second_ports(cluster)
         cluster.start("eu-1")
-        wait_until(lambda: len(advertised()) == 3, "all are connected")
+        plain = {node.port for name, node in cluster.nodes.items() if name != "eu-1"}
+        wait_until(lambda: advertised() >= {ports[0], *plain}, "all are connected")
         assert not advertised() & set(ports[1:]), "nobody listens there yet"
         cluster.kill("eu-2", "eu-3")
         cluster.start("eu-2", "eu-3")
-        wait_until(lambda: len(advertised() & set(ports)) == 2, "the ports are advertised")
+        wait_until(lambda: advertised() > set(ports), "the ports are advertised")
         with closing(redis.RedisCluster("127.0.0.1", cluster.nodes["eu-1"].port)) as client:
             client.mset_nonatomic(dict.fromkeys(keys, 1))
             assert sorted(client.keys(target_nodes=client.ALL_NODES)) == keys

@@ -226,8 +226,10 @@ class TestTopology:
         for leaders in product(("eu-1", "eu-2", None), repeat=3):
             shards = tuple(replace(each, leader=leaders[each.number]) for each in plain.shards)
             monkeypatch.setattr(talk.router, "topology", lambda s=shards: Topology(nodes, s))
-            masters = {row[2][2]: row[2][1] for row in talk.line("CLUSTER SLOTS")}
-            assert list(masters.values()).count(1) == 1
+            first, *rest = talk.line("CLUSTER SLOTS")
+            assert (first[:2], first[2][1], rest[0][0]) == ([0, 0], 1, 1)
+            others = [*first[3:], *(node for row in rest for node in row[2:])]
+            assert {port for _, port, *_ in others} == {2}
             if any(leaders):
                 lines = talk.line("CLUSTER NODES").splitlines()
                 assert [b"master" in line for line in lines if b":1@" in line] == [True]

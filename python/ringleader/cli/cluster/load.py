@@ -515,8 +515,11 @@ async def owners_of(plan: Plan) -> list[list[Address]]:
             reason = error
             continue
         owners: list[list[Address]] = [[] for _ in range(SLOTS)]
+        # One address for each node: slot 0 may have another, and too few keys for a pipeline.
+        by_id = {it[2]: it for row in ranges for it in row[2:] if len(it) > 2}
         for first, last, *nodes in ranges:
-            addresses = [(each[0].decode() or host, each[1]) for each in nodes]
+            known = [by_id[it[2]] if len(it) > 2 else it for it in nodes]
+            addresses = [(each[0].decode() or host, each[1]) for each in known]
             for slot in range(first, last + 1):
                 owners[slot] = addresses
         if all(owners):

@@ -11,6 +11,9 @@ they send tells them from plain clients, so the port does: a node's `second_port
 Each topology names the first master by its `port`, and all other nodes by their second.  So it has
 one address that lists all keys, however old it is.  If each node listed the shards that it leads, a
 client would lose those of a new leader: it is not told of an election.
+
+Only the second port redirects.  So CLUSTER SLOTS gives the first master's `port` just slot 0, and
+its second port the rest.  NODES and SHARDS cannot do that: they have one address for each node.
 """
 
 from __future__ import annotations
@@ -52,10 +55,10 @@ def _nodes_of(topology: Topology, shard: ShardView, dc: str) -> list[NodeView]:
     return sorted(nodes, key=lambda node: (node.name != shard.leader, node.dc != dc))
 
 
-def _advertised(topology: Topology, first: str | None = None) -> Topology:
-    """The topology with the ports for cluster clients.  `first` is the first master."""
+def _advertised(topology: Topology) -> Topology:
+    """The topology with the ports for cluster clients."""
     alive = {node.name for node in topology.nodes if node.alive}  # clients skip failed masters
-    first = first or next((it.leader for it in topology.shards if it.leader in alive), None)
+    first = next((it.leader for it in topology.shards if it.leader in alive), None)
     nodes = (
         node if first in (node.name, None) else replace(node, port=node.second_port or node.port)
         for node in topology.nodes
@@ -66,18 +69,23 @@ def _advertised(topology: Topology, first: str | None = None) -> Topology:
 def slots(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     cluster = session.service.cluster
     topology = cluster.topology()
-    # Here a shard without a leader has a master too.
-    first_members = _members(topology, topology.shards[0], cluster.dc)
-    topology = _advertised(topology, first_members[0].name if first_members else None)
     rows: list[tuple[int, Reply]] = []
     for shard in topology.shards:
-        nodes: list[Reply] = [
-            [node.host.encode(), node.port, node.id.encode(), {}]
-            for node in _members(topology, shard, cluster.dc)
-        ]
-        rows += [(first, [first, last, *nodes]) for first, last in shard.ranges]
+        members = _members(topology, shard, cluster.dc)  # a master first, even without a leader
+        nodes = [_address(node, node.second_port or node.port) for node in members]
+        for first, last in shard.ranges:
+            begin = first
+            if first == 0 and members and members[0].second_port:
+                rows.append((0, [0, 0, _address(members[0], members[0].port), *nodes[1:]]))
+                begin = 1
+            if begin <= last:
+                rows.append((begin, [begin, last, *nodes]))
     rows.sort(key=lambda row: row[0])
     return [row for _, row in rows]
+
+
+def _address(node: NodeView, port: int) -> Reply:
+    return [node.host.encode(), port, node.id.encode(), {}]
 
 
 def shards(session: Session, args: list[bytes], waiter: Waiting) -> Reply:

@@ -11,9 +11,6 @@ says who is redirected:
 As in Redis, all commands with a key of that shard are redirected, not only the first: the later
 ones of a pipeline would overtake it.  READONLY reads are not.  A client stays on its kind of port,
 so that it gains no second address that lists keys (`cluster_commands`).
-
-Cluster clients reach the first master at its plain port.  So with "auto", they learn of a new node
-only when it takes a shard from another master.
 """
 
 from __future__ import annotations
