@@ -52,10 +52,12 @@ def test_a_node_comes_and_another_goes(cluster, world):
     assert "job 1  add d  done" in cluster("status --watch")
     assert "already there" in cluster("plan")
     assert "stop it when you like" in cluster("drain b --for 2h")
+    assert "b is drained for another " in cluster("status")
     assert all(world.leader(number).name != "b" for number in world.map.groups)
     assert "its machine may go" in cluster("remove b")
     assert "b" in world.map.removed
     assert "removed already" in cluster("remove b")
+    assert "b was removed" in cluster("drain b", 2)
     assert cluster("remove c --json", 2)["outcome"] == "refused"
 
 
@@ -73,7 +75,15 @@ def test_dry_runs_change_nothing(cluster, world):
         assert said.endswith("nothing was changed\n")
         assert "rl1-" not in said
     assert "survives the loss of no node (now: 1 node)" in cluster("set replicas 1 --dry-run")
+    assert "this would set moves 3" in cluster("set moves 3 --dry-run")
+    assert "this is so already" in cluster("resume --dry-run")
     assert world.map == before
+
+
+@pytest.mark.parametrize("command", ["status", "upgrade"])
+def test_a_wrong_directory_is_refused_in_json(cluster, command):
+    said = cluster(f"{command} --dir nowhere --json", 2)
+    assert (said["outcome"], said["message"][:7]) == ("refused", "nowhere")
 
 
 def test_work_that_is_not_done_gives_exit_code_1(cluster, world):
@@ -90,7 +100,8 @@ def test_work_that_is_not_done_gives_exit_code_1(cluster, world):
     assert "not safe to stop" in cluster("drain a", 1)
     del world.up["b"], world.up["c"]
     world.run(3)
-    assert "no coordinator answers" in cluster("status", 1)
+    assert "no coordinator answers" in (said := cluster("status", 1))
+    assert "the replicas of b are made anew" in said
     assert "run the command again" in cluster("pause", 1)
     del world.up["a"]
     assert "no node answers" in cluster("status", 1)
@@ -117,6 +128,7 @@ def test_settings(words, wish):
         ("set eu-1 wieght=2", "did you mean 'weight'"),
         ("set eu-1 wieght 2", "did you mean 'weight'"),
         ("set weight=2", "name the node first"),
+        ("set eu-1", "say what to set"),
         ("set shards 24", "split --shards"),
         ("set moves", "exactly one value"),
         ("set repair-after 0", "or never"),

@@ -11,7 +11,8 @@ from typing import Any
 
 import numpy as np
 from rich.box import SIMPLE_HEAD
-from rich.console import Console
+from rich.console import Console, ConsoleOptions
+from rich.segment import Segment
 from rich.table import Table
 from rich.text import Text
 
@@ -30,16 +31,16 @@ TABLE_STYLE: dict[str, Any] = {
 
 
 class _Console(Console):
-    def print(self, *objects: Any, **options: Any) -> None:
+    def render(self, renderable: Any, options: ConsoleOptions | None = None) -> Iterable[Segment]:
         """A table that is too wide gets narrower gaps, then more lines.  No digit is cut off."""
-        unlimited = self.options.update_width(10_000)
-        for table in (each for each in objects if isinstance(each, Table)):
+        if isinstance(table := renderable, Table):
+            unlimited = self.options.update_width(10_000)
             if self.measure(table, options=unlimited).maximum > self.width:
                 table.padding = (0, 0) if table.box else table.padding
                 for column in table.columns:
                     if not column.no_wrap:
                         column.overflow = "fold"
-        super().print(*objects, **options)
+        return super().render(renderable, options)
 
     def on_broken_pipe(self) -> None:
         raise BrokenPipeError  # handled by the command group

@@ -178,7 +178,7 @@ def test_pause_and_cancel():
     ("wish", "words"),
     [
         (ask.Remove("n1"), "needs 3 nodes, but only n2, n3 could hold it: add 1 first"),
-        (ask.Remove("n11"), "did you mean 'n1'"),
+        (ask.Remove("n11"), "no node 'n11': the nodes are n1, n2, n3"),
         (ask.Add("n1", b"k"), "in the cluster already"),
         (ask.Add("N1", b"k"), "differ only in case"),
         (ask.Add("n#1", b"k"), "invalid name"),
@@ -193,7 +193,8 @@ def test_pause_and_cancel():
         (ask.SetPolicy(replicas={"eu": 4}), "needs 4 nodes in eu"),
         (ask.SetPolicy(replicas={}), "replicas: 0"),
         (ask.SetPolicy(leaders=("us",)), "no node is in datacenter 'us'"),
-        (ask.SetPolicy(rate=0), "rate: 0"),
+        (ask.SetPolicy(rate=0), "rate: use 100kB/s to"),
+        (ask.Drain("n1", 366 * 86_400), "up to 365d"),
         (ask.SetPolicy(moved="often"), "auto, always or never"),
         (ask.Drain("n4"), "has not joined yet"),
         (ask.Replace("n1", "n1"), "--refetch"),

@@ -8,7 +8,8 @@ from typing import Any
 
 import click
 
-from ringleader.cli.cluster.upgrade import EXIT_NOT_YET, upgrade
+from ringleader.cli.cluster.options import EXIT_NOT_YET
+from ringleader.cli.cluster.upgrade import upgrade
 from ringleader.cli.extras import needed
 
 

@@ -11,9 +11,9 @@ import msgspec
 from rich.text import Text
 
 from ringleader.cli.cluster import screens, settings
+from ringleader.cli.cluster.options import refusals
 from ringleader.cli.cluster.screens import about, counted
 from ringleader.cli.cluster.wishing import Errand, NotYet
-from ringleader.errors import RingleaderError
 from ringleader.node.elastic import requests
 from ringleader.node.elastic.report import Status
 from ringleader.node.elastic.wishes import INVITATION_MS
@@ -26,8 +26,9 @@ def run(
     """Run a command.  Returns whether it is done."""
     errand = Errand(directory, as_json=as_json, dry_run=dry_run)
     try:
-        errand.wait_s = settings.seconds("--wait", wait) if wait else math.inf
-        last = _COMMANDS[command](errand, **given)
+        with refusals(as_json=as_json):
+            errand.wait_s = settings.seconds("--wait", wait) if wait else math.inf
+            last = _COMMANDS[command](errand, **given)
         outcome, words = "done", "dry run: nothing was changed" if dry_run else last
         if words:
             errand.say(words)
@@ -35,17 +36,10 @@ def run(
         outcome, words = "not yet", str(error)
         if words:
             click.echo(f"Not done: {words}", err=True)
-    except (RingleaderError, OSError) as error:
-        if as_json:
-            _print_json(outcome="refused", message=str(error))
-        raise
     if as_json:
-        _print_json(outcome=outcome, message=words, **errand.result)
+        result = msgspec.json.encode({"outcome": outcome, "message": words, **errand.result})
+        click.echo(msgspec.json.format(result).decode())
     return outcome == "done"
-
-
-def _print_json(**result: Any) -> None:
-    click.echo(msgspec.json.format(msgspec.json.encode(result)).decode())
 
 
 def _status(errand: Errand, watch: bool) -> str:
@@ -85,7 +79,7 @@ def _invitation(errand: Errand, name: str, made: str, leaving: str = "") -> str:
 
 def _set(errand: Errand, words: Sequence[str]) -> str:
     wish = settings.wish_of(words)
-    plan = errand.wish(wish)
+    plan = errand.wish(wish, f"set {' '.join(words)}")
     placing = ("replicas", "cell_replicas", "weight", "dc", "zone")
     if any(getattr(wish, key, None) is not None for key in placing):
         _follow_all(errand, plan.job)
@@ -161,7 +155,8 @@ def _pause(errand: Errand) -> str:
 
 
 def _resume(errand: Errand) -> str:
-    return "resumed" if errand.wish(requests.Resume()).changes else "it was not paused"
+    plan = errand.wish(requests.Resume(), "end the pause")
+    return "resumed" if plan.changes else "it was not paused"
 
 
 def _cancel(errand: Errand, job: int) -> str:

@@ -13,7 +13,7 @@ from ringleader.cli.rings.amounts import bytes_in_words, seconds_in_words
 from ringleader.cli.tables import TABLE_STYLE
 from ringleader.node.elastic.forecast import MOVE_SECONDS
 from ringleader.node.elastic.map import MAP_GROUP, Policy, title
-from ringleader.node.elastic.report import JobStatus, MoveStatus, Status
+from ringleader.node.elastic.report import JobStatus, MoveStatus, NodeStatus, Status
 from ringleader.node.elastic.requests import Plan, Planned, Survives
 
 BAR_WIDTH: Final = 16
@@ -45,7 +45,7 @@ def policy_line(policy: Policy) -> str:
         "rate": f"{bytes_in_words(policy.rate)}/s",
         "moves": policy.moves,
         "repair-after": about(policy.repair_after_s) if policy.repair_after_s else "never",
-        "moved": policy.moved,
+        "moved": policy.moved != "auto" and policy.moved,
     }
     return "   ".join(f"{key} {value}" for key, value in values.items() if value)
 
@@ -63,11 +63,7 @@ def status_screen(status: Status) -> Iterator[RenderableType]:
     yield _nodes_table(status)
     lines = [Text(problem, "red") for problem in status.problems]
     lines += [Text(f"{name} is invited, and has not joined yet") for name in status.invited]
-    lines += [
-        Text(f"{node.name} will delete {counted(node.debts, 'former replica')} when it is back")
-        for node in status.nodes
-        if node.debts and node.state == "down"
-    ]
+    lines += [Text(words) for node in status.nodes for words in _outlook(node, status.policy)]
     shown = [job for job in status.jobs if job.state == "running"] or status.jobs[-1:]
     for job in shown:
         lines += job_lines(status, job)
@@ -75,6 +71,17 @@ def status_screen(status: Status) -> Iterator[RenderableType]:
         lines += [Text("other moves"), *move_lines(others)]
     if lines:
         yield Text("\n").join([Text(), *lines])
+
+
+def _outlook(node: NodeStatus, policy: Policy) -> Iterator[str]:
+    """What will happen to a node without a command."""
+    left_s = policy.repair_after_s - node.down_s
+    if node.drained_s:
+        yield f"{node.name} is drained for another {about(node.drained_s)}"
+    elif node.state == "down" and node.goal and left_s > 0:
+        yield f"in {about(left_s)}, the replicas of {node.name} are made anew where there is room"
+    if node.state == "down" and node.debts:
+        yield f"{node.name} will delete {counted(node.debts, 'former replica')} when it is back"
 
 
 def _nodes_table(status: Status) -> Table:

@@ -89,6 +89,8 @@ def wish_of(words: Sequence[str]) -> SetNode | SetPolicy:
     is_misspelt = not nearest(first, _POLICY) and ("=" in "".join(words) or len(words) == 3)
     if "=" not in words[0] and (is_of_node or is_misspelt):
         return SetNode(words[0], **_values(words[1:], _NODE))
+    if len(words) == 1 and "=" not in words[0] and not nearest(first, [*_POLICY, *_NODE]):
+        raise SettingError(f"say what to set, as in `set {words[0]} weight=2` or `set replicas 3`")
     if first in _NODE:
         raise SettingError(f"{first}: name the node first, as in `set eu-1 {first}=...`")
     return SetPolicy(**_values(words, _POLICY))

@@ -9,20 +9,18 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from ringleader.cli.cluster.options import EXIT_NOT_YET, config_option, dir_option
 from ringleader.cli.extras import needed
 
 if TYPE_CHECKING:
     from rich.console import Console, RenderableType
 
-EXIT_UNWELL = 1
 ASK_AGAIN_S = 0.2
 
 
 @click.command()
-@click.option(
-    "--dir", "directory", metavar="DIR", help="Directory of a node, or of `ringleader up`."
-)
-@click.option("--config", "file", metavar="FILE", help="Cluster file of any other cluster.")
+@dir_option
+@config_option
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object instead of tables.")
 @click.option(
     "--check",
@@ -81,7 +79,7 @@ def status(
 
         show(console(), seen)
     if (check or wait_s) and not is_serving(seen):
-        click.get_current_context().exit(EXIT_UNWELL)
+        click.get_current_context().exit(EXIT_NOT_YET)
 
 
 def show(out: Console, seen: dict[str, Any]) -> None:

@@ -194,10 +194,9 @@ async def _watch(out: Console, cluster: LocalCluster, seen: dict[str, Any]) -> N
     from ringleader.cli.cluster.finding import as_it_is
     from ringleader.node.monitor.watch import watch
 
-    config = as_it_is(cluster.config)
     told: set[str] = set()
     async with contextlib.AsyncExitStack() as stack:
-        probes = Probes(config)
+        probes = Probes(as_it_is(cluster.config))
         stack.push_async_callback(probes.close)
         await probes.run()
         live = None
@@ -215,7 +214,8 @@ async def _watch(out: Console, cluster: LocalCluster, seen: dict[str, Any]) -> N
             told = set(ended)
             if live is None:
                 continue
-            seen = await watch(config, pids=cluster.pids(), seconds=REFRESH_SECONDS)
+            probes.config = as_it_is(cluster.config)  # nodes come and go
+            seen = await watch(probes.config, pids=cluster.pids(), seconds=REFRESH_SECONDS)
             await probes.run()
             live.update(_view(cluster, seen, probes), refresh=True)
 
@@ -260,7 +260,7 @@ def _dcs_table(seen: dict[str, Any], probes: Probes) -> RenderableType:
     dcs = dict.fromkeys(dc_of.values())
     table = Table(**TABLE_STYLE)
     table.add_column("datacenter")
-    headers = ("nodes ready", "leads", "behind, entries", "READONLY read", "linearizable read")
+    headers = ("ready", "leads", "behind", "READONLY\nread", "linearizable\nread")
     for header in headers:
         table.add_column(header, justify="right")
     for dc in dcs:
@@ -307,14 +307,14 @@ class Probes:
     def __init__(self, config: ClusterConfig) -> None:
         from ringleader.cli.cluster.resp import tls
 
-        self._config = config
+        self.config = config
         self._tls = tls(config.tls.ca if config.tls.clients else None)
         self._open: dict[tuple[str, bool], Connection] = {}
         self.times: dict[str, tuple[float | None, float | None]] = {}
 
     async def run(self) -> None:
         """Measure once, all datacenters at the same time."""
-        dcs = self._config.dcs
+        dcs = self.config.dcs
         found = await asyncio.gather(*(self._of(dc) for dc in dcs))
         self.times = dict(zip(dcs, found, strict=True))
 
@@ -351,13 +351,13 @@ class Probes:
         from ringleader.cli.cluster.resp import Connection
 
         last: OSError = OSError("no node")
-        for node in self._config.nodes:
+        for node in self.config.nodes:
             if node.dc == dc:
                 try:
                     made = await Connection.open(
                         node.host,
                         node.port,
-                        password=self._config.password,
+                        password=self.config.password,
                         tls=self._tls,
                     )
                 except OSError as error:

@@ -10,22 +10,20 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from ringleader.cli.cluster.options import EXIT_NOT_YET, config_option, dir_option, refusals
 from ringleader.cli.extras import needed
 from ringleader.errors import RingleaderError
 
 if TYPE_CHECKING:
     from ringleader.node.cluster.config import ClusterConfig, NodeConfig
 
-EXIT_NOT_YET = 1
 #: Nodes announce a new level to each other at once, but a busy machine may answer late.
 SPREAD_SECONDS = 10.0
 
 
 @click.command()
-@click.option(
-    "--dir", "directory", metavar="DIR", help="Directory of a node, or of `ringleader up`."
-)
-@click.option("--config", "file", metavar="FILE", help="Cluster file of any other cluster.")
+@dir_option
+@config_option
 @click.option(
     "--finish",
     is_flag=True,
@@ -53,13 +51,14 @@ def upgrade(
         from ringleader.cli.tables import console
         from ringleader.node.monitor.watch import watch
 
-    config = cluster_of(directory, file, secrets=finish)
-    seen = asyncio.run(watch(config))
-    newest = max((node["knows"] or 0 for node in seen["nodes"]), default=0)
-    reasons = missing(seen, newest)
-    if not reasons and not is_in_force(seen, newest) and finish:
-        reasons = asyncio.run(_finish(config, newest))
+    with refusals(as_json=as_json):
+        config = cluster_of(directory, file, secrets=finish)
         seen = asyncio.run(watch(config))
+        newest = max((node["knows"] or 0 for node in seen["nodes"]), default=0)
+        reasons = missing(seen, newest)
+        if not reasons and not is_in_force(seen, newest) and finish:
+            reasons = asyncio.run(_finish(config, newest))
+            seen = asyncio.run(watch(config))
     is_done = not reasons and is_in_force(seen, newest)
     if is_done:
         words = f"Level {newest} is in force on all nodes."

@@ -18,7 +18,7 @@ from ringleader.cli.tables import console
 from ringleader.errors import RefusedError, SettingError, UnreachableError
 from ringleader.node.cluster import identity, level, local
 from ringleader.node.elastic.report import Status
-from ringleader.node.elastic.requests import Plan, Reply, Request, Wish
+from ringleader.node.elastic.requests import Cancel, Drain, Pause, Plan, Reply, Request, Split, Wish
 from ringleader.node.peers import admin
 
 POLL_S: Final = 0.25
@@ -85,6 +85,8 @@ class Errand:
             data = msgspec.msgpack.encode(request)
         except (OverflowError, UnicodeError):
             raise SettingError("a number is too large, or a name is not valid text") from None
+        if not self._directory.is_dir():
+            raise RefusedError(f"{self._directory}: no such directory: give a node's with --dir")
         _await_key(self._directory)
         try:
             return msgspec.msgpack.decode(admin.ask(_with_key(self._directory), data), type=kind)
@@ -102,7 +104,7 @@ class Errand:
         """Make a wish, and print its plan.
 
         Args:
-            would: for a wish that plans no moves: what a dry run says instead.
+            would: what it does beside moves, for a dry run to say.
 
         Raises:
             RefusedError: nothing has changed.
@@ -117,10 +119,9 @@ class Errand:
             raise RefusedError(reply.reason)
         plan, self._epoch = reply.plan, reply.epoch
         self.result |= {"dry_run": self.dry_run, "epoch": reply.epoch, "plan": plan}
-        if would:
-            if self.dry_run and plan.changes:
-                self.say(f"this would {would}")
-        else:
+        if self.dry_run and would:
+            self.say(f"this would {would}" if plan.changes else "this is so already")
+        if not isinstance(wish, Drain | Pause | Cancel | Split):  # their moves are other jobs'
             if self.dry_run and plan.moves:
                 self.out.print(screens.plan_table(plan), "")
             for line in screens.plan_lines(plan):

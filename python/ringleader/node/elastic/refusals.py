@@ -16,17 +16,23 @@ from ringleader.node.elastic.map import MAP_GROUP, Map, Node, title
 from ringleader.node.elastic.requests import SetPolicy
 
 PORTS: Final = ("port", "peer_port", "http_port", "locks_port", "second_port")
-YEAR_S: Final = 365 * 86_400
+DAYS_MAX: Final = 365
 
 
 class Refused(RingleaderError):
     """A wish is invalid, or could never end.  Nothing has changed."""
 
 
-def within(what: str, value: float | None, low: int, high: int, unit: str = "") -> None:
+def within(what: str, value: float | None, low: int, high: int) -> None:
     """A number is in its range, if it is given."""
     if value is not None and not low <= value <= high:  # refuses NaN, too
-        raise Refused(f"{what}: {value} is not between {low:,} and {high:,} {unit}".rstrip())
+        raise Refused(f"{what}: {value} is not between {low:,} and {high:,}")
+
+
+def check_time(what: str, seconds: int | None) -> None:
+    """A time is in its range, if it is given."""
+    if seconds is not None and not 0 <= seconds <= DAYS_MAX * 86_400:
+        raise Refused(f"{what}: use a time of up to {DAYS_MAX}d")
 
 
 def known(map: Map, name: str) -> Node:
@@ -35,8 +41,9 @@ def known(map: Map, name: str) -> Node:
         return map.nodes[name]
     if name in map.invitations:
         raise Refused(f"{name} is invited, but has not joined yet")
-    there = sorted(map.nodes)
-    raise Refused(f"no node {name[:80]!r}{nearest(name, there)}: the nodes are {listed(there)}")
+    # No guess: names differ by a digit, and the wrong one would be removed.
+    what = f"{name} was removed" if name in map.removed else f"no node {name[:80]!r}"
+    raise Refused(f"{what}: the nodes are {listed(sorted(map.nodes))}")
 
 
 def check_place(node: Node) -> None:
@@ -121,9 +128,10 @@ def check_policy(map: Map, wish: SetPolicy) -> None:
     if wish.cell_replicas and CELL_GROUP not in map.groups:
         raise Refused("lock-replicas: this cluster has no lock service")
     within("lock-replicas", wish.cell_replicas, 0, limits.VOTERS_MAX)
-    within("rate", wish.rate, 100_000, 10**12, "bytes a second")
+    if wish.rate is not None and not 100_000 <= wish.rate <= 10**12:
+        raise Refused("rate: use 100kB/s to 1TB/s")
     within("moves", wish.moves, 1, 64)
-    within("repair-after", wish.repair_after_s, 0, YEAR_S, "seconds")
+    check_time("repair-after", wish.repair_after_s)
     if wish.moved not in (None, "auto", "always", "never"):
         raise Refused("moved: use auto, always or never")
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from ringleader.node.elastic import goal, split
+from ringleader.node.elastic import goal, jobs, split
 from ringleader.node.elastic.balance import Sliced, breath
 from ringleader.node.elastic.census import Census
 from ringleader.node.elastic.map import MAP_GROUP, Group, Job, Map, Node, Policy, Step, title
@@ -29,6 +29,7 @@ class NodeStatus(Struct, frozen=True):
         shards, goal, leads: how many shards it holds, should hold, and leads.
         leads_services: whether it leads the map or the lock service.
         debts: replicas that it has yet to delete.
+        drained_s: until its drain ends.
     """
 
     name: str
@@ -48,6 +49,7 @@ class NodeStatus(Struct, frozen=True):
     down_s: float = 0.0
     leads_services: bool = False
     debts: int = 0
+    drained_s: float = 0.0
 
 
 class MoveStatus(Struct, frozen=True):
@@ -148,7 +150,7 @@ def status(
         census.host.name if progress else "",
         tuple(problems),
         tuple(
-            tally.node(node, census.reports.get(name), down.get(name))
+            tally.node(node, census.reports.get(name), down.get(name), census.host.wall_ms())
             for name, node in sorted(map.nodes.items())
         ),
         tuple(tally.job(job, rate, census.host.wall_ms()) for _, job in sorted(map.jobs.items())),
@@ -193,14 +195,15 @@ class _Tally:
                 MoveStatus(group.number, source, target, group.job, "waits", size, why=why)
             )
 
-    def node(self, node: Node, report: Report | None, down_ms: int | None) -> NodeStatus:
+    def node(
+        self, node: Node, report: Report | None, down_ms: int | None, now_ms: int
+    ) -> NodeStatus:
         name = node.name
-        running = [job for job in self.map.jobs.values() if job.state == "running"]
         states = {
             "down": down_ms is not None,
             "leaving": node.leaving,
             "drained": node.drained_until_ms > 0,
-            "joining": any((job.kind, job.node) == ("add", name) for job in running),
+            "joining": any((job.kind, job.node) == ("add", name) for job in jobs.running(self.map)),
         }
         leads = self.up[name].leads if name in self.up else {}
         shards_led = sum(number < MAP_GROUP for number in leads)
@@ -222,6 +225,7 @@ class _Tally:
             (down_ms or 0) / 1000,
             len(leads) > shards_led,
             self.debts[name],
+            max(0, node.drained_until_ms - now_ms) / 1000,
         )
 
     def job(self, job: Job, rate: float, now_ms: int) -> JobStatus:

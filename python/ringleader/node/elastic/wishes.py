@@ -162,11 +162,15 @@ class _Draft:
         zones = sorted({node.zone for node in self.map.nodes.values() if node.dc == dc})
         if not wish.zone and zones and all(zones):
             self.notes.append(f"without --zone, it counts as a zone beside {listed(zones)}")
+        if unknown := [it.name for it in self.map.nodes.values() if it.port and not it.second_port]:
+            self.notes.append(
+                f"running cluster clients may not find it: no second_port on {listed(unknown)}"
+            )
 
     def _invite(self, node: Node, secret: bytes, replaces: str = "") -> None:
         refusals.check_place(node)
         refusals.check_new_name(self.map, node.name)
-        refusals.within("the secret's length", len(secret), 1, 64, "bytes")
+        refusals.within("the secret's length", len(secret), 1, 64)
         self.invited = node.name
         new = Invitation(node, secret, self.facts.now_ms + INVITATION_MS, replaces)
         if old := self.map.invitations.get(node.name):
@@ -283,7 +287,7 @@ class _Draft:
 
     def _drain(self, wish: requests.Drain) -> None:
         node = refusals.known(self.map, wish.name)
-        refusals.within("--for", wish.seconds, 0, refusals.YEAR_S, "seconds")
+        refusals.check_time("--for", wish.seconds)
         until = self.facts.now_ms + 1000 * wish.seconds if wish.seconds else 0
         self.map = map = self.map.with_nodes(replace(node, drained_until_ms=until))
         away = {name for name, each in map.nodes.items() if each.drained_until_ms}
@@ -342,6 +346,10 @@ class _Draft:
         old = self.map.policy
         self._set(**_given(wish))
         new = self.map.policy
+        by_dc = new.replicas if isinstance(new.replicas, dict) else new.leaders
+        idle = [dc for dc in new.leaders if dc not in by_dc]
+        if idle and (wish.leaders or wish.replicas):
+            self.notes.append(f"leaders: nothing is led in {listed(idle)}, which has no replicas")
         counts = {"replicas": wish.replicas, "lock-replicas": wish.cell_replicas}
         said = " ".join(f"{key} {_shown(n)}" for key, n in counts.items() if n is not None)
         job = self._job("set", f"set {said}")
