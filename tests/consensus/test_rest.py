@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections import Counter, defaultdict
+from collections import Counter, defaultdict, deque
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
@@ -46,6 +46,7 @@ class World:
         self.owed = dict.fromkeys(names, 0.0)
         self.wire: dict[int, list[Any]] = defaultdict(list)
         self.sent: Counter[str] = Counter()
+        self.sent_last: deque[Any] = deque(maxlen=8)
         self.disks: dict[tuple[str, int], MemoryStorage] = defaultdict(MemoryStorage)
         self.drivers: dict[tuple[str, int], Any] = {}
         self.rests: dict[str, Any] = {}
@@ -82,6 +83,7 @@ class World:
 
     def post(self, sender: str, to: str, group: int | None, message: Any) -> None:
         self.sent[type(message).__name__] += 1
+        self.sent_last.append(message)
         if (sender, to) not in self.cuts and self.random.random() >= self.loss:
             self.wire[self.now + self.delay].append((sender, to, group, message))
             if self.random.random() < self.loss:
@@ -137,7 +139,7 @@ def simulate(family: Any, seed: int, module: Any = rest) -> None:
     world = World(family, seed, "abcde" if seed % 4 == 3 else "abc", module=module)
     random, names = world.random, world.names
     world.rates = {name: random.uniform(1 / 1.1, 1.1) for name in names}
-    transfers = []
+    transfers = set()
     for _ in range(30):
         world.delay, world.loss = random.choice([1, 1, 2]), random.choice([0, 0, 0.05, 0.2])
         for _ in range(random.randint(1, 3)):
@@ -160,22 +162,18 @@ def simulate(family: Any, seed: int, module: Any = rest) -> None:
                 driver.read(ignore)
             elif driver.core.leader == name:
                 driver.transfer(other)
-                transfers.append((driver, driver.core.term, other))
+                transfers.add((driver, driver.core.term))
             world.run(random.choice([1, 4, 30, 120]))
         world.cuts.clear()
         world.run(random.choice([3, 100]))
     world.delay, world.loss = 1, 0.0
-    world.run(300)
-    for driver, term, other in transfers:  # one that failed leaves its term without a lease
-        is_running = driver in world.drivers.values()
-        if is_running and (driver.core.role, driver.core.term) == ("leader", term):
-            driver.transfer(other)
-            world.run(30)
-    world.run(300)
+    world.run(600)
     assert world.all_rest, "no rest"
     for (_, group), driver in world.drivers.items():
-        assert driver.core.commit == world.leader(group).core.commit, "left behind"
-        assert world.leader(group).reads_now(), "no lease"
+        leader = world.leader(group)
+        assert driver.core.commit == leader.core.commit, "left behind"
+        # A transfer that failed leaves its term without a lease.
+        assert leader.reads_now() or (leader, leader.core.term) in transfers, "no lease"
 
 
 @both
@@ -210,6 +208,27 @@ def test_a_write_wakes_its_group_only(family: Any) -> None:
     assert [each.count for each in world.rests.values()] == [2, 2, 2]
     world.run(150)
     assert world.all_rest
+
+
+@both
+def test_a_group_rests_after_a_failed_transfer_but_its_reads_ask_a_quorum(family: Any) -> None:
+    world = World(family, groups=1)
+    leader, outcomes = world.leader(), []
+    heir = min(leader.core.progress)
+    world.cut(heir)
+    leader.transfer(heir)
+    (late,) = (it for it in world.sent_last if type(it).__name__ == "TimeoutNow")
+    world.cuts.clear()
+    for _ in range(2):
+        world.run(200)
+        assert (world.leader(), world.all_rest, leader.reads_now()) == (leader, True, False)
+        leader.read(outcomes.append)
+    world.run(200)
+    assert [each.kind for each in outcomes] == ["applied"] * 2
+    world.cut(leader.core.id)
+    world.drivers[heir, 0].receive(late)  # it wins at once, and `check` would see a lease
+    world.run(4)
+    assert heir in world.leaders()
 
 
 @both

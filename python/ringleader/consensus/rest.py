@@ -15,7 +15,8 @@ go on, and followers campaign when they would have. Raft and Multi-Paxos rest al
     also finds a member that was away. A read under the lease is no work.
 
 Echoes that are in flight when a leader wakes are lost to it. If round trips are long, its next
-reads may have to ask a quorum. A leader without a lease, as after a failed transfer, stays awake.
+reads may have to ask a quorum. So do all reads of a leader that a failed transfer has left without
+a lease. It rests between them.
 
 `raft.groups` serves far more groups, but without leases, drivers or Multi-Paxos.
 """
@@ -240,7 +241,7 @@ class Rest:
             group.driver.wake()  # the next tick checks its quorum and its priorities
         elif group.state != (state := _state(group)):
             group.state, group.since = state, self.now
-        elif self.now - group.since >= self._idle_ticks and group.core.has_lease:
+        elif self.now - group.since >= self._idle_ticks:
             self._lull(group)
 
     def _lull(self, group: _Group) -> None:
