@@ -66,6 +66,10 @@ size_t rl_tree_below(rl_node *root, uint64_t rank);
 rl_entry *rl_tree_at(rl_node *root, size_t position, rl_path *path);
 rl_entry *rl_tree_next(rl_path *path);
 
+/* How many entries in a row, from that of a path on, another tree has too: the same, not equal ones.
+ * It may count fewer, but 0 only if the first is missing.  Shared nodes are not visited. */
+size_t rl_tree_shared(const rl_path *path, rl_node *other);
+
 /* The entry at a position among those without a number, or NULL. */
 rl_entry *rl_tree_plain_at(const rl_node *root, size_t position);
 

@@ -265,14 +265,27 @@ cdef class Keyspace(Table):
 
     def divide(
         self, size_t position, size_t count, int64_t size, uint32_t slot,
-        Keyspace lower not None, Keyspace upper not None
+        Keyspace lower not None, Keyspace upper not None, Keyspace without=None
     ):
         """Visit keys like `walk`.  Add those below `slot` to `lower`, and the others to `upper`,
-        unless they are there.  Nothing is copied.  Returns the next position."""
+        unless they are there.  Nothing is copied.  Returns the next position.
+
+        `without` is an earlier or later copy.  Keys that neither has touched since are left out,
+        and a run of them counts as one.
+        """
         cdef rl_path path
         cdef c.rl_keyspace *half
+        cdef size_t run = 0
         cdef rl_entry *entry = c.rl_tree_at(self._space.table.by_hash, position, &path)
         while entry != NULL and count > 0 and size > 0:
+            if without is not None:
+                run = c.rl_tree_shared(&path, without._space.table.by_hash)
+            if run:
+                position += run
+                count -= 1
+                size -= entry.key_bytes
+                entry = c.rl_tree_at(self._space.table.by_hash, position, &path)
+                continue
             half = &upper._space
             if c.rl_redis_slot(entry.bytes, entry.key_bytes) < slot:
                 half = &lower._space

@@ -33,6 +33,7 @@ cdef extern from "tree.h":
     rl_entry *rl_tree_at(rl_node *root, size_t position, rl_path *path) noexcept
     rl_entry *rl_tree_plain_at(const rl_node *root, size_t position) noexcept
     rl_entry *rl_tree_next(rl_path *path) noexcept
+    size_t rl_tree_shared(const rl_path *path, rl_node *other) noexcept
 
 cdef extern from "keyspace.h":
     const uint32_t RL_KEYSPACE_HASH, RL_KEYSPACE_BYTES_MAX

@@ -331,3 +331,24 @@ def test_halves_share_their_keys_and_change_alone(kernel: ModuleType) -> None:
     assert seen(upper) == seen(filled([key for key in keys if hashing.redis_slot(key) >= 8000]))
     del upper
     assert swept() == empty
+
+
+@pytest.mark.parametrize("changes", [0, 1, 30, 3000])
+def test_divide_leaves_out_what_a_copy_still_has(kernel: ModuleType, changes: int) -> None:
+    chance, old = random.Random(changes), kernel.Keyspace()
+    keys = numbered(9000) + [colliding(number) for number in range(200)]
+    old.set_all(pairs_of(keys[500:]))
+    new, touched = old.copy(), chance.sample(keys, changes) + keys[-1:] * bool(changes)
+    for key in touched:
+        if (what := chance.randrange(3)) == 0:
+            new.put(key, b"w", False)
+        elif what == 1:
+            new.expire(key, 7)
+        else:
+            new.remove_all([key])
+    for data, without in (old, new), (new, old):
+        found, at, calls = kernel.Keyspace(), 0, 0
+        while at < len(data):
+            at, calls = data.divide(at, 10, LONG, 0, found, found, without), calls + 1
+        assert (at, set(found)) == (len(data), {key for key in touched if key in data})
+        assert kernel is reference or calls <= 1 + 12 * changes

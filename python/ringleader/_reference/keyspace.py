@@ -150,11 +150,21 @@ class Keyspace(Table):
         Table.__init__(self)
 
     def divide(
-        self, position: int, count: int, size: int, slot: int, lower: Keyspace, upper: Keyspace
+        self,
+        position: int,
+        count: int,
+        size: int,
+        slot: int,
+        lower: Keyspace,
+        upper: Keyspace,
+        without: Keyspace | None = None,
     ) -> int:
         position, keys = self.walk(position, count, size)
         for key in keys:
             half = lower if redis_slot(key) < slot else upper
+            is_same = without and without.get(key) is self[key]
+            if without and is_same and without.expiry(key) == self.expiry(key):
+                continue
             if key not in half:
                 half._set(key, self[key])
                 half.expire(key, self.expiry(key))

@@ -27,7 +27,6 @@ from ringleader.node.shards import resting
 from ringleader.node.shards.router import Router
 from ringleader.node.shards.shard import Shard
 from ringleader.node.store import commands
-from ringleader.node.store.snapshots import State
 from ringleader.node.store.store import Store
 from ringleader.shardsim.watched import EPOCH_MS
 from ringleader.sim.paced import SimPacer
@@ -344,11 +343,10 @@ class Process:
             hurry(driver)
         return driver
 
-    def bear(
-        self, group: int, members: Sequence[str], seed: State, done: Callable[[], None]
-    ) -> None:
-        born = self._born[group] = Newborn(self._store(), seed, members, self.site.family.name)
-        born.save(self.wal.group(group), self.pacer, done)
+    def bear(self, group: int) -> Newborn:
+        storage, consensus = self.wal.group(group), self.site.family.name
+        born = self._born[group] = Newborn(self._store(), storage, self.pacer, consensus)
+        return born
 
     def _store(self) -> Store:
         return Store(lambda: self.map.head.level)
@@ -366,6 +364,7 @@ class Process:
         return machine
 
     def drop(self, group: int, done: Callable[[], None]) -> None:
+        self._born.pop(group, None)
         if shard := self.shards.pop(group, None):
             self.resting.remove(group)
             self.router.lose(shard)

@@ -30,7 +30,6 @@ from ringleader.node.shards.replica import ShardTransport, driver_of
 from ringleader.node.shards.resting import Resting
 from ringleader.node.shards.router import Router
 from ringleader.node.shards.shard import Meter, Shard
-from ringleader.node.store.snapshots import State
 from ringleader.node.store.store import Store
 from ringleader.storage.wal import Wal
 
@@ -147,17 +146,17 @@ class Groups:
         """As `elastic.host.Host.begin`."""
         return self.begin(group, founders, life, machine).driver
 
-    def bear(
-        self, group: int, members: Sequence[str], seed: State, done: Callable[[], None]
-    ) -> None:
+    def bear(self, group: int) -> Newborn:
         """As in `elastic.host.Host`."""
-        born = self._born[group] = Newborn(self._store(), seed, members, self.config.consensus)
-        born.save(self.wal.group(group), self._pacer, done)
+        storage, consensus = self.wal.group(group), self.config.consensus
+        born = self._born[group] = Newborn(self._store(), storage, self._pacer, consensus)
+        return born
 
     def drop(self, group: int, done: Callable[[], None]) -> None:
         """As in `elastic.host.Host`.  Commands that wait here go to the other replicas."""
         self.serving.pop(group, None)
         self.sizes.pop(group, None)
+        self._born.pop(group, None)
         if (shard := self.running.pop(group, None)) is not None:
             self.clock.drivers = [each for each in self.clock.drivers if each is not shard.driver]
             if group == CELL_GROUP:

@@ -1,12 +1,13 @@
 """Scenes of splits, with stores and write-ahead logs."""
 
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 from node.elastic import agents
 
 from ringleader.node.cluster.slots import slot_of
-from ringleader.node.elastic import requests
+from ringleader.node.elastic import requests, split
 from ringleader.node.elastic.map import MAP_GROUP
 from ringleader.node.elastic.newborn import Newborn
 from ringleader.node.store.store import Store
@@ -18,9 +19,12 @@ KEYS = [b"%d" % number for number in range(60)]
 
 
 class Host(agents.Host):
-    """While `is_slow`, the first snapshot of a child stays half written."""
+    """While `is_slow`, the first snapshot of a child lacks its end.
 
-    is_slow = False
+    While `is_busy`, no slice of work runs.
+    """
+
+    is_slow = is_busy = False
 
     def __init__(self, *args):
         super().__init__(*args)
@@ -35,25 +39,39 @@ class Host(agents.Host):
         self.disks[group] = self._open(group)
         return super().begin(group, life, founders, machine or Store())
 
-    def bear(self, group, members, seed, done):
+    def start(self):
+        self.calls = []
+        return super().start()
+
+    def bear(self, group):
         def read(cut, give):
-            if (piece := cut.read()) or not self.is_slow:
-                give([piece] if piece else [])
+            piece = cut.read()
+            if piece or not (self.is_slow and newborn.store.generation):
+                self.calls.append(partial(give, [piece] if piece else []))
 
         assert group not in self.files
-        newborn = Newborn(Store(), seed, members, self.world.consensus)
-        newborn.save(self._open(group), SimpleNamespace(read=read), done)
+        pacer = SimpleNamespace(read=read, soon=self.calls.append)
+        newborn = Newborn(Store(), self._open(group), pacer, self.world.consensus)
+        return newborn
 
     def drop(self, group, done):
         self.files.pop(group, None)
         super().drop(group, done)
 
 
+class World(agents.World):
+    def deliver(self):
+        super().deliver()
+        for host in self.up.values():
+            while host.calls and not host.is_busy:
+                host.calls.pop(0)()
+
+
 @pytest.fixture(params=["raft", "paxos"])
 def make(request, monkeypatch):
     monkeypatch.setattr(agents, "Host", Host)
     monkeypatch.setattr(agents, "DATA", Store().encode(1, [[b"SET", key, key] for key in KEYS]))
-    return lambda names="abc": agents.World(request.param, names, shards=1)
+    return lambda names="abc": World(request.param, names, shards=1)
 
 
 def holds(host, group):
@@ -136,7 +154,9 @@ def test_all_crash_while_they_save_the_child_and_no_coordinator_returns(make):
     for host in world.up.values():
         host.is_slow = True
     world.wish(requests.Split(2))
-    world.until(lambda: all(1 in host.files for host in world.up.values()))
+    world.until(lambda: all(host.drivers[0].machine.seed for host in world.up.values()))
+    world.run(1)
+    assert all(1 in host.files and 1 not in host.drivers for host in world.up.values())
     world.loses = lambda to, group, message: group == MAP_GROUP
     for host in [*world.up.values()]:
         host.is_slow = False
@@ -168,3 +188,52 @@ def test_a_replica_that_missed_the_seed_gets_the_child_by_a_move(make):
     behind.start()
     settle(world, 2)
     assert world.map.groups[1].on("c").life == 4
+
+
+def prepare_without(world, name):
+    """The others are ready for the split, and wait for this node."""
+    world.up[name].is_busy = True
+    job = world.wish(requests.Split(2)).job
+    world.run(2)
+    assert [job.note for job in world.ask().jobs] == [f"shard 0 is being prepared on {name}"]
+    assert all(1 in host.files for host in world.up.values())
+    return job
+
+
+def is_unprepared(host):
+    return not (1 in host.files or 1 in host.kept.held or host.drivers[0].machine.division)
+
+
+@pytest.mark.parametrize("event", ["nothing", "restart", "long wait"])
+def test_writes_while_it_is_prepared_reach_the_child(make, event):
+    world = make()
+
+    def write(*commands):
+        world.leader(0).drivers[0].propose([Store().encode(1, commands)], lambda outcome: None)
+        world.run(1)
+
+    write([b"SET", b"a", b"goes"], [b"DEL", *KEYS[:20]])
+    prepare_without(world, "c")
+    write([b"DEL", b"a"], *([b"SET", key, b"old"] for key in KEYS[10:]))
+    if event == "restart":
+        world.up["a"].start()
+    elif event == "long wait":
+        world.run(split.PREPARED_S)
+        assert is_unprepared(world.up["a"])
+    world.until(lambda: world.leader(0))
+    write(*([b"SET", key, key] for key in KEYS))
+    world.up["c"].is_busy = False
+    settle(world, 2)
+
+
+@pytest.mark.parametrize("why", ["cancel", "pause", "down"])
+def test_what_was_prepared_in_vain_is_deleted(make, why):
+    world = make()
+    job = prepare_without(world, "c")
+    if why == "down":
+        del world.up["c"]
+    else:
+        world.wish(requests.Cancel(job) if why == "cancel" else requests.Pause())
+    world.run(8)
+    assert all(map(is_unprepared, world.up.values()))
+    assert len(world.map.shards) == 1

@@ -2,26 +2,40 @@
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Generator, Iterator
+from itertools import chain, islice
 from random import Random
 
 import pytest
 
 from ringleader.consensus.ready import BytesSource
-from ringleader.errors import FormatError
+from ringleader.errors import FormatError, VersionError
+from ringleader.kernels import hashing
 from ringleader.limits import APPLY_SLICE_BYTES, STORE_STEP_ITEMS
 from ringleader.node.cluster.slots import slot_of
-from ringleader.node.store import halves
+from ringleader.node.store import division, halves
+from ringleader.node.store.division import Division
+from ringleader.node.store.snapshots import Cut, Layers
 from ringleader.node.store.store import Store
 
 LOWER, UPPER = range(8192), range(8192, 16384)
 SPLIT = bytes.fromhex("c15300 0000 0020 0040")
 RELEASE = bytes.fromhex("c15201")
-#: Version 3: "b" is in the store, and "a" in its seed.
+#: Version 2 of a half: "b" is in the store, and "a" in its seed.
 SNAPSHOT = bytes.fromhex(
-    "524c53544f524503"
+    "524c53544f524582"
     "97050200 81c40162c40132 808080 01 00 cd2000 01"
     "97050000 81c40161c40131 808080 01 cd2000 cd4000 00"
     "ba4d5e50"
+)
+#: A child's first: a layer with "a" and "d", one that changes "a" and removes "d", and the rest.
+LAYERED = bytes.fromhex(
+    "524c53544f524582"
+    "93 dd00000000 82c40164c40132c40161c40131 80"
+    "93 dd00000002c40164c40161 81c40161c40133 81c4016109"
+    "97050000 80 808080 01 cd2000 cd4000 00"
+    "a4e980bf"
 )
 
 
@@ -105,3 +119,89 @@ def test_damaged_bytes() -> None:
         snapshot[random.randrange(8, len(snapshot))] ^= random.randrange(1, 256)
         with pytest.raises(FormatError):
             store.restore(BytesSource(bytes(snapshot)))
+
+
+@pytest.mark.parametrize(
+    ("byte", "error"), [(3, VersionError), (0x83, VersionError), (0x81, FormatError)]
+)
+def test_version_3_stays_free(byte: int, error: type[Exception]) -> None:
+    with pytest.raises(error, match="version"):
+        Store().restore(BytesSource(SNAPSHOT[:7] + bytes([byte]) + SNAPSHOT[8:]))
+
+
+def written(cutting: Generator[None, None, Cut]) -> bytes:
+    while True:
+        try:
+            next(cutting)
+        except StopIteration as stop:
+            return b"".join(iter(stop.value.read, b""))
+
+
+def test_the_bytes_of_layers_stay() -> None:
+    store, layers = filled("MSET a 1 d 2"), Layers()
+    data = written(layers.cutting(store.data))
+    store.apply([(2, batch(store, "SET a 3 PX 4", "DEL d")), (3, SPLIT)])
+    assert store.seed is not None
+    assert data + written(layers.cutting(store.seed.data, store.seed)) == LAYERED
+    (child := Store()).restore(BytesSource(LAYERED))
+    assert (child.data, child.expires, child.slots) == ({b"a": b"3"}, {b"a": 9}, UPPER)
+
+
+def test_damaged_layers() -> None:
+    """With a right checksum, too: then they are refused, or are another state."""
+    for at in range(8, len(LAYERED) - 4):
+        for byte in (0, 1, 0x61, 0x81, 0x93, 0xC4, 0xDD, 0xFF):
+            body = LAYERED[8:at] + bytes([byte]) + LAYERED[at + 1 : -4]
+            trailer = (hashing.crc32c(body) * 0x9E3779B1 % 2**32).to_bytes(4, "little")
+            with contextlib.suppress(FormatError):
+                Store().restore(BytesSource(LAYERED[:8] + body + trailer))
+            if byte != LAYERED[at]:
+                with pytest.raises(FormatError):
+                    Store().restore(BytesSource(LAYERED[:8] + body + LAYERED[-4:]))
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_preparing_changes_no_result(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Rounds and layers are at any point when writes, a snapshot or the split come."""
+    monkeypatch.setattr(division, "STORE_STEP_ITEMS", 16)
+    random, layers, data = Random(seed), Layers(), b""
+    forms = "SET {} 1", "SET {} 2 PX 99", "HSET {} f v", "HDEL {} f", "DEL {}", "PERSIST {}"
+    forms += "PEXPIRE {} 7", "INCR {}", "WATCH {}"
+    plain, store = (filled(*(f"SET {at} 0" for at in range(300))) for _ in range(2))
+    steps: Iterator[None] = iter(())
+    for index in range(2, 30):
+        lines = [random.choice(forms).format(random.randrange(400)) for _ in range(index % 9)]
+        for each in plain, store:
+            each.apply([(index, batch(each, *lines))])
+        if random.random() < 0.03:
+            store.restore(BytesSource(plain.snapshot()))
+        ahead = store.division = store.division or Division(UPPER.start)
+        if random.random() < 0.5:
+            steps = ahead.following(store)
+        list(islice(steps, random.choice([0, 3, 99])))
+        if random.random() < 0.3:
+            data += written(layers.cutting(ahead.upper))
+    plain.apply([(30, SPLIT)])
+    late = ahead.following(store)
+    for _ in store.applying(30, SPLIT):
+        next(random.choice([steps, late]), None)
+    list(chain(steps, late, ahead.following(store)))
+    assert store.seed is not None
+    assert store.snapshot() == plain.snapshot()
+    data += written(layers.cutting(store.seed.data, store.seed))
+    (child := Store()).restore(BytesSource(data))
+    assert child.snapshot() == child_of(plain).snapshot()
+    assert (store.size, child.size) == (plain.size, child_of(plain).size)
+
+
+def test_after_a_round_only_what_changed_is_left_to_do() -> None:
+    store, layers = Store(), Layers()
+    store.set_all([b"%d" % (at // 2) for at in range(12 * STORE_STEP_ITEMS)])
+    ahead = store.division = Division(UPPER.start)
+    list(ahead.following(store))
+    written(layers.cutting(ahead.upper))
+    lower = ahead.lower
+    store.apply([(1, batch(store, "SET a 1")), (2, SPLIT)])
+    assert store.seed is not None
+    assert store.data is lower
+    assert len(written(layers.cutting(store.seed.data, store.seed))) < 50

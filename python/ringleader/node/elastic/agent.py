@@ -237,6 +237,7 @@ class Agent:
             replicas.deleted(),
             self.splitter.born(),
             self._setup,
+            self.splitter.prepared,
         )
         self.census.hear(host.name, own)
         data = messages.encode(own)

@@ -9,7 +9,7 @@ import msgspec
 
 from ringleader.consensus.driver import Driver, StateMachine
 from ringleader.node.elastic.map import Map
-from ringleader.node.store.snapshots import State
+from ringleader.node.elastic.newborn import Newborn
 
 
 class Held(msgspec.Struct, frozen=True):
@@ -73,10 +73,8 @@ class Host(Protocol):
         priorities.  `machine` is given only for the map group.
         """
 
-    def bear(
-        self, group: int, members: Sequence[str], seed: State, done: Callable[[], None]
-    ) -> None:
-        """Write the first log of a shard that was split off, for `begin`: see `newborn`."""
+    def bear(self, group: int) -> Newborn:
+        """Begin the first log of a shard that is split off.  `begin` or `drop` follows."""
 
     def drop(self, group: int, done: Callable[[], None]) -> None:
         """Stop the replica if it runs, and durably delete its log and snapshots, if any."""

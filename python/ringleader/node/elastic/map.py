@@ -188,6 +188,7 @@ class Group(Struct, frozen=True, omit_defaults=True):
         goal: the nodes that should hold it, preferred leaders first; (): it stays where it is.
         job: the one that the goal belongs to.
         debts: former replicas that their nodes have not deleted yet.
+        is_next: it is the next to be split, and its replicas prepare that.
         parent: the shard that it is being split off, until a majority of its replicas runs.
     """
 
@@ -202,6 +203,7 @@ class Group(Struct, frozen=True, omit_defaults=True):
     move: Move | None = None
     debts: tuple[Replica, ...] = ()
     parent: Count | None = None
+    is_next: bool = False
 
     @property
     def slots(self) -> range:

@@ -64,7 +64,7 @@ class Report(_Message, frozen=True):
     leads           the size of each group that it leads.
     bytes           of all its replicas.
     moving, lost, deleted   see `Replicas`.
-    born            see `Splitter`.
+    born, prepared  see `Splitter`.
     """
 
     boot: Count
@@ -79,6 +79,7 @@ class Report(_Message, frozen=True):
     deleted: list[tuple[int, int]] = []
     born: dict[int, bool] = {}
     setup: Setup | None = None
+    prepared: tuple[int, int] | None = None
 
 
 class Make(_Message, frozen=True):

@@ -75,22 +75,19 @@ class Replicas:
             self._save(partial(self._begin, number))
         self._save(done)
 
-    def bear(
-        self,
-        number: int,
-        life: int,
-        write: Callable[[Callable[[], None]], None],
-        done: Callable[[], None],
-    ) -> None:
-        """Like `hold`, with a log that `write` makes.  A crash before its end leaves nothing."""
+    def reserve(self, number: int, done: Callable[[], None]) -> None:
+        """Make room for a log that is not held.  A crash before `keep` leaves nothing of it."""
+        self.held[number] = Held(0, is_out=True)
+        self._save(done)
 
-        def written() -> None:
-            del self.held[number]
-            self.hold(number, life, (), done)
+    def keep(self, number: int, life: int, done: Callable[[], None]) -> None:
+        """`hold` a reserved log, which is now whole."""
+        del self.held[number]
+        self.hold(number, life, (), done)
 
-        if number not in self.held:
-            self.held[number] = Held(life, is_out=True)
-            self._save(partial(write, written))
+    def discard(self, number: int) -> None:
+        """Delete a reserved log."""
+        self._save(partial(self._drop, number))
 
     def make(self, make: Make) -> None:
         """Begin an empty replica; see rule 2."""

@@ -21,6 +21,7 @@ from typing import Final
 
 from ringleader.kernels import hashing
 from ringleader.limits import APPLY_SLICE_BYTES, STORE_STEP_BYTES, STORE_STEP_ITEMS
+from ringleader.node.store.division import Division
 from ringleader.node.store.keys import SLOTS, Keys
 from ringleader.node.store.snapshots import GENERATION_MAX, State
 
@@ -45,7 +46,9 @@ def split_entry(store: Keys, generation: int, lower: range, upper: range) -> byt
     return entry + bytes(APPLY_SLICE_BYTES * is_large)
 
 
-def splitting(store: Keys, index: int, entry: bytes) -> Generator[None, None, State | None]:
+def splitting(
+    store: Keys, index: int, entry: bytes, ahead: Division | None
+) -> Generator[None, None, State | None]:
     """The state after a split entry, in short steps; None if the entry is invalid.
 
     No key or value is copied.  Both halves keep the marks, so a WATCH outlives the split.
@@ -58,10 +61,9 @@ def splitting(store: Keys, index: int, entry: bytes) -> Generator[None, None, St
         return None
     lower = State(store.now, index, store.mark, generation=generation, slots=range(start, middle))
     upper = State(store.now, 0, store.mark, generation=generation, slots=range(middle, stop))
-    data, at = store.data, 0
-    while at < len(data):
-        at = data.divide(at, STORE_STEP_ITEMS, STORE_STEP_BYTES, middle, lower.data, upper.data)
-        yield
+    division = ahead if ahead and ahead.middle == middle else Division(middle)
+    yield from division.following(store, is_last=True)
+    lower.data, upper.data = division.lower, division.upper
     for at, (key, until) in enumerate(store.armed_until.items(), 1):
         half = lower if hashing.redis_slot(key) < middle else upper
         half.armed[key], half.armed_until[key] = store.armed[key], until

@@ -1,7 +1,7 @@
 """A store's snapshot, written and read in pieces.  docs/formats/log.md has the bytes.
 
 Version 1 has its checksum before the body, so writing it takes two passes.  Version 2 has it after.
-Version 3 is for stores that came of a split: see `halves`.
+The flag `_HALF` beside the version marks a store that came of a split: see `halves` and `Layers`.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING, Final, final
 
 import msgspec
@@ -17,13 +18,15 @@ from ringleader.errors import FormatError, VersionError
 from ringleader.kernels import hashing, keyspace
 from ringleader.limits import CLOCK_MS_MAX, STORE_PIECE_BYTES, STORE_RESTORE_BYTES
 from ringleader.node.replies import INT64_MAX
+from ringleader.node.store.division import changed, keys_of
 from ringleader.node.store.keys import SLOTS
 
 if TYPE_CHECKING:
     from ringleader.consensus.ready import SnapshotSource
 
 SNAPSHOT_MAGIC: Final = b"RLSTORE"
-SNAPSHOT_VERSION: Final = 3
+SNAPSHOT_VERSION: Final = 2
+_HALF: Final = 0x80
 GENERATION_MAX: Final = 255
 #: The level from which version 2 is written.
 _LEVEL: Final = 3
@@ -35,7 +38,9 @@ _Marks = dict[int, tuple[int, int]]
 _BYTES: Final[_Marks] = {0xC4 + n: (1 << n, 0) for n in range(3)}
 _MAP: Final[_Marks] = {0x80 + n: (0, n) for n in range(16)} | {0xDE: (2, 0), 0xDF: (4, 0)}
 _NUMBER: Final[_Marks] = {n: (0, n) for n in range(128)} | {0xCC + n: (1 << n, 0) for n in range(4)}
+_ARRAY: Final[_Marks] = {0x90 + n: (0, n) for n in range(16)} | {0xDC: (2, 0), 0xDD: (4, 0)}
 _ARRAY_OF_7: Final = 0x97
+_LAYER: Final = b"\x93"
 
 
 @dataclass(slots=True)
@@ -64,13 +69,12 @@ class State:
 
 @final
 class Cut:
-    """The snapshot of a state that nobody changes any more."""
+    """The pieces of a snapshot, of a state that nobody changes any more."""
 
     __slots__ = ("_pieces",)
 
-    def __init__(self, state: State, level: int) -> None:
-        write = _version_2_or_3 if level >= _LEVEL or state.generation else _version_1
-        self._pieces: Iterator[bytes] | None = write(state)
+    def __init__(self, pieces: Iterator[bytes]) -> None:
+        self._pieces: Iterator[bytes] | None = pieces
 
     def read(self) -> bytes:
         """The next piece; b"" at the end.  For one thread, which need not be the store's.
@@ -88,11 +92,18 @@ class Cut:
         self._pieces = None
 
 
+def writing(state: State, level: int) -> Iterator[bytes]:
+    return _version_2(state) if level >= _LEVEL or state.generation else _version_1(state)
+
+
+def _keys(data: keyspace.Keyspace) -> Iterator[bytes]:
+    about = 64 + data.key_bytes + data.value_bytes + 32 * (len(data) + data.field_count)
+    return data.pieces(min(about, STORE_PIECE_BYTES))
+
+
 def _body(state: State) -> Iterator[bytes]:
     yield bytes([_ARRAY_OF_7]) + b"".join(map(_encode, (state.now, state.applied, state.mark)))
-    data = state.data
-    about = 64 + data.key_bytes + data.value_bytes + 32 * (len(data) + data.field_count)
-    yield from data.pieces(min(about, STORE_PIECE_BYTES))
+    yield from _keys(state.data)
     yield _encode(state.armed)
     yield _encode(state.armed_until)
     if state.generation:
@@ -110,8 +121,8 @@ def _version_1(state: State) -> Iterator[bytes]:
     yield from _body(state)
 
 
-def _version_2_or_3(state: State) -> Iterator[bytes]:
-    yield SNAPSHOT_MAGIC + (b"\x03" if state.generation else b"\x02")
+def _version_2(state: State) -> Iterator[bytes]:
+    yield SNAPSHOT_MAGIC + bytes([2 | _HALF if state.generation else 2])
     checksum = 0
     for piece in _body(state):
         checksum = hashing.crc32c(piece, checksum)
@@ -123,6 +134,49 @@ def _trailer(checksum: int) -> bytes:
     """Bytes that end with their own plain CRC all have the same CRC.  A resumed transfer, which
     knows a snapshot by its CRC, could then join the halves of two."""
     return (checksum * 0x9E3779B1 % 2**32).to_bytes(4, "little")
+
+
+@final
+class Layers:
+    """The snapshot of a half, begun while its keys still change.  Read each cut to its end.
+
+    A layer has what changed since the one before.  So the last one, for which clients wait, is
+    small.  `sizes` are the bytes of the layers so far.
+    """
+
+    def __init__(self) -> None:
+        self.sizes: list[int] = []
+        self._written = keyspace.Keyspace()
+        self._checksum = 0
+
+    def cutting(
+        self, data: keyspace.Keyspace, state: State | None = None
+    ) -> Generator[None, None, Cut]:
+        """The next layer, in short steps.  With the `state` of these keys, the snapshot ends."""
+        old, new = self._written, data.copy()
+        self._written = new
+        gone, came = (yield from changed(old, new)), (yield from changed(new, old))
+        rest = state and replace(state, data=keyspace.Keyspace())
+        return Cut(self._pieces(_layer(gone, came) if gone or came else iter(()), rest))
+
+    def _pieces(self, layer: Iterator[bytes], rest: State | None) -> Iterator[bytes]:
+        if not self.sizes:
+            yield SNAPSHOT_MAGIC + bytes([2 | _HALF])
+        size = 0
+        for piece in chain(layer, _body(rest) if rest else ()):
+            self._checksum = hashing.crc32c(piece, self._checksum)
+            size += len(piece)
+            yield piece
+        self.sizes.append(size)
+        if rest:
+            yield _trailer(self._checksum)
+
+
+def _layer(gone: keyspace.Keyspace, came: keyspace.Keyspace) -> Iterator[bytes]:
+    yield _LAYER + b"\xdd" + len(gone).to_bytes(4)
+    for keys in keys_of(gone):
+        yield b"".join(map(_encode, keys))
+    yield from _keys(came)
 
 
 # --- reading -----------------------------------------------------------------------------------
@@ -210,13 +264,15 @@ def reading(source: SnapshotSource, state: State) -> Iterator[None]:
     head, end = source.read(0, 12), source.total_bytes
     if len(head) < 12 or not head.startswith(SNAPSHOT_MAGIC):
         raise FormatError("not a snapshot of a store")
-    version = head[7]
+    version, is_half = head[7] & ~_HALF, bool(head[7] & _HALF)
     if version > SNAPSHOT_VERSION:
         raise VersionError(f"a snapshot of version {version}; this reads {SNAPSHOT_VERSION}")
-    if version == 0:
-        raise FormatError(f"invalid snapshot version {version}")
+    if version < 1 + is_half:
+        raise FormatError(f"invalid snapshot version {head[7]}")
     reader = _Reader(source, 12, end) if version == 1 else _Reader(source, 8, end - 4)
-    yield from _read_body(reader, state, version, seeds_max=1)
+    while is_half and reader.peek(1) == _LAYER:
+        yield from _read_layer(reader, state.data)
+    yield from _read_body(reader, state, is_half, seeds_max=1)
     if reader.left:
         raise _invalid("extra bytes follow it")
     if version == 1:
@@ -227,14 +283,24 @@ def reading(source: SnapshotSource, state: State) -> Iterator[None]:
         raise FormatError("a damaged snapshot: its checksum is wrong")
 
 
-def _read_body(reader: _Reader, state: State, version: int, seeds_max: int) -> Iterator[None]:
+def _read_layer(reader: _Reader, data: keyspace.Keyspace) -> Iterator[None]:
+    reader.take(1)
+    for at in range(1, reader.number(_ARRAY) + 1):
+        if not data.remove_all([(yield from reader.string())]):
+            raise _invalid("a missing key is removed")
+        if at % 128 == 0:
+            yield
+    yield from _read_keys(reader, data)
+
+
+def _read_body(reader: _Reader, state: State, is_half: bool, seeds_max: int) -> Iterator[None]:
     reader.number({_ARRAY_OF_7: (0, 7)})
     state.now = reader.number(_NUMBER, CLOCK_MS_MAX)
     state.applied = reader.number(_NUMBER)
     state.mark = reader.number(_NUMBER)
     yield from _read_keys(reader, state.data)
     yield from _read_watches(reader, state)
-    if version < 3:
+    if not is_half:
         return
     state.generation = reader.number(_NUMBER, GENERATION_MAX)
     state.slots = range(reader.number(_NUMBER, SLOTS), reader.number(_NUMBER, SLOTS))
@@ -242,7 +308,7 @@ def _read_body(reader: _Reader, state: State, version: int, seeds_max: int) -> I
         raise _invalid("a half without a generation or without slots")
     if reader.number(_NUMBER, seeds_max):
         state.seed = State()
-        yield from _read_body(reader, state.seed, version, seeds_max=0)
+        yield from _read_body(reader, state.seed, is_half, seeds_max=0)
 
 
 def _read_keys(reader: _Reader, data: keyspace.Keyspace) -> Iterator[None]:
@@ -266,7 +332,8 @@ def _read_keys(reader: _Reader, data: keyspace.Keyspace) -> Iterator[None]:
             raise _invalid("a missing key has an expiry")
         yield
 
-    if (yield from reader.pairs(data.load, read_value)) != len(data):
+    before = len(data)
+    if before + (yield from reader.pairs(data.load, read_value)) != len(data):
         raise _invalid("a key occurs twice")
     yield from reader.pairs(data.load_expiries, read_expiry)
 

@@ -39,9 +39,17 @@ from ringleader.node.store.batches import (
     opened,
 )
 from ringleader.node.store.commands import KNOWN, Command, find, keys_of
+from ringleader.node.store.division import Division
 from ringleader.node.store.internal import RUN_ALL_ONLY
 from ringleader.node.store.keys import HIDE_NONE, WRONG_TYPE, Expiries, Keys, sweeping
-from ringleader.node.store.snapshots import SNAPSHOT_MAGIC, SNAPSHOT_VERSION, Cut, State, reading
+from ringleader.node.store.snapshots import (
+    SNAPSHOT_MAGIC,
+    SNAPSHOT_VERSION,
+    Cut,
+    State,
+    reading,
+    writing,
+)
 from ringleader.node.store.strings import wrong_arity
 from ringleader.node.streams import Listing
 
@@ -75,6 +83,7 @@ class Store(Keys):
     level       returns the level in force, which decides the version of snapshots.
     reply_bytes_max     if set, long reads give a `Stream`, and larger MGETs are refused.
     generation, seed    see `halves`.
+    division    its halves, if somebody prepares a split.  It saves time, and changes no result.
     slots       those of its keys; empty in generation 0, which does not know them.
     released    the index of the last release applied here.
     on_split    called when a split entry has made a seed.
@@ -84,6 +93,7 @@ class Store(Keys):
     __slots__ = (
         "answering",
         "applied",
+        "division",
         "faults",
         "generation",
         "level",
@@ -105,6 +115,7 @@ class Store(Keys):
         self.generation = 0
         self.slots = range(0)
         self.seed: State | None = None
+        self.division: Division | None = None
         self.released = 0
         self.on_split: Callable[[], None] = lambda: None
         self.saved_as: SnapshotSource | None = None
@@ -171,7 +182,7 @@ class Store(Keys):
             return
         if entry[:2] == halves.RELEASE:
             self.seed, self.released = None, self.applied
-        elif state := (yield from halves.splitting(self, self.applied, entry)):
+        elif state := (yield from halves.splitting(self, self.applied, entry, self.division)):
             self._become(state)
             self.on_split()
         else:
@@ -375,7 +386,7 @@ class Store(Keys):
         """The state as it is now, for another thread to read while writes go on.  O(watched)."""
         state = State(self.now, self.applied, self.mark, self.data, self.armed, self.armed_until)
         state.generation, state.slots, state.seed = self.generation, self.slots, self.seed
-        return Cut(state.copy(), self.level())
+        return Cut(writing(state.copy(), self.level()))
 
     def adopt(self, seed: State) -> None:
         """Begin as a copy of a seed."""
@@ -427,3 +438,4 @@ class Store(Keys):
         self.armed = state.armed
         self.armed_until = state.armed_until
         self.generation, self.slots, self.seed = state.generation, state.slots, state.seed
+        self.division = None
