@@ -323,6 +323,7 @@ class Node:
     async def stop(self) -> None:
         """Hand over leadership, answer pending commands, and close everything."""
         self.ready = False
+        self.router.is_removed = self.steward.removed.is_set()
         self.peers.drain()
         self.locks.stop()
         await self.server.drain()

@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from node.peers.test_peers import (  # noqa: F401
     ByHand,
     cluster,
+    echo,
     fast,
     logged,
     on_uvloop,
@@ -29,7 +30,7 @@ from ringleader.errors import FormatError, RefusedError, UnreachableError
 from ringleader.limits import CELL_GROUP
 from ringleader.node.cluster.config import Tls
 from ringleader.node.cluster.lives import LIFE_MAX
-from ringleader.node.peers import admin
+from ringleader.node.peers import admin, dial
 from ringleader.node.peers import codec as c
 from ringleader.node.peers.link import Link
 from ringleader.node.peers.seal import Seal
@@ -83,9 +84,31 @@ def test_a_peer_comes_and_goes(run: Any, fast: None) -> None:
             estranged.clear()
             eu.use(alone, epoch=3, disks={}, removed={"us-1"})
             eu.call("us-1", request(b"y"), outcomes.append)
-            await until(lambda: eu.refused["removed"] and estranged)
+            await until(lambda: estranged)
             assert [each.status for each in outcomes] == ["lost", "unsent"]
             assert (eu.names, eu.silent("us-1"), eu.send_data("us-1", b"")) == ((), True, False)
+
+    run(test)
+
+
+@on_uvloop
+def test_a_removed_peer_is_answered_for_a_while(run: Any, fast: None, monkeypatch: Any) -> None:
+    monkeypatch.setattr(dial, "CLIENT_DRAIN_SECONDS", 1.0)
+
+    async def test() -> None:
+        async with cluster("eu-1", "us-1") as made:
+            eu, us = await made.start("eu-1", answers=echo), await made.start("us-1")
+            await made.connected()
+            outcomes: list[c.Response] = []
+            us.send(0, [reply("us-1", "eu-1")])
+            us.send_data("eu-1", b"x")
+            us.call("eu-1", request(b"x"), outcomes.append)
+            us.flush()
+            eu.use(only(made.config(), "eu-1"), epoch=2, disks={}, removed={"us-1"})
+            await until(lambda: eu.refused["removed"])
+            assert [each.status for each in outcomes] == ["done"]
+            assert made.messages["eu-1"] == made.data["eu-1"] == []
+            assert not us.connected("eu-1")
 
     run(test)
 

@@ -226,6 +226,16 @@ def test_without_a_leader_for_long_commands_are_refused() -> None:
     assert code(written) == code(read) == "CLUSTERDOWN"
 
 
+def test_a_removed_node_does_not_wait_for_connections() -> None:
+    group = NodeGroup()
+    for name in "bc":
+        group[name].up = False
+    written = group["a"].ask("SET", "k", "v")
+    group["a"].router.is_removed = True
+    group.tick(2)
+    assert code(written) == "TRYAGAIN"
+
+
 def test_a_write_that_the_old_leader_cannot_finish_is_not_lost_and_not_doubled(
     group: NodeGroup,
 ) -> None:

@@ -33,6 +33,7 @@ from ringleader.errors import (
     VersionError,
 )
 from ringleader.limits import (
+    CLIENT_DRAIN_SECONDS,
     PEER_HANDSHAKE_SECONDS,
     PEER_REFUSED_SECONDS,
     PEER_RETRY_SECONDS_MAX,
@@ -244,6 +245,9 @@ class Connections(ABC):
         A connection that works stays if its node gets another address: the node has yet to hear
         of that.  This node's own port changes at its next start.
 
+        A removed node may have clients, whose commands it answers before it stops.  So the
+        connection that it has dialled stays for a while, but only for requests.
+
         Args:
             config: has the map's nodes.  If this node is not among them, it has no peers.
             disks: the disk of each node, as far as the map knows.
@@ -262,7 +266,9 @@ class Connections(ABC):
         self._peers = {name: peer for name, peer in self._peers.items() if name in nodes}
         self._meet(nodes.values())
         for peer in gone:
-            self._drop(peer, c.Bye(*self._stranger(peer.name)) if nodes else c.Bye("drain"))
+            bye = c.Bye(*self._stranger(peer.name)) if nodes else c.Bye("drain")
+            self._drop(peer, bye, but=peer.incoming if bye.reason == "removed" else None)
+            self.loop.call_later(CLIENT_DRAIN_SECONDS, self._drop, peer, bye)
         if admin_key and not self._map_label:
             self._map_label = label(admin_key)
             self.announce()
@@ -282,10 +288,10 @@ class Connections(ABC):
             round_trip_ms = self.config.wan.get(frozenset((dc, node.dc)), 0.0)
             peer.delay_seconds = round_trip_ms / 2000 if node.dc != dc else 0.0
 
-    def _drop(self, peer: Peer, bye: c.Bye) -> None:
+    def _drop(self, peer: Peer, bye: c.Bye, but: Link[Peer] | None = None) -> None:
         if (task := self._dialling.pop(peer, None)) is not None:
             task.cancel()
-        for link in [link for link in self._links if link.peer is peer]:
+        for link in [link for link in self._links if link.peer is peer and link is not but]:
             link.close(c.frame(c.BYE, bye))
             self._end(link, "is no peer any more")
 
@@ -669,8 +675,8 @@ class Connections(ABC):
             if link.dialled and peer is not None:
                 self.refused["by peer"] += 1
                 self._complain(peer.name, f"by peer: {reason}", text)
-                if reason in _OF_THE_MAP:
-                    self.on_estranged(peer.node)
+            if peer is not None and reason in _OF_THE_MAP:
+                self.on_estranged(peer.node)
         link.close()
         self._end(link, why)
 

@@ -475,6 +475,8 @@ class Peers(Connections):
         assert peer is not None
         counters = peer.counters
         counters.frames_in += 1
+        if self._peers.get(peer.name) is not peer and kind in (c.MESSAGES, c.HELLO):
+            return  # it was removed: see `use`
         if kind == c.MESSAGES:
             messages, data = value
             if messages:

@@ -50,6 +50,7 @@ UNCERTAIN = ReplyError(
     "UNCERTAIN the outcome of this command is not known: it may have taken effect, or may yet"
 )
 UNANSWERED = ReplyError("TRYAGAIN the leader was lost before it answered this read")
+REMOVED = ReplyError("TRYAGAIN this node was removed from the cluster: ask another one")
 FULL = ReplyError("OOM command not allowed when used memory > 'memory_bytes_max'")
 
 #: The default in `Origin.remote`: no command for this shard is on another node.
@@ -259,6 +260,8 @@ class Router:
         self.no_room: dict[int, ReplyError] = {}
         #: This node's own problem, if any; appended to CLUSTERDOWN errors.
         self.remark = ""
+        #: A removed node gets no new connection to another node, so no command waits for one.
+        self.is_removed = False
         self.uncertain = 0
         self.forwarded = 0
         #: Errands on other nodes: node -> order -> errand.
@@ -534,8 +537,13 @@ class Router:
             errands = self._unpark(number)
             if is_draining := number in self._draining:
                 self._parked[number] = []
+            is_cut_off = self.is_removed and not all(
+                self.peers.connected(name) for name in self.replicas[number] if name != self.name
+            )
             for errand in errands:
-                if errand.deadline_s <= now_s:
+                if is_cut_off and not is_known:
+                    errand.waiter.resolve(REMOVED)
+                elif errand.deadline_s <= now_s:
                     errand.waiter.resolve(self._given_up(number))
                 elif not is_draining and (is_known or (shard is not None and errand.is_local)):
                     self._send(errand)
