@@ -163,7 +163,7 @@ class Load:
         while not self._stopping.is_set():
             nodes = [
                 node
-                for node in self.cluster.nodes.values()
+                for node in list(self.cluster.nodes.values())  # another thread may add one
                 if self.clients_of is None or node.dc in self.clients_of
             ]
             link = await self._connect(rng.choice(nodes))

@@ -169,10 +169,10 @@ def wait_until(
         time.sleep(step)
 
 
-def _run(*words: object) -> str:
+def _run(*words: object, codes: Sequence[int] = (0,)) -> str:
     """What a command prints.  It runs in this process, which saves an interpreter's start."""
     result = CliRunner().invoke(app, [str(word) for word in words], catch_exceptions=False)
-    assert result.exit_code == 0, result.output
+    assert result.exit_code in codes, result.output
     return result.stdout
 
 
@@ -281,11 +281,11 @@ class Cluster:
                     pass_fds=[namespace] if namespace >= 0 else [],
                 )
 
-    def admin(self, name: str, *words: str) -> Any:
+    def admin(self, name: str, *words: str, codes: Sequence[int] = (0,)) -> Any:
         """The JSON of `ringleader cluster WORDS`, run on this node's directory."""
         directory = self.nodes[name].directory
         wait_until((directory / "admin.key").exists, f"{name} has a map")
-        return json.loads(_run("cluster", *words, "--dir", directory, "--json"))
+        return json.loads(_run("cluster", *words, "--dir", directory, "--json", codes=codes))
 
     def join(self, name: str, through: str) -> None:
         """Invite a node into the datacenter of `through`, and launch it.  Only on 127.0.0.1."""

@@ -1,67 +1,234 @@
-"""Three nodes become six, then three others, while a client writes."""
+"""Three nodes become six, then three others, under load.  Nodes die in the steps of the moves."""
 
 from __future__ import annotations
 
-import os
+import itertools
+import random
+import signal
+import sys
 import threading
+import time
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
+from typing import TYPE_CHECKING
 
-import pytest
-from cluster.processes import Cluster, wait_until
+from cluster import tripwire
+from cluster.cells import LONG_S
+from cluster.history import Load, read_all
+from cluster.processes import Cluster, Node, wait_until
+from cluster.tripwire import ROLES, Hit, Trap
 
+from ringleader import locks
+from ringleader.limits import CELL_GROUP
 from ringleader.node.elastic import kept
+from ringleader.node.elastic.agent import REPORT_PERIOD_S
+from ringleader.node.elastic.map import MAP_GROUP, Map, Step, title
+from ringleader.node.elastic.upkeep import DEBT_PATIENCE_MS
 
-OLD, NEW = ("eu-1", "eu-2", "eu-3"), ("eu-4", "eu-5", "eu-6")
-#: Enough for each shard to move as a snapshot.
-VALUES = {f"key-{n}": b"%05d" % n * 4000 for n in range(100)}
+if TYPE_CHECKING:
+    from cluster.conftest import Asked
+
+#: Each of the four shards gets 2 MB.  At `RATE`, a copy lasts long enough to be hit.
+VALUES = {f"key-{n}": b"%05d" % n * 8000 for n in range(200)}
+RATE = "3MB/s"
+#: How long a victim stays away: from less than an election to several.
+AWAY_S = (0.0, 0.5, 2.0)
+#: From one hit to the next, or to the end of all moves.
+MOVES_SECONDS_MAX = 120.0
+#: A round is 3 > 6 > 3.  So many in a row may hit nothing.
+IDLE_ROUNDS_MAX = 4
 
 
-def write(cluster: Cluster, name: str, stop: threading.Event) -> list[str]:
-    """The keys that were acknowledged."""
-    keys: list[str] = []
-    with cluster.connect(name, seconds=60) as connection:
-        while not stop.wait(0.05):
-            reply = connection.call("SET", key := f"{name}-{len(keys)}", key)
-            if reply == b"OK":
-                keys.append(key)
-            else:  # as at any change of leader
-                assert str(reply).startswith(("UNCERTAIN", "TRYAGAIN")), reply
-    return keys
+class Wired(Cluster):
+    """Its nodes run under `tripwire`."""
+
+    def command(self, node: Node) -> list[str]:
+        serve = super().command(node)[3:]
+        return [sys.executable, "-P", tripwire.__file__, str(self.directory), *serve]
 
 
-def test_all_founders_are_replaced(tmp_path: Path, consensus: str) -> None:
-    if consensus == "paxos" and "RINGLEADER_NEMESIS_SECONDS" not in os.environ:
-        pytest.skip("only in long runs: set RINGLEADER_NEMESIS_SECONDS")
-    stop = threading.Event()
-    settings = {"consensus": consensus}
-    with Cluster(tmp_path, settings=settings) as cluster, ThreadPoolExecutor(1) as pool:
-        cluster.start()
-        for key, value in VALUES.items():
-            cluster.call("eu-1", "SET", key, value)
-        for name in NEW:
-            cluster.join(name, "eu-1")
-        cluster.wait_ready(*NEW)
-        writer = pool.submit(write, cluster, "eu-4", stop)
+class Hunt:
+    """Grows and shrinks a cluster.  One trap at a time springs, and its victim comes back.
+
+    Attributes:
+        left: the traps that have not sprung.
+        overdue: nodes that were away so long that `remove` ended without their deletions.
+    """
+
+    def __init__(self, cluster: Wired, traps: list[Trap], rng: random.Random) -> None:
+        self.cluster = cluster
+        self.left = list(traps)
+        self.hits: list[Hit] = []
+        self.overdue: set[str] = set()
+        self._rng = rng
+        self._names = (f"eu-{number}" for number in itertools.count(4))
+        self._armed, self._sprung = cluster.directory / "armed", cluster.directory / "sprung"
+
+    def round(self) -> None:
+        cluster = self.cluster
+        old, new = [*cluster.nodes], [*itertools.islice(self._names, 3)]
+        for name in new:
+            cluster.join(name, old[0])
+        self._watch(old[0], old + new)
+        for name in old:
+            cluster.admin(new[0], "remove", name, "--wait", "0", codes=(0, 1))
+        self._watch(new[0], new)
+        for name in old:
+            self._see_off(cluster.nodes[name])
+        cluster.nodes = {name: cluster.nodes[name] for name in new}
+
+    def _watch(self, witness: str, names: list[str]) -> None:
+        """Until these nodes hold equal shares and nothing else.  No command helps them."""
+
+        def is_over() -> bool:
+            for name in names:
+                assert self.cluster.nodes[name].is_running or self._sprung.exists(), f"{name} ended"
+            map = self._map(witness)
+            busy = [it for it in map.groups.values() if it.move or it.goal or it.debts]
+            return map.nodes.keys() == {*names} and not busy
+
+        while True:
+            self._rng.shuffle(self.left)
+            tripwire.write(self._armed, self.left)
+            self._wait(lambda: self._sprung.exists() or is_over(), witness)
+            try:
+                self._armed.unlink()
+                break
+            except FileNotFoundError:
+                self._revive(wait_until(lambda: tripwire.read(self._sprung, Hit), "a hit"), names)
+        map = self._map(witness)
+        for name in names:
+            given = {n: it.life for n, group in map.groups.items() if (it := group.on(name))}
+            assert sum(number < MAP_GROUP for number in given) == 12 // len(names)
+            self._wait(lambda name=name, given=given: self._held(name) == given, witness)
+
+    def _revive(self, hit: Hit, staying: list[str]) -> None:
+        cluster, node, began_s = self.cluster, self.cluster.nodes[hit.victim], time.monotonic()
+        self._sprung.unlink()
+        self.left.remove(hit.trap)
+        self.hits.append(hit)
+        step, role, number = hit.trap
+        print(
+            f"{signal.Signals(number).name} in {step.name} of {title(hit.group)}:", role, node.name
+        )
+        assert node.process is not None
+        time.sleep(self._rng.choice(AWAY_S[number == signal.SIGSTOP :]))
+        if number == signal.SIGKILL:
+            assert node.process.wait(LONG_S) == -signal.SIGKILL
+            cluster.launch(node.name)
+        else:
+            assert ") T " in Path(f"/proc/{node.process.pid}/stat").read_text()
+            cluster.resume(node.name)
+
+        def is_back() -> bool:
+            if node.name not in staying and not node.is_running:
+                return True
+            seat = tripwire.read(cluster.directory / f"{node.name}.node", tripwire.Seat)
+            return node.process.pid == seat.pid and cluster.call(node.name, "EXISTS", "key-0") == 1
+
+        wait_until(is_back, f"{node.name} is back")
+        away_s = time.monotonic() - began_s + 2 * REPORT_PERIOD_S  # from report to report
+        if away_s > DEBT_PATIENCE_MS / 1000 and node.name not in staying:
+            time.sleep(2 * REPORT_PERIOD_S)
+            if node.name not in self._map(staying[0]).nodes:
+                self.overdue.add(node.name)
+
+    def _see_off(self, node: Node) -> None:
+        assert node.process is not None
+        status = node.process.wait(LONG_S)
+        said = node.log.read_text()
+        assert "Traceback" not in said
+        assert status == 0 or (status == 2 and "was removed" in said)  # if it was killed just then
+        if node.name not in self.overdue:
+            assert self._held(node.name) == {}
+            assert not [*node.directory.rglob("*snap*")]
+
+    def _wait(self, holds: Callable[[], bool], witness: str) -> None:
         try:
-            cluster.admin("eu-4", "rebalance", "--wait", "90s")
-            assert [node["shards"] for node in cluster.admin("eu-4", "status")["nodes"]] == [2] * 6
-            for name in OLD:
-                cluster.admin("eu-5", "remove", name, "--wait", "90s")
-            wait_until(lambda: len(cluster.up()) == len(NEW), "the removed nodes stop")
+            wait_until(holds, "the moves end", MOVES_SECONDS_MAX)
+        except AssertionError as error:
+            error.add_note(repr(self._map(witness)))
+            error.add_note(str(self.cluster.admin(witness, "status", codes=(0, 1))))
+            raise
+
+    def _map(self, name: str) -> Map:
+        return kept.read(self.cluster.nodes[name].directory).map
+
+    def _held(self, name: str) -> dict[int, int]:
+        held = kept.read(self.cluster.nodes[name].directory).held
+        return {number: each.life for number, each in held.items()}
+
+
+@contextmanager
+def locking(cluster: Cluster) -> Iterator[None]:
+    """One session holds a lock all the time, and two take turns at another.  No call may fail."""
+    hosts = [f"{node.host}:{node.locks_port}" for node in cluster.nodes.values()]
+    stop, inside = threading.Event(), threading.Lock()
+    generations: list[int] = []
+
+    def take_turns() -> None:
+        with locks.connect(hosts, timeout=LONG_S) as cell:
+            while not stop.is_set():
+                with cell.lock("/turns") as held:
+                    assert inside.acquire(blocking=False), "two hold the lock"
+                    generations.append(cell.check(held.sequencer))
+                    time.sleep(0.05)
+                    inside.release()
+
+    with locks.connect(hosts, timeout=LONG_S) as cell, ThreadPoolExecutor() as pool:
+        steady = cell.lock("/steady")
+        takers = [pool.submit(take_turns) for _ in range(2)]
+        try:
+            yield
+            count = len(generations)
+            wait_until(lambda: len(generations) > count or takers[0].done(), "locks are taken")
         finally:
             stop.set()
-        written = {key: key.encode() for key in writer.result()}
-        assert written
-        assert cluster.stop(*OLD) == dict.fromkeys(OLD, 0)
-        for name in OLD:
-            directory = cluster.nodes[name].directory
-            assert kept.read(directory).held == {}
-            assert not [*directory.rglob("*snap*")]
-        assert [*cluster.nodes["eu-4"].directory.rglob("*snap*")]
+        for each in takers:
+            each.result()
+        cell.check(steady.sequencer, "/steady")
+    assert generations == sorted(set(generations))
+    print(len(generations), "locks were taken")
+
+
+def test_all_nodes_are_replaced(tmp_path: Path, one_core: str, asked: Asked) -> None:
+    rng = random.Random(asked.seed)
+    if asked.every_step:
+        signals = (signal.SIGKILL, signal.SIGSTOP)
+        traps = [Trap(*each) for each in itertools.product(Step, ROLES, signals)]
+    else:
+        pairs = zip(rng.sample([*Step], len(ROLES)), ROLES, strict=True)
+        traps = [Trap(step, role, signal.SIGKILL) for step, role in pairs]
+    wanted = len(traps) if asked.every_step else 2  # a step may pass while a victim is away
+    settings = {"consensus": one_core, "locks": {}, "timing": {"election_ms": 300}}
+    with Wired(tmp_path, settings=settings) as cluster:
+        cluster.start()
+        for key, value in VALUES.items():
+            wait_until(lambda key=key, value=value: cluster.call("eu-1", "SET", key, value), key)
+        cluster.admin("eu-1", "set", "rate", RATE)
+        hunt, hit_counts = Hunt(cluster, traps, rng), [0]
+        load = Load(cluster, asked.seed, clients=4, think_seconds=0.02, operation_seconds_max=30)
+        with load, locking(cluster):
+            while len(hunt.hits) < wanted:
+                assert hit_counts.count(len(hunt.hits)) <= IDLE_ROUNDS_MAX, f"missed: {hunt.left}"
+                hunt.round()
+                hit_counts.append(len(hunt.hits))
+                load.wait_for_progress()
+        print(f"{len(hit_counts) - 1} rounds: {load.tally}; overdue: {sorted(hunt.overdue)}")
+        print(f"longest pause: {load.longest_pause():.1f} s")
+        if asked.every_step:
+            assert sorted(hit.trap for hit in hunt.hits) == sorted(traps)
+            assert {hit.group for hit in hunt.hits} > {MAP_GROUP, CELL_GROUP}
+        # As at any change of leader.  ERR is the word of a node that stops.
+        assert load.tally.refused.keys() <= {"watched", "TRYAGAIN", "ERR"}
+        assert load.tally.unknown.keys() <= {"UNCERTAIN", "lost connection", "a pipeline"}
 
         cluster.kill()
-        cluster.start(*NEW)
-        wanted = VALUES | written
-        with cluster.connect("eu-6") as connection:
-            assert {key: connection.call("GET", key) for key in wanted} == wanted
+        cluster.start()
+        load.verify()
+        for node in cluster.nodes.values():
+            assert [*node.directory.rglob("*snap*")], "removed nodes are searched for this name"
+            assert "Traceback" not in node.log.read_text()
+        assert read_all(cluster, node.name, [*VALUES]) == [*VALUES.values()]
