@@ -5,6 +5,7 @@ sends the signal itself, from within its loop, just after it has checked that th
 
 In FOLDER:
     armed       a list of `Trap`, from the test.  The node that deletes it springs one.
+                Without it, moves go on but none begins: most would pass while a victim restarts.
     sprung      `Hit`, from that node.
     NAME.node   `Seat`, from each node.
 """
@@ -173,7 +174,11 @@ def _after(owner: type, name: str, then: Callable[..., None]) -> None:
 
 
 if __name__ == "__main__":
-    wire = Wire(Path(sys.argv.pop(1)))
+    folder = Path(sys.argv.pop(1))
+    wire, begun = Wire(folder), Coordinator._begun
+    Coordinator._begun = lambda boss, map, moves: begun(
+        boss, map, moves if (folder / "armed").exists() else []
+    )
     _after(Agent, "start", wire.started)
     _after(Agent, "tick", wire.ticked)
     _after(Replicas, "use", wire.used)
