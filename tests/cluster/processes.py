@@ -266,6 +266,8 @@ class Cluster:
             assert not node.is_running, f"{name} runs"
             node.lives += 1
             node.is_paused = False
+            if len(self.nodes) == node.lives == 1 and not (options or node.release):
+                options = ["--new"]  # or it listens for an earlier cluster first
             with node.log.open("ab") as log:
                 log.write(b"--- life %d\n" % node.lives)
                 log.flush()

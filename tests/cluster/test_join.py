@@ -317,7 +317,7 @@ def test_nodes_that_were_away_find_the_cluster_or_learn_that_they_are_out(tmp_pa
 
 
 def test_a_wiped_disk_and_another_cluster_get_no_say(tmp_path: Path) -> None:
-    """The only founder cannot know that it lost its disk: it founds a cluster of the same name."""
+    """The only founder is told to begin anew: it founds a cluster of the same name."""
     with Growing(tmp_path / "c", {"eu": 1}, {"shards": 1}) as cluster:
         cluster.begin()
         assert cluster.enter("eu-2", cluster.invite("eu-2")).exit_code == 0
@@ -326,7 +326,10 @@ def test_a_wiped_disk_and_another_cluster_get_no_say(tmp_path: Path) -> None:
         shutil.rmtree(first.directory)
         refused(run("serve", "--dir", first.directory), "cluster replace")
         before = home.load(second.directory)[0].epoch
-        cluster.begin()
+        cluster.launch("eu-1", options=["--new"])
+        cluster.launch("eu-2")
+        wait_until((first.directory / "admin.key").exists, "it has a map")
+        cluster.rest()
         cluster.says("eu-1", "the admin key is not this cluster's")
         cluster.says("eu-2", "'eu-2' is not in the cluster")
         assert [node.name for node in cluster.seen().nodes] == ["eu-1"]

@@ -147,12 +147,14 @@ def test_one_of_two_replicas(tmp_path: Path, consensus: str, has_map: bool) -> N
         assert read_all(cluster, a, KEYS) == [f"v of {key}".encode() for key in KEYS]
 
 
-def test_the_only_replica(tmp_path: Path) -> None:
+@pytest.mark.parametrize("count", [2, 3])
+def test_the_only_replica(tmp_path: Path, count: int) -> None:
     """What it had is gone, as there is no other copy: the others say so, and all goes on."""
-    with Cluster(tmp_path / "c", settings={"shards": 6, "replicas": 1}) as cluster:
-        a, b, _ = cluster.nodes
+    with Cluster(tmp_path / "c", {"eu": count}, {"shards": 6, "replicas": 1}) as cluster:
+        a, b, *_ = cluster.nodes
         cluster.start()
         write(cluster, a, KEYS)
+        wait_until(lambda: not cluster.admin(a, "status")["problems"], "all have the map")
         cluster.kill(b)
         shutil.rmtree(cluster.nodes[b].directory)
         cluster.start(b)
@@ -160,3 +162,5 @@ def test_the_only_replica(tmp_path: Path) -> None:
         left = read_all(cluster, b, KEYS)
         assert 0 < left.count(None) < len(KEYS)
         write(cluster, b, KEYS)
+        directory = cluster.nodes[b].directory
+        wait_until(lambda: identity.PART not in identity.read(directory), "it is a member for good")

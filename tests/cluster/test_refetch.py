@@ -27,15 +27,20 @@ def damage(directory: Path) -> str:
 
 
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
-@pytest.mark.parametrize("loss", ["damaged", "emptied", "gone"])
+@pytest.mark.parametrize(
+    ("loss", "has_map"),
+    # Without a map, a replica leaves and joins under its old name.  With one, it gets a new life.
+    [("damaged", True), ("emptied", True), ("gone", True), ("emptied", False)],
+)
 def test_a_node_that_lost_its_log_becomes_a_voter_again(
-    tmp_path: Path, consensus: str, loss: str
+    tmp_path: Path, consensus: str, loss: str, has_map: bool
 ) -> None:
-    has_map = loss != "emptied"  # without one, a replica leaves and joins under its old name
     with Cluster(tmp_path / "c", settings={"consensus": consensus}, has_map=has_map) as cluster:
         cluster.start()
         for number in range(50):
             assert cluster.call("eu-1", "SET", f"k{number}", f"v{number}") == b"OK"
+        if has_map:
+            wait_until((cluster.nodes["eu-3"].directory / "admin.key").exists, "it has the map")
         cluster.kill("eu-3")
         if loss == "damaged":
             name = damage(log_of(cluster, "eu-3"))

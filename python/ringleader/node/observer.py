@@ -71,6 +71,7 @@ class Observer:
         was, self._part = self._part, self._own_part()
         if was != self._part == disks.MEMBER:
             why = "the refetch is complete" if was == disks.REFETCHING else "it lost no data"
+            why = "no other replica has its data" if was == disks.LOST else why
             self.logger.info("this node takes part in all its shards", why=why)
         if self._is_full != self.router.is_full:
             self._is_full = self.router.is_full

@@ -7,13 +7,15 @@ cluster file gives it, and fetches them.
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import math
 import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from ringleader.errors import RingleaderError, SettingError, StorageError
+from ringleader.errors import IdentityError, RingleaderError, SettingError, StorageError
 from ringleader.limits import CELL_GROUP
-from ringleader.node.cluster import disks, identity, level
+from ringleader.node.cluster import disks, earlier, identity, level
 from ringleader.node.cluster.charter import Charter
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.cluster.disks import Disks
@@ -42,6 +44,7 @@ class Part:
         config: with the newest cluster map.
         specs: this node's groups at its start, by number.
         cell: the lock service by the cluster file.
+        fenced: is set when this node must stop: it has founded a second cluster (`earlier`).
     """
 
     def __init__(
@@ -89,6 +92,15 @@ class Part:
             is_new=is_new,
             on_word=self._on_word,
         )
+        self.fenced = asyncio.Event()
+        self._listens_until_s = math.inf
+        if is_new or self.refetch.incarnation:
+            identity.note(directory, {identity.EARLIER: None})
+            self._earlier = ""
+        else:
+            self._earlier = earlier.sign(directory, config.identity().cluster_id)
+        if self._earlier and self.disks.part == disks.MEMBER:
+            raise IdentityError(f"{directory}: {self.waiting}")
         self._was_lost = False
         #: Messages about disks that were logged already.
         self._said: set[str] = set()
@@ -97,6 +109,7 @@ class Part:
     def start(self, groups: Groups, on_failure: Callable[[StorageError], None]) -> None:
         """Begin the replicas that may begin."""
         self._groups, self._peers, self._on_failure = groups, groups.peers, on_failure
+        self._peers.on_earlier = self._on_earlier
         if groups.wal.groups and self.disks.part == disks.NEW and not self.disks.restored:
             self.disks.join()  # meanwhile, a release without disk ids has used this directory
         self._take_part(self.specs.values())
@@ -111,7 +124,9 @@ class Part:
         self.disks.loners = map.nodes.keys() - sharing - self.disks.fixed
 
     def step(self) -> None:
-        """Call it every `rejoin.PERIOD_S`."""
+        """Call it every `rejoin.PERIOD_S`, once the peer port is open."""
+        until_s = time.monotonic() + earlier.LISTENS_S - rejoin.PERIOD_S
+        self._listens_until_s = min(self._listens_until_s, until_s)
         self._follow_disks()
         self._found_cell()
         for each in list(self._rejoining):
@@ -124,8 +139,8 @@ class Part:
 
     @property
     def has_lost(self) -> bool:
-        """Whether this node takes part, although another disk had its name."""
-        return self._was_lost or bool(self.disks.accusers)
+        """Whether another disk had this node's name."""
+        return self._was_lost or self.disks.part == disks.LOST or bool(self.disks.accusers)
 
     def _begin_anew(self, *, has_cell: bool) -> None:
         """Fetch all groups from their other replicas.  For a later cell, `Charter` decides."""
@@ -155,6 +170,24 @@ class Part:
     def _on_word(self) -> None:
         asyncio.get_running_loop().call_soon(self._follow_disks)
 
+    def _on_earlier(self, sign: str, is_peer: bool) -> bool:
+        """As `Connections.on_earlier`."""
+        if self.disks.is_new or self.refetch.incarnation:
+            return False
+        if self.disks.part == disks.MEMBER:
+            # A cluster that other nodes have confirmed or joined does not yield to a stray node.
+            is_alone = not self.config.epoch or len(self.config.nodes) == 1
+            if not is_alone or self._shares_a_group or self.written.is_local:
+                return False
+            self.fenced.set()
+        elif is_peer:
+            return False  # `Disks` hears it, and the peer sends its map
+        if not self._earlier:
+            self._earlier = sign
+            with contextlib.suppress(OSError, RingleaderError):  # it hears the sign again
+                identity.note(self.directory, {identity.EARLIER: sign})
+        return self.fenced.is_set()
+
     def _follow_disks(self) -> None:
         """Join all shards as soon as it is certain that this node lost no data, and log which nodes
         did."""
@@ -162,14 +195,13 @@ class Part:
             return
         if self.disks.part in (disks.NEW, disks.LOST) and self._may_join():
             self._was_lost = self.disks.part == disks.LOST
-            try:
-                self.disks.join()
-            except (OSError, RingleaderError) as error:
-                self.is_over = True
-                self._on_failure(StorageError(f"{self.directory}: {error}"))
-                return
-            if not (self._was_lost and self.config.epoch):  # else the map says what it holds
+            self._earlier = ""
+            if self._was_lost and self.config.epoch:
+                self.disks.is_resuming = True  # the map says what it holds: see `Steward._resume`
+            elif self.join():
                 self._take_part(self.specs.values())
+            else:
+                return
             self._groups.router.remark = ""
             self._peers.announce()
         is_certain = self.disks.part == disks.LOST or time.time() > self.started_s + WAITS_QUIETLY_S
@@ -189,15 +221,39 @@ class Part:
                 "its votes do not count: mount its old disk, or start it with --refetch",
             )
 
+    def join(self) -> bool:
+        """Make this node a member, durably.  False: the disk has failed."""
+        try:
+            self.disks.join()
+        except (OSError, RingleaderError) as error:
+            self.is_over = True
+            self._on_failure(StorageError(f"{self.directory}: {error}"))
+        return not self.is_over
+
+    @property
+    def _shares_a_group(self) -> bool:
+        return any(len(spec.replicas) > 1 for spec in self.config.groups_of(self.name))
+
     def _may_join(self) -> bool:
         if self._groups.wal.failed is not None:
             return False
         is_new = self.disks.part == disks.NEW
-        if any(len(spec.replicas) > 1 for spec in self.config.groups_of(self.name)):
+        if self._earlier and (is_new or not self.config.epoch):
+            return False
+        if self._shares_a_group:
             return is_new and not self._doubts()
+        if is_new and self._listens:
+            return False
         # No other replica counts on its votes, unless a map says otherwise than the cluster file.
         knows = self.level.in_force < level.MAPPED or self.config.epoch > 0
         return self.has_tried_all and (is_new or knows)
+
+    @property
+    def _listens(self) -> bool:
+        """Whether a node of an earlier cluster may yet call.  Peers that answer would know one."""
+        is_answered = any(self._peers.abouts().values())
+        is_meant = self.disks.is_new or self.disks.restored
+        return not (is_answered or is_meant) and time.monotonic() < self._listens_until_s
 
     def say(self, event: str, who: str, why: str) -> None:
         """Log an error, once."""
@@ -211,8 +267,12 @@ class Part:
     @property
     def waiting(self) -> str | None:
         """Why this node does not take part in all its shards, and what to do; None if it does."""
+        if self._earlier and not (self.disks.part == disks.LOST and self.config.epoch):
+            return earlier.explained(self.name, self._earlier)
         if self.disks.part == disks.MEMBER:
             return None
+        if self.disks.part == disks.NEW and not self._shares_a_group:
+            return "its directory is new, and it listens for nodes of an earlier cluster"
         why = self.disks.why(self._doubts(), self.cure())
         if self._is_paused:
             return f"{why}; that waits for `ringleader cluster resume`"
@@ -222,7 +282,7 @@ class Part:
 
     def _take_part(self, specs: Iterable[ShardLayout]) -> None:
         """Start these replicas, or fetch them from the others."""
-        if self.is_enrolled or self.disks.part in (disks.NEW, disks.LOST):
+        if self.is_enrolled or self.disks.is_resuming or self.disks.part in (disks.NEW, disks.LOST):
             return
         logged = set(self._groups.wal.groups)
         for spec in specs:

@@ -12,7 +12,7 @@ import traceback
 from collections.abc import Callable
 from pathlib import Path
 
-from ringleader.errors import ClusterFileError
+from ringleader.errors import ClusterFileError, IdentityError
 from ringleader.node import certificates, standby
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.elastic.effective import at_start
@@ -107,12 +107,15 @@ async def _serve(
     reloader = Reloader(node, as_written)
     reloading = asyncio.create_task(reloader.follow(reload), name="reload")
     leaving = asyncio.create_task(_stop_when_removed(node, stop), name="removal")
+    fencing = asyncio.create_task(node.part.fenced.wait(), name="fence")
+    fencing.add_done_callback(lambda _: stop.set())
     try:
         await until(
             stop, lambda: node.loaded, name, logger, lambda: node.observer.certificate_end_s
         )
         reloading.cancel()
         leaving.cancel()
+        fencing.cancel()
         logger.info("stopping")
         await node.stop()
     except Exception as error:  # a failure while running, not a refusal to start
@@ -121,6 +124,8 @@ async def _serve(
         )
         return 1
     logger.info("stopped")
+    if node.part.fenced.is_set():
+        raise IdentityError(f"{directory}: {node.waiting}")
     return 0 if node.failed is None else 1
 
 

@@ -1,9 +1,9 @@
 """Runs a node's `Agent` on real sockets, files and time, from level 4 on.
 
 A node first runs the replicas that its cluster file gives it (`part`).  Then it *enrols*: it writes
-them into `map.json`, and from then on the agent begins and drops replicas.  A node that has not
-enrolled, such as one that lost its disk, only routes by the map.  It reports nothing, so it counts
-as down and gets no replica.
+them into `map.json`, and from then on the agent begins and drops replicas.  A node that lost its
+disk only keeps the map, and routes by it.  It reports nothing, so it counts as down and gets no
+replica.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from typing import Final
 from ringleader import __version__
 from ringleader.errors import FormatError, RingleaderError
 from ringleader.limits import CELL_GROUP
-from ringleader.node.cluster import disks, identity, level
+from ringleader.node.cluster import disks, earlier, identity, level
 from ringleader.node.cluster.config import ClusterConfig, Tls
 from ringleader.node.elastic import founding, kept, messages
 from ringleader.node.elastic.agent import Agent
-from ringleader.node.elastic.effective import ADDRESS, effective, overruled
+from ringleader.node.elastic.effective import ADDRESS, effective, is_outgrown, overruled
 from ringleader.node.elastic.host import Held, Kept
 from ringleader.node.elastic.map import MAP_GROUP, Map, Replica
 from ringleader.node.elastic.requests import Describe, Reply
@@ -70,6 +70,7 @@ class Steward:
         self._boot = secrets.randbits(63)
         self._saving: asyncio.Task[None] | None = None
         self._is_closed = self._is_work_due = self._has_drafted = self._has_advised = False
+        self._is_outgrown = False
         self._describe_due_s = 0.0
         #: The groups that have caught up since --refetch.
         self._fetched: set[int] = set()
@@ -96,6 +97,7 @@ class Steward:
         if self._part.is_enrolled:
             identity.note(self._part.directory, {identity.MAPPED: True})
             self._write_key(self.agent.map)
+            self._leave_mark(self.agent.map)
 
     async def close(self) -> None:
         """Wait for the last write: another process may use the directory next."""
@@ -124,13 +126,14 @@ class Steward:
         if self._peers.level.in_force < level.MAPPED or self._groups.wal.failed is not None:
             return
         self.enter()
-        if not (self._part.is_enrolled or self._enrol()):
+        if not (self._part.is_enrolled or self._enrol()) or not self._takes_part:
             return
         if (map := self.agent.map) is None:
             self._found()
         elif map.has(self.name, self._disk):
             self._describe(map)
             self._follow_refetch(map)
+            self._resume(map)
         self.agent.tick()
 
     def receive(self, peer: str, data: bytes) -> None:
@@ -153,21 +156,23 @@ class Steward:
         for words in overruled(written, self.agent.map) if self.agent.map else ():
             self._part.logger.warning("the cluster map overrules the cluster file", advice=words)
 
+    @property
+    def _takes_part(self) -> bool:
+        return self._part.disks.part in (disks.MEMBER, disks.REFETCHING)
+
     def _enrol(self) -> bool:
         part, map = self._part, self.agent.map
         # Before a disk votes in the map group, those who would know an earlier one have their say.
         heard = sum(name == self.name or self._peers.connected(name) for name in self._founders)
         is_heard = map or (part.has_tried_all and 2 * heard > len(self._founders))
-        if part.disks.part != disks.MEMBER or not is_heard:
+        # A lost node keeps the map for --refetch: its cluster file may know no other replicas.
+        is_lost = part.disks.part == disks.LOST and map and map.has(self.name, self._disk)
+        if not (is_lost or part.disks.part == disks.MEMBER) or not is_heard or part.fenced.is_set():
             return False
         part.step()  # the cell need not wait for the map
         held = {number: Held(0, part.specs[number].replicas) for number in self._groups.running}
         if not part.has_lost and self.name in self._founders:
             held[MAP_GROUP] = Held(0, self._founders)
-        for number, group in map.groups.items() if map and part.has_lost else ():
-            if group.nodes == (self.name,) and number != MAP_GROUP and not group.move:
-                (only,) = group.replicas  # there is no copy, so it begins empty
-                held.setdefault(number, Held(only.life, (only.member,)))
         try:
             kept.write(part.directory, Kept(map, held))
         except OSError as error:
@@ -177,6 +182,23 @@ class Steward:
         self.agent.replicas.held.update(held)
         self.start()
         return True
+
+    def _resume(self, map: Map) -> None:
+        """After a lost disk, the groups that have no other replica begin empty.
+
+        Only a map with the new disk tells which: an older one may lack replicas that came since.
+        The node stays lost on disk until then, so that no crash lets its cluster file decide.
+        """
+        if not self._part.disks.is_resuming or map.nodes[self.name].disk != self._disk:
+            return
+        replicas, is_saved = self.agent.replicas, True
+        for number, group in map.groups.items():
+            if group.nodes == (self.name,) and number != MAP_GROUP and not group.move:
+                (only,) = group.replicas
+                replicas.hold(number, only.life, (only.member,))
+                is_saved &= number in replicas.saved.held
+        if is_saved:
+            self._part.join()
 
     def _found(self) -> None:
         own = self._part.disks
@@ -214,7 +236,8 @@ class Steward:
             with contextlib.suppress(OSError, RingleaderError):  # the map is a record, too
                 charter.found()
         is_founder = Replica(self.name) in map.groups[CELL_GROUP].replicas
-        if is_founder and self._part.is_enrolled and not charter.may_have_voted:
+        may_have_voted = charter.may_have_voted or self._part.has_lost
+        if is_founder and self._part.is_enrolled and not may_have_voted:
             self.agent.replicas.hold(CELL_GROUP, 0, founders)
 
     def _follow_refetch(self, map: Map) -> None:
@@ -234,8 +257,10 @@ class Steward:
         if not map.has(self.name, self._disk):
             return  # it stops as soon as that is saved
         part = self._part
-        if not self._has_advised:
+        has_grown = not self._is_outgrown and is_outgrown(part.written, map)
+        if has_grown or not self._has_advised:
             self._has_advised = True
+            self._is_outgrown |= has_grown
             self.advise(part.written)
         if CELL_GROUP in map.groups and CELL_GROUP not in self.agent.replicas.held:
             self._join_cell(map)
@@ -278,8 +303,14 @@ class Steward:
                 self.removed.set()
 
     def _write(self, state: Kept) -> None:
+        self._leave_mark(state.map)
         kept.write(self._part.directory, state)
         self._write_key(state.map)
+
+    def _leave_mark(self, map: Map | None) -> None:
+        if map is not None and is_outgrown(self._part.written, map):
+            with contextlib.suppress(OSError):  # the directory may be all that it can write to
+                earlier.leave_mark(self._part.directory, self._born.cluster_id)
 
     def use_tls(self, tls: Tls) -> None:
         """Name these files in `admin.key`.  Any thread may call it.  Raises OSError."""

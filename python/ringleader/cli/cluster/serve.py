@@ -60,7 +60,8 @@ class Later(click.ClickException):
     "--new",
     "is_new",
     is_flag=True,
-    help="Confirm that this node never held data, so that it can join while some peers are down.",
+    help="Confirm that this node never held data, so that it begins while some peers are down, or "
+    "in spite of signs of an earlier cluster.",
 )
 @click.option("--until-eof", is_flag=True, hidden=True, help="Stop when standard input ends.")
 def serve(

@@ -131,13 +131,15 @@ class Disks:
         self.fixed: set[str] = set()
         #: The others that share no shard and no cell with another.
         self.loners: set[str] = set()
+        #: A lost node that shares no group acts as a member.  `join` makes that durable.
+        self.is_resuming = False
 
     @property
     def part(self) -> str:
         """This node's part in its shards; see the module docstring."""
         if self.refetch.shards:
             return REFETCHING
-        return MEMBER if self.refetch.incarnation else self._part
+        return MEMBER if self.refetch.incarnation or self.is_resuming else self._part
 
     # --- statements of peers ----------------------------------------------------------------------
 
@@ -333,6 +335,6 @@ class Disks:
         if all(2 * len(names.intersection(replicas)) > len(replicas) for replicas in self.shards):
             founders = [self.id, *(self._words[name].disk for name in sorted(together))]
         changes = {identity.PART: None, identity.FOUNDERS: [id.hex() for id in founders] or None}
-        identity.note(self.directory, changes)
-        self._part = MEMBER
+        identity.note(self.directory, changes | {identity.EARLIER: None})
+        self._part, self.is_resuming = MEMBER, False
         self._founders = tuple(founders)

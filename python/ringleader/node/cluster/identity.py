@@ -51,6 +51,8 @@ RESTORED = "restored"
 MAPPED = "mapped"
 #: The label of the secret with which the node joined (`node.elastic.home`).
 JOINED = "joined"
+#: A sign that the cluster is older than this founder's directory (`node.cluster.earlier`).
+EARLIER = "earlier"
 #: The part of a node whose directory was empty at its first start.
 NEW = "new"
 #: The incarnation of the newest log; missing until the first log has begun.

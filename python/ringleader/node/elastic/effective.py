@@ -110,6 +110,13 @@ def at_start(
     return effective(config, map, born, config.cell if has_cell else None)
 
 
+def is_outgrown(config: ClusterConfig, map: Map) -> bool:
+    """Whether nodes or replicas have changed since this cluster file founded the cluster."""
+    has_others = map.nodes.keys() != {node.name for node in config.nodes}
+    has_moved = any(group.next_life > 1 for group in map.groups.values())
+    return not config.is_local and (has_others or has_moved)
+
+
 def overruled(config: ClusterConfig, map: Map) -> Iterator[str]:
     """What a cluster file says in vain, each with the command that does it."""
     if config.is_local:
@@ -121,7 +128,8 @@ def overruled(config: ClusterConfig, map: Map) -> Iterator[str]:
     cell = map.groups.get(CELL_GROUP)
     if cell and not config.locks:
         yield "locks: the cluster has a lock service: add [locks], or it has default settings here"
-    if in_all(config.replicas) == 1 < in_all(map.policy.replicas):
+    has_grown = in_all(map.policy.replicas) > 1 or is_outgrown(config, map)
+    if in_all(config.replicas) == 1 and has_grown:
         yield (
             "replicas: start this node with `ringleader serve --dir` alone: by this file, it could "
             "take a missing disk for a new cluster"

@@ -44,7 +44,7 @@ from ringleader.node.accept import TlsListener
 from ringleader.node.clock import NodeClock
 from ringleader.node.cluster.about import About
 from ringleader.node.cluster.charter import Charter
-from ringleader.node.cluster.disks import OF_ANOTHER_CLUSTER, Disks
+from ringleader.node.cluster.disks import OF_ANOTHER_CLUSTER, UNKNOWN, Disks
 from ringleader.node.cluster.identity import Identity
 from ringleader.node.cluster.level import FIRST, NEWEST, Level
 from ringleader.node.handshake import names_of, reasoned, verdict
@@ -137,6 +137,9 @@ class Connections(ABC):
         self.offices: dict[str, Office] = {}
         #: Called, again and again, with a node that listens but may have another map.
         self.on_estranged: Callable[[PeerNode], None] = lambda node: None
+        #: Called with a sign of an earlier cluster (`node.cluster.earlier`), and whether a peer
+        #: gave it.  True: this node stops, so it must not connect.
+        self.on_earlier: Callable[[str, bool], bool] = lambda sign, is_peer: False
         self._map_label = b""
         self._removed: Collection[str] = ()
         self._visits: dict[Link[Peer], Visit] = {}
@@ -522,6 +525,8 @@ class Connections(ABC):
     def _on_hello(self, link: Link[Peer], hello: c.Hello) -> None:
         peer = self._peers.get(hello.name)
         reason, text = self._problem(link, hello, peer)
+        if reason in ("", "unknown") and self._is_outlived(link, hello):
+            reason, text = "disk", f"{hello.name!r} {OF_ANOTHER_CLUSTER}"
         if not reason:
             assert peer is not None
             reason, text = self._heed(peer, hello.about)
@@ -565,12 +570,30 @@ class Connections(ABC):
         reason, text = self._problem(link, hello, peer)
         if not reason and hello.incarnation != peer.incarnation:
             reason, text = "format", "a second HELLO, from another process"
+        if not reason and self._is_outlived(link, hello):
+            reason, text = "disk", f"{hello.name!r} {OF_ANOTHER_CLUSTER}"
         if not reason:
             reason, text = self._heed(peer, hello.about)
         if reason:
             self._refuse(link, reason, text)
         else:
             self.announce()
+
+    def _is_outlived(self, link: Link[Peer], hello: c.Hello) -> bool:
+        """Whether this node stops, because the sender's map has another disk under its name."""
+        about = hello.about
+        if self.disks is None or hello.to != self.name or about.map in (b"", self._map_label):
+            return False
+        if about.yours in (b"", UNKNOWN, self.disks.id):
+            return False
+        if self.restored and about.restored != self.restored:
+            return False  # a restore is meant to replace the earlier cluster
+        names = names_of(link.transport.get_extra_info("peercert"))
+        if self._verify_names and hello.name not in names:
+            return False
+        sign = f"{c.printable(hello.name)} saw another disk under its name"
+        is_peer = hello.name in self._peers and about.restored == self.restored
+        return self.on_earlier(sign, is_peer)
 
     def _heed(self, peer: Peer, about: About) -> tuple[str, str]:
         """Record a peer's `About` durably, before anything else is read from it.  Returns a reason
@@ -675,6 +698,8 @@ class Connections(ABC):
             if link.dialled and peer is not None:
                 self.refused["by peer"] += 1
                 self._complain(peer.name, f"by peer: {reason}", text)
+                if reason == "removed" and not (self.epoch or self.restored):
+                    self.on_earlier(f"{peer.name} says that it was removed", False)
             if peer is not None and reason in _OF_THE_MAP:
                 self.on_estranged(peer.node)
         link.close()
