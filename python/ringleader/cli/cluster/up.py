@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ringleader.cli.extras import needed
+from ringleader.errors import RefusedError
 
 if TYPE_CHECKING:
     from rich.console import Console, RenderableType
@@ -113,7 +114,9 @@ def up(directory: str, **given: Any) -> None:
     folder = Path(directory)
     config = local.prepared(folder, local.Options(**given))
     out = console()
-    cluster = local.LocalCluster(config, folder, home.residents(config))
+    if not (names := home.residents(config)):
+        raise RefusedError(f"{directory}: its nodes were removed: start others by `serve --dir`")
+    cluster = local.LocalCluster(config, folder, names)
     with _terminated(), cluster:
         try:
             for words in config.warnings():

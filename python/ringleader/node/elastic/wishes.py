@@ -335,7 +335,8 @@ class _Draft:
         differing = {key for key in given if getattr(old, key) != given[key]}
         if differing.difference(place):
             refusals.check_way_back(self.map, old, self.facts)
-            self.notes.append(f"restart {new.name}, so that it listens at its new address")
+            unless = ", unless it still does" * (new.name in self.facts.misplaced)
+            self.notes.append(f"restart {new.name}, so that it listens there{unless}")
         said = " ".join(f"{key}={_shown(given[key])}" for key in place)
         job = self._job("set", f"set {new.name} {said}", new.name)
         if differing.intersection(place):
