@@ -7,10 +7,12 @@ import pytest
 from node.elastic.agents import World
 
 from ringleader.cli.cluster import wishing
+from ringleader.cli.cluster.screens import job_lines
 from ringleader.cli.cluster.settings import wish_of
 from ringleader.errors import UnreachableError
 from ringleader.node.cluster import local
 from ringleader.node.elastic.agent import PERIOD_S
+from ringleader.node.elastic.report import JobStatus, MoveStatus, Status
 from ringleader.node.elastic.requests import SetNode, SetPolicy
 from ringleader.node.peers import admin, secret
 
@@ -105,6 +107,14 @@ def test_work_that_is_not_done_gives_exit_code_1(cluster, world):
     assert "run the command again" in cluster("pause", 1)
     del world.up["a"]
     assert "no node answers" in cluster("status", 1)
+
+
+def test_a_job_that_stands_still_has_no_time_left():
+    move = MoveStatus(0, "a", "d", 1, "copy", 10, 7, "d is down", 43, is_stuck=True)
+    job = JobStatus(1, "add", "add d", "d", "running", "", 0, 2, 7, 20, 5.0, 3.0)
+    _, bar, line = map(str, job_lines(Status(moves=(move,)), job))
+    assert bar.endswith("7 B of 20 B  stands still")
+    assert line.split("\n") == ["  shard 0  a > d  copy 70 %", "    stuck for 43 s: d is down"]
 
 
 @pytest.mark.parametrize(

@@ -124,8 +124,11 @@ def _progress(status: Status, job: JobStatus) -> str:
     parts = [f"{job.moves_done}/{job.moves} {'splits' if job.kind == 'split' else 'moves'}"]
     if job.bytes:
         parts.append(f"{bytes_in_words(job.bytes_done)} of {bytes_in_words(job.bytes)}")
+    begun = [move for move in status.moves if move.job == job.id and move.step != "waits"]
     if status.policy.paused:
         parts.append("paused")
+    elif begun and all(move.is_stuck for move in begun):
+        parts.append("stands still")
     elif job.moves_done == job.moves:
         later = any(move.job > job.id for move in status.moves)
         parts.append("goes on in a later job" if later else "finishing")
@@ -145,7 +148,7 @@ def move_lines(moves: Sequence[MoveStatus]) -> list[Text]:
         if move.step == "copy" and move.bytes:
             words += f" {100 * move.bytes_done // move.bytes} %"
         if move.is_stuck:
-            words += f", stuck for {about(move.still_s)}"
+            words += f"\n    stuck for {about(move.still_s)}"
         lines.append(Text(f"{words}: {move.why}" if move.why else words, "red" * move.is_stuck))
     return lines + [Text("  ...")] * (len(shown) < len(moves))
 
