@@ -30,6 +30,7 @@ from ringleader.node.elastic.requests import Describe, Reply
 from ringleader.node.groups import Groups
 from ringleader.node.part import Part
 from ringleader.node.peers import admin
+from ringleader.node.store.store import Store
 
 #: Begins the node data of agents.
 MARK: Final = b"m"
@@ -273,7 +274,8 @@ class Steward:
             self._wake()
 
     def size(self, group: int) -> int:
-        return self._groups.running[group].machine.size
+        machine = self._groups.running[group].machine
+        return machine.snapshot_size if isinstance(machine, Store) else machine.size
 
     def log(self, event: str, **fields: object) -> None:
         self._part.logger.info(event, **fields)

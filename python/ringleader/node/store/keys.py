@@ -25,6 +25,9 @@ HIDE_NONE: Final = -1
 KEY_OVERHEAD_BYTES: Final = 48
 FIELD_OVERHEAD_BYTES: Final = 66
 HASH_OVERHEAD_BYTES: Final = 100
+#: In a snapshot: the two lengths of a key or field, and an expiry without its key's bytes.
+PACKED_OVERHEAD_BYTES: Final = 4
+PACKED_EXPIRY_BYTES: Final = 11
 
 
 def sweeping() -> Iterator[None]:
@@ -106,6 +109,14 @@ class Keys(ABC):
         data = self.data
         hashes = HASH_OVERHEAD_BYTES * data.hash_count + FIELD_OVERHEAD_BYTES * data.field_count
         return data.key_bytes + data.value_bytes + KEY_OVERHEAD_BYTES * len(data) + hashes
+
+    @property
+    def snapshot_size(self) -> int:
+        """Approximate bytes of a snapshot."""
+        data = self.data
+        items = PACKED_OVERHEAD_BYTES * (len(data) + data.field_count)
+        expiry = data.key_bytes // (len(data) or 1) + PACKED_EXPIRY_BYTES
+        return data.key_bytes + data.value_bytes + items + expiry * data.expiry_count
 
     @property
     def next_due_ms(self) -> int | None:
