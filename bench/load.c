@@ -2,11 +2,12 @@
  *
  *   load PROTOCOL ENDPOINTS CONNECTIONS COUNT OPERATION VALUE_BYTES KEYS [DEPTH]
  *   load PROTOCOL ENDPOINTS CONNECTIONS 0     probe     VALUE_BYTES KEYS
+ *   load PROTOCOL ENDPOINTS CONNECTIONS RATE  steady    VALUE_BYTES KEYS
  *
  * PROTOCOL   grpc, zookeeper, resp, or readonly (resp after a READONLY)
  * ENDPOINTS  a.b.c.d:port, with commas; connections are dealt out to them in turn
  * OPERATION  put, get (linearizable), local (a read that may be stale), fill (put of every key, in
- *            order), probe
+ *            order), probe, steady
  * DEPTH      requests in flight on each connection (1); gRPC answers out of order, so 1 there
  *
  * Every connection sends its next request when an answer to one of its own has come, COUNT in all.
@@ -16,6 +17,12 @@
  * A probe sends a put on each connection every PROBE_MS, answered or not, connects again when one
  * is lost, and writes the time (CLOCK_MONOTONIC, seconds) of every answer that is no error on a line of
  * its own, until its standard input ends.
+ *
+ * A steady load is an open loop: RATE requests are due each second, puts and gets in turn, until the
+ * standard input ends.  Each takes a free connection, of at most CONNECTIONS to an endpoint, or waits
+ * for one.  It follows MOVED and ASK, as a cluster client does.  For each request it writes three
+ * doubles: when it was due, the seconds from then to its answer, and 1 if it failed.  A request fails
+ * on an error, on a missing key in RESP, and if it could not be sent for LATE_S.
  *
  * What a request costs here is next to nothing: gRPC's headers are sent as plain literals, and of
  * an answer no more is read than whether it is one.
@@ -35,9 +42,17 @@
 
 enum { PROBE_MS = 5, PROBE_OPEN_MAX = 1000, DEPTH_MAX = 1024, ENDPOINTS_MAX = 16 };
 enum { IN_BYTES = 1 << 16, OUT_BYTES = 1 << 20, VALUE_BYTES_MAX = 4096 };
+enum { SLOTS = 16384, LATE_S = 10, WAITING_MAX = 1 << 20, POOL_MAX = 1024 };
 
 typedef enum { GRPC, ZOOKEEPER, RESP, READONLY } protocol_t;
-typedef enum { PUT, GET, LOCAL, FILL, PROBE } operation_t;
+typedef enum { PUT, GET, LOCAL, FILL, PROBE, STEADY } operation_t;
+
+/* A request of a steady load. */
+typedef struct {
+    uint64_t due_ns;
+    uint32_t key;
+    uint8_t is_put, is_asking;
+} due_t;
 
 typedef struct {
     int fd, ready;             /* ready: the protocol's greeting is over */
@@ -52,7 +67,17 @@ typedef struct {
     uint32_t unacknowledged;   /* gRPC: bytes taken since the last WINDOW_UPDATE */
     int has_data;              /* gRPC: the open stream has had a DATA frame */
     int is_armed;              /* waits for writability */
+    due_t due;                 /* steady: the request in flight */
+    int endpoint;              /* steady: whose pool it is in */
 } connection_t;
+
+/* A steady load's connections to one endpoint, and the requests that wait for one. */
+typedef struct {
+    connection_t *idle[POOL_MAX];
+    int idle_count, count;
+    due_t waiting[WAITING_MAX];
+    uint64_t first, last;
+} pool_t;
 
 static protocol_t protocol;
 static operation_t operation;
@@ -62,6 +87,8 @@ static uint32_t value_size, key_count, depth = 1;
 static uint64_t to_send, answered, failed, fill_next, rng = 88172645463325252ull;
 static uint32_t *latencies_us;
 static uint8_t value[VALUE_BYTES_MAX];
+static pool_t pools[ENDPOINTS_MAX];
+static uint8_t endpoint_of_slot[SLOTS];
 
 static uint64_t now_ns(void) {
     struct timespec t;
@@ -212,17 +239,24 @@ static void request_resp(connection_t *c, int is_put, const char *key) {
     put_text(c, "\r\n");
 }
 
-static void request(connection_t *c) {
-    char key[24];
-    uint64_t number = operation == FILL ? fill_next++ : next_random() % key_count;
+static char *key_of(uint64_t number) {
+    static char key[32];
     snprintf(key, sizeof key, "key:%08llu", (unsigned long long)number);
-    int is_put = operation == PUT || operation == FILL || operation == PROBE;
+    return key;
+}
+
+static void request_key(connection_t *c, int is_put, const char *key) {
     int is_local = operation == LOCAL;
     if (protocol == GRPC) request_grpc(c, is_put, is_local, key);
     else if (protocol == ZOOKEEPER) request_zookeeper(c, is_put, is_local, key);
     else request_resp(c, is_put, key);
     c->sent_ns[c->last++ % DEPTH_MAX] = now_ns();
     c->open++;
+}
+
+static void request(connection_t *c) {
+    uint64_t number = operation == FILL ? fill_next++ : next_random() % key_count;
+    request_key(c, operation == PUT || operation == FILL || operation == PROBE, key_of(number));
 }
 
 /* --- connections ----------------------------------------------------------------------------- */
@@ -296,11 +330,55 @@ static void hang_up(connection_t *c) {
 
 /* --- bytes in -------------------------------------------------------------------------------- */
 
+static void record(due_t due, int is_good) {
+    double row[3] = {(double)due.due_ns / 1e9, (double)(now_ns() - due.due_ns) / 1e9, !is_good};
+    fwrite(row, sizeof row, 1, stdout);
+    answered++;
+}
+
+static void enqueue(int endpoint, due_t due) {
+    pool_t *pool = &pools[endpoint];
+    if (pool->last - pool->first == WAITING_MAX) die("too many requests wait");
+    pool->waiting[pool->last++ % WAITING_MAX] = due;
+}
+
+static void release(connection_t *c) {
+    pool_t *pool = &pools[c->endpoint];
+    pool->idle[pool->idle_count++] = c;
+}
+
+/* Whether a reply is MOVED or ASK.  Only the port counts: all endpoints are on the first's host. */
+static int redirects(connection_t *c, const uint8_t *reply, size_t size) {
+    char line[80] = {0}, word[8];
+    unsigned slot, port;
+    memcpy(line, reply, size < sizeof line ? size : sizeof line - 1);
+    if (sscanf(line, "-%7s %u %*[^:]:%u", word, &slot, &port) != 3 || slot >= SLOTS) return 0;
+    if (strcmp(word, "MOVED") && strcmp(word, "ASK")) return 0;
+    int to = 0;
+    while (to < endpoint_count && ntohs(endpoints[to].sin_port) != port) to++;
+    if (to == ENDPOINTS_MAX) die("too many endpoints");
+    if (to == endpoint_count) {
+        endpoints[endpoint_count++] = endpoints[0];
+        endpoints[to].sin_port = htons((uint16_t)port);
+    }
+    c->due.is_asking = *word == 'A';
+    if (!c->due.is_asking) endpoint_of_slot[slot] = (uint8_t)to;
+    enqueue(to, c->due);
+    c->open--;
+    release(c);
+    return 1;
+}
+
 static void done(connection_t *c, int is_good) {
     if (!c->open) die("an answer that nobody asked for");
     uint64_t at = now_ns();
     uint64_t took = (at - c->sent_ns[c->first++ % DEPTH_MAX]) / 1000;
     c->open--;
+    if (operation == STEADY) {
+        record(c->due, is_good);
+        release(c);
+        return;
+    }
     if (operation == PROBE) {
         if (is_good) {
             printf("%.6f\n", (double)at / 1e9);
@@ -373,7 +451,13 @@ static long take_resp(connection_t *c, const uint8_t *p, size_t size) {
         used += (size_t)atol((const char *)p + 1) + 2;
         if (size < used) return 0;
     }
-    if (c->ready) done(c, *p != '-');
+    if (operation == STEADY) {
+        if (c->due.is_asking) c->due.is_asking = 0; /* the answer to ASKING */
+        else if (*p != '-' || !redirects(c, p, used)) {
+            if (*p == '-') fprintf(stderr, "%.*s\n", (int)used - 2, (const char *)p);
+            done(c, *p != '-' && p[1] != '-');
+        }
+    } else if (c->ready) done(c, *p != '-');
     else if (*p == '-') die("READONLY was refused");
     c->ready = 1;
     return (long)used;
@@ -404,7 +488,7 @@ static int take(connection_t *c) {
     return 1;
 }
 
-/* --- the two ways of working ----------------------------------------------------------------- */
+/* --- the ways of working --------------------------------------------------------------------- */
 
 static int by_size(const void *a, const void *b) {
     uint32_t x = *(const uint32_t *)a, y = *(const uint32_t *)b;
@@ -464,6 +548,68 @@ static void probe(connection_t *all, int connections) {
     }
 }
 
+static uint32_t slot_of(const char *key) {
+    uint32_t crc = 0;
+    for (; *key; key++) {
+        crc ^= (uint32_t)*key << 8;
+        for (int bit = 0; bit < 8; bit++) crc = crc & 0x8000 ? crc << 1 ^ 0x1021 : crc << 1;
+    }
+    return crc % SLOTS;
+}
+
+static void connect_to(connection_t *c, int endpoint) {
+    c->endpoint = endpoint;
+    c->to = endpoints[endpoint];
+    c->in = malloc(IN_BYTES);
+    c->out = malloc(OUT_BYTES);
+    if (!c->in || !c->out) die("memory");
+    dial(c);
+}
+
+static void send_waiting(int endpoint, int connections) {
+    pool_t *pool = &pools[endpoint];
+    for (; pool->first < pool->last; pool->first++) {
+        due_t due = pool->waiting[pool->first % WAITING_MAX];
+        if (now_ns() - due.due_ns > LATE_S * 1000000000ull) {
+            record(due, 0);
+            continue;
+        }
+        if (!pool->idle_count) {
+            if (pool->count == connections) return;
+            connection_t *fresh = calloc(1, sizeof *fresh);
+            if (!fresh) die("memory");
+            connect_to(fresh, endpoint);
+            release(fresh);
+            pool->count++;
+        }
+        connection_t *c = pool->idle[--pool->idle_count];
+        c->due = due;
+        if (due.is_asking) put_text(c, "*1\r\n$6\r\nASKING\r\n");
+        request_key(c, due.is_put, key_of(due.key));
+        if (!flush(c)) hang_up(c);
+    }
+}
+
+static void steady(int connections, uint64_t rate) {
+    if (!rate || connections > POOL_MAX || (protocol != RESP && protocol != GRPC)) die("arguments");
+    for (int slot = 0; slot < SLOTS; slot++)
+        endpoint_of_slot[slot] = (uint8_t)(slot * endpoint_count / SLOTS);
+    fcntl(0, F_SETFL, O_NONBLOCK);
+    uint64_t began = now_ns(), ended = 0, count = 0;
+    while (!ended || answered < count) {
+        char byte;
+        uint64_t at = now_ns(), due_ns;
+        if (ended && at - ended > 6 * LATE_S * 1000000000ull) die("no answers");
+        if (!ended && read(0, &byte, 1) == 0) ended = at;
+        for (; !ended && (due_ns = began + count * 1000000000ull / rate) <= at; count++) {
+            due_t due = {due_ns, (uint32_t)(next_random() % key_count), count % 2, 0};
+            enqueue(endpoint_of_slot[slot_of(key_of(due.key))], due);
+        }
+        for (int i = 0; i < endpoint_count; i++) send_waiting(i, connections);
+        turn(1); /* so a request leaves up to 1 ms late, which counts */
+    }
+}
+
 int main(int argc, char **argv) {
     if (argc < 8) die("arguments: see the top of load.c");
     protocol = !strcmp(argv[1], "grpc")        ? GRPC
@@ -485,6 +631,7 @@ int main(int argc, char **argv) {
                 : !strcmp(argv[5], "get")   ? GET
                 : !strcmp(argv[5], "local") ? LOCAL
                 : !strcmp(argv[5], "fill")  ? FILL
+                : !strcmp(argv[5], "steady") ? STEADY
                                             : PROBE;
     value_size = (uint32_t)atoi(argv[6]);
     key_count = (uint32_t)atoi(argv[7]);
@@ -494,15 +641,13 @@ int main(int argc, char **argv) {
         die("arguments");
     memset(value, 'x', sizeof value);
     epoll_fd = epoll_create1(0);
+    if (operation == STEADY) {
+        steady(connections, count);
+        return 0;
+    }
     connection_t *all = calloc((size_t)connections, sizeof *all);
     if (epoll_fd < 0 || !all) die("memory");
-    for (int i = 0; i < connections; i++) {
-        all[i].to = endpoints[i % endpoint_count];
-        all[i].in = malloc(IN_BYTES);
-        all[i].out = malloc(OUT_BYTES);
-        if (!all[i].in || !all[i].out) die("memory");
-        dial(&all[i]);
-    }
+    for (int i = 0; i < connections; i++) connect_to(&all[i], i % endpoint_count);
     if (operation == PROBE) probe(all, connections);
     else measure(all, connections, count);
     return 0;

@@ -195,3 +195,15 @@ def test_large_requests_get_their_answers() -> None:
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert len(done.stdout.splitlines()) == 2 + 11
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
+def test_a_growing_cluster_moves_the_bytes_that_it_announced() -> None:
+    if reason := no_load():
+        pytest.skip(reason)
+    done = run_module("bench.grow", "--small", "--value-bytes", "100", "--only", "ringleader")
+    assert done.returncode == 0, done.stdout + done.stderr
+    rows = dict(line.strip("| ").split(" | ") for line in done.stdout.splitlines()[2:])
+    moved, said = (float(rows[title].split(", ")[0]) for title in list(rows)[:2])
+    assert moved >= 6
+    assert said == pytest.approx(moved, rel=0.1)
