@@ -14,6 +14,7 @@ from ringleader.node.cluster.layout import Layout
 from ringleader.node.elastic import goal, jobs
 from ringleader.node.elastic import map as maps
 from ringleader.node.elastic import requests as ask
+from ringleader.node.elastic.changes import difference
 from ringleader.node.elastic.goal import Facts, finish
 from ringleader.node.elastic.machine import Machine
 from ringleader.node.elastic.map import MAP_GROUP, Group, Head, Map, Node, Policy, Replica
@@ -44,7 +45,7 @@ class Cluster:
 
     def commit(self, new):
         if new != self.map:
-            assert self.machine.execute(maps.encode(maps.difference(self.map, new)))
+            assert self.machine.execute(maps.encode(difference(self.map, new)))
 
     def wish(self, wish):
         decision = finish(decide(self.map, wish, self.facts))
@@ -273,7 +274,7 @@ def test_any_wishes_come_to_an_end(seed):
 
 def test_a_change_from_an_old_map_is_void():
     cluster = Cluster("aabc")
-    late = maps.difference(cluster.map, cluster.map.with_nodes(Node("n9")))
+    late = difference(cluster.map, cluster.map.with_nodes(Node("n9")))
     cluster.wish(ask.Pause())
     assert not cluster.machine.execute(maps.encode(late))
     assert "n9" not in cluster.map.nodes
@@ -285,7 +286,7 @@ def test_a_stored_change_still_reads():
     assert machine.execute(data)
     assert machine.map.routed(0).groups[0].replicas == (Replica("b", 1),)
     assert machine.map.policy == Policy({"eu": 1}, (), 0, 10**6, 2, 1800, "auto", False, 0)
-    assert maps.encode(maps.difference(maps.EMPTY, machine.map)) == data
+    assert maps.encode(difference(maps.EMPTY, machine.map)) == data
 
 
 def test_damaged_bytes_give_a_valid_map_or_none():
@@ -294,7 +295,7 @@ def test_damaged_bytes_give_a_valid_map_or_none():
     cluster.wish(ask.Remove("n1"))
     cluster.begin()
     assert maps.decode(maps.encode(cluster.map)) == cluster.map
-    for what in [cluster.map, maps.difference(old, cluster.map)] * 1000:
+    for what in [cluster.map, difference(old, cluster.map)] * 1000:
         data = bytearray(maps.encode(what))
         data[rng.randrange(len(data))] = rng.randrange(256)
         with contextlib.suppress(FormatError):

@@ -8,6 +8,7 @@ from typing import Final
 
 from ringleader.errors import FormatError
 from ringleader.node.elastic import map as maps
+from ringleader.node.elastic.changes import changed, decode_change, difference
 from ringleader.node.elastic.map import Map
 from ringleader.node.elastic.messages import Fetch, Newer, Send
 
@@ -41,7 +42,7 @@ class Follower:
         if (head.cluster_id, head.admin_key) != (new.head.cluster_id, new.head.admin_key):
             raise FormatError("cluster map: it belongs to another cluster")
         if old and new.epoch == old.epoch + 1:
-            self._changes.append(maps.encode(maps.difference(old, new)))
+            self._changes.append(maps.encode(difference(old, new)))
         else:
             self._changes.clear()
         self.map = new
@@ -67,5 +68,5 @@ class Follower:
         new = maps.decode(newer.whole) if newer.whole else self.map
         if new is not None:
             for change in newer.changes[:CHANGES_KEPT]:
-                new = maps.changed(new, maps.decode_change(change)) or new
+                new = changed(new, decode_change(change)) or new
             self.adopt(new)

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from ringleader.errors import FormatError
-from ringleader.node.elastic.map import EMPTY, Map, changed, decode, decode_change, encode
+from ringleader.node.elastic.changes import changed, decode_change
+from ringleader.node.elastic.map import EMPTY, Map, decode, encode
 
 if TYPE_CHECKING:
     from ringleader.consensus.log import Entries

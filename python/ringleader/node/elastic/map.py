@@ -2,14 +2,7 @@
 
 The map is intention and routing.  Only a group's own log says who votes in it.
 
-A `Map` never changes: its methods return a new one.  The map group replicates one kind of command,
-a `Change`: the difference between two maps.  It applies only to the epoch that it was made from:
-
-    new = old.begin(5, "eu-1", "eu-4", now_ms).with_step(8, Step.SWAP, now_ms)
-    driver.propose(encode(difference(old, new)))
-
-So a coordinator with an old map changes nothing.  Replicas never plan, so releases that plan
-differently still reach the same state.  A node that is behind can be sent the same changes.
+A `Map` never changes: its methods return a new one.  `changes` has what the map group replicates.
 
 Times are ms of the coordinator's wall clock.  They decide when something is tried, never whether
 it is safe.
@@ -17,7 +10,7 @@ it is safe.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from enum import IntEnum
 from typing import Annotated, Final, Literal, TypeVar
 
@@ -28,6 +21,7 @@ from msgspec.structs import replace
 from ringleader import limits
 from ringleader.errors import FormatError
 from ringleader.limits import CELL_GROUP
+from ringleader.node.cluster.lives import LIFE_MAX
 from ringleader.node.cluster.slots import SLOTS
 
 #: The group that replicates the map.  Shards have the numbers below it.
@@ -35,7 +29,6 @@ MAP_GROUP: Final = limits.SHARDS_MAX
 
 Count = Annotated[int, Meta(ge=0)]
 Port = Annotated[int, Meta(ge=0, le=65535)]
-_K = TypeVar("_K")
 _V = TypeVar("_V")
 
 
@@ -154,7 +147,7 @@ class Replica(Struct, frozen=True, array_like=True, order=True, gc=False):
     """One replica of a group.  Founders have life 0.  No other life is used twice in a group."""
 
     node: str
-    life: Count = 0
+    life: Annotated[int, Meta(ge=0, le=LIFE_MAX)] = 0  # a higher one has no room on the wire
 
     @property
     def member(self) -> str:
@@ -389,71 +382,11 @@ def title(number: int) -> str:
     return {MAP_GROUP: "the map", CELL_GROUP: "the lock service"}.get(number, f"shard {number}")
 
 
-# --- changes ------------------------------------------------------------------------------------
-
-
-class Change(Struct, frozen=True, omit_defaults=True):
-    """What leads from the map of `epoch` to the next one.  None in a dict deletes the key."""
-
-    epoch: Count
-    head: Head | None = None
-    policy: Policy | None = None
-    nodes: dict[str, Node | None] = {}
-    groups: dict[int, Group | None] = {}
-    jobs: dict[int, Job | None] = {}
-    invitations: dict[str, Invitation | None] = {}
-    removed: dict[str, str | None] = {}
-
-
-def difference(old: Map, new: Map) -> Change:
-    """The change that makes `new` of `old`."""
-    return Change(
-        old.epoch,
-        None if new.head == old.head else new.head,
-        None if new.policy == old.policy else new.policy,
-        _differing(old.nodes, new.nodes),
-        _differing(old.groups, new.groups),
-        _differing(old.jobs, new.jobs),
-        _differing(old.invitations, new.invitations),
-        _differing(old.removed, new.removed),
-    )
-
-
-def changed(old: Map, change: Change) -> Map | None:
-    """The map of the next epoch; None if the change was made from another epoch.
-
-    Raises:
-        FormatError: the result would contradict itself.
-    """
-    if change.epoch != old.epoch:
-        return None
-    new = Map(
-        change.head or old.head,
-        old.epoch + 1,
-        change.policy or old.policy,
-        _patched(old.nodes, change.nodes),
-        _patched(old.groups, change.groups),
-        _patched(old.jobs, change.jobs),
-        _patched(old.invitations, change.invitations),
-        _patched(old.removed, change.removed),
-    )
-    check(new, old)
-    return new
-
-
-def _differing(old: Mapping[_K, _V], new: Mapping[_K, _V]) -> dict[_K, _V | None]:
-    gone: dict[_K, _V | None] = {key: None for key in old if key not in new}
-    return gone | {key: value for key, value in new.items() if old.get(key) != value}
-
-
-def _patched(old: dict[_K, _V], patch: Mapping[_K, _V | None]) -> dict[_K, _V]:
-    if not patch:
-        return old
-    return {key: value for key, value in {**old, **patch}.items() if value is not None}
-
-
 def check(new: Map, valid: Map = EMPTY) -> None:
-    """Raise FormatError if a map contradicts itself.  What it shares with `valid` is skipped."""
+    """Raise FormatError if a map contradicts itself.  What it shares with `valid` is skipped.
+
+    Replicas run this to apply a change.  So once released, a stricter rule needs a new level.
+    """
     if any(name != node.name or not name for name, node in new.nodes.items()):
         raise FormatError("cluster map: a node is listed under a wrong name")
     known = valid.groups if valid.nodes.keys() <= new.nodes.keys() else {}
@@ -479,24 +412,20 @@ def check(new: Map, valid: Map = EMPTY) -> None:
 _VERSION: Final = b"\x01"
 
 
-def encode(what: Map | Change) -> bytes:
+def encode(what: Struct) -> bytes:
     """A version byte, then MessagePack.  Defaults are left out, so they must never change."""
     return _VERSION + msgspec.msgpack.encode(what)
 
 
 def decode(data: bytes) -> Map:
     """The map in these bytes.  Raises FormatError."""
-    found = _decoded(data, Map)
+    found = decoded_as(data, Map)
     check(found)
     return found
 
 
-def decode_change(data: bytes) -> Change:
-    """The change in these bytes.  Raises FormatError."""
-    return _decoded(data, Change)
-
-
-def _decoded(data: bytes, kind: type[_V]) -> _V:
+def decoded_as(data: bytes, kind: type[_V]) -> _V:
+    """The reverse of `encode`, without `check`.  Raises FormatError."""
     if data[:1] != _VERSION or len(data) > limits.MAP_BYTES_MAX:
         raise FormatError("cluster map: unknown version, or too large")
     try:

@@ -7,8 +7,9 @@ from collections.abc import Callable, Generator
 from typing import Final, TypeAlias
 
 from ringleader.consensus.driver import Driver, Outcome
+from ringleader.node.elastic.changes import difference
 from ringleader.node.elastic.machine import Machine
-from ringleader.node.elastic.map import Map, difference, encode
+from ringleader.node.elastic.map import Map, encode
 
 #: Makes a new map of the current one.  It yields about once per ms.
 Edit: TypeAlias = Callable[[Map], Generator[None, None, Map]]
