@@ -22,11 +22,15 @@ from ringleader.cli.app import app
 from ringleader.node.cluster.config import Tls
 from ringleader.node.cluster.parse import load_config
 from ringleader.node.elastic import home, messages, requests
+from ringleader.node.elastic import map as maps
+from ringleader.node.elastic.effective import last_map
 from ringleader.node.elastic.map import Move, Replica, Step
 from ringleader.node.elastic.report import Status
 from ringleader.node.peers import admin, secret
 from ringleader.node.peers.peers import Peers
+from ringleader.node.peers.visit import visit
 from ringleader.node.steward import MARK
+from ringleader.node.tls import peer_dial
 from ringleader.storage import durable
 
 
@@ -254,6 +258,22 @@ def test_a_join_with_tls_needs_a_certificate_for_its_name(tmp_path: Path) -> Non
         cluster.signal("eu-2", signal.SIGHUP)
         cluster.says("eu-2", '"reloaded"')
         assert cluster.seen().epoch
+
+        # A removed machine still has the key and its certificate.  It changes nothing with them.
+        shutil.copytree(tmp_path / "renewed", tmp_path / "ca")
+        cluster.door, gone = "eu-1", cluster.nodes["eu-2"]
+        cluster.grant(requests.Remove("eu-2"))
+        wait_until(lambda: not gone.is_running, "it has left")
+        cluster.rest()
+        epoch, map = cluster.seen().epoch, last_map(gone.directory)
+        refused(run("cluster", "pause", "--dir", gone.directory), "eu-2 was removed")
+        assert map is not None
+        forged = maps.encode(msgspec.structs.replace(map, epoch=epoch + 100))
+        offer = msgspec.msgpack.encode({"epoch": epoch + 100, "map": forged})
+        context = peer_dial(Tls(**files("eu-2"), peers=True))
+        address = ("127.0.0.1", cluster.nodes["eu-1"].peer_port)
+        answer = asyncio.run(visit(address, context, "map", map.head.admin_key, offer))
+        assert msgspec.msgpack.decode(answer)["epoch"] == epoch == cluster.seen().epoch
 
 
 def test_a_wrong_address_can_be_corrected(tmp_path: Path) -> None:

@@ -6,6 +6,9 @@ other one visits it with the admin key, and both end up with the newer map.
 
 Only `tls.peers` keeps the keys secret: without it, the map travels readably.  Hiding them there
 would protect nothing: whoever reaches such a port can pose as a peer, and invite itself.
+
+The admin key never changes, because a node that was away has nothing else to get back in with.  So
+it is its certificate that takes the power from a removed machine: it may look, but change nothing.
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ from ringleader.node.elastic import map as maps
 from ringleader.node.elastic.agent import Agent
 from ringleader.node.elastic.joining import Application, Denial, Terms, Welcome, decoded
 from ringleader.node.elastic.refusals import PORTS
-from ringleader.node.elastic.requests import Join, Reply
+from ringleader.node.elastic.requests import Join, Reply, Request
 from ringleader.node.peers import admin
 from ringleader.node.peers.peer import PeerNode
 from ringleader.node.peers.peers import Peers
@@ -94,8 +97,19 @@ class Door:
             task.cancel()
 
     def _serve_admin(self, visit: Visit, request: bytes) -> None:
-        self._enter()
-        self._agent.admin(request, visit.reply)
+        if (name := self._removed(visit)) and decoded(request, Request).wish:
+            why = f"{name} was removed, and its certificate changes nothing: use another node"
+            self._agent.host.log("refused a request", host=visit.host, why=why)
+            visit.reply(encode(Reply("refused", why, self._map.epoch)))
+        else:
+            self._enter()
+            self._agent.admin(request, visit.reply)
+
+    def _removed(self, visit: Visit) -> str:
+        """The removed node that the visitor's certificate is for, or ""."""
+        if not visit.names or not visit.names.isdisjoint(self._map.nodes):
+            return ""
+        return min(visit.names.intersection(self._map.removed), default="")
 
     # --- newcomers ------------------------------------------------------------------------------
 
@@ -157,6 +171,8 @@ class Door:
         await asyncio.sleep(pause_s)
 
     def _serve_map(self, visit: Visit, request: bytes) -> None:
+        if self._removed(visit):  # it only learns that it is out
+            request = encode(_Swap(decoded(request, _Swap).epoch))
         visit.reply(encode(self._answer(request)))
 
     def _answer(self, data: bytes) -> _Swap:
