@@ -954,6 +954,23 @@ def test_a_release_without_levels_hears_one_hello(
     run(test)
 
 
+def test_a_node_of_another_cluster_raises_no_level(
+    run: Callable[[Test], None], tmp_path: Path
+) -> None:
+    async def test() -> None:
+        async with cluster("eu-1", "us-1") as made:
+            made.config().identity().claim(tmp_path, "eu-1")
+            disks = Disks(tmp_path, "eu-1", [("eu-1", "us-1")], Refetch(tmp_path), remembers=True)
+            disks.hear("us-1", About(disk=b"o" * 16))
+            eu = await made.start("eu-1", disks=disks)
+            async with ByHand.to(made.addresses["eu-1"]) as other:
+                other.hello(about=About(NEWEST, NEWEST, disk=b"n" * 16))
+                assert (await other.bye()).reason == "disk"
+            assert eu.level.in_force == 1
+
+    run(test)
+
+
 def test_a_level_that_cannot_be_recorded_is_not_followed(run: Callable[[Test], None]) -> None:
     def full(to: int) -> None:
         raise OSError(28, "No space left on device")

@@ -609,8 +609,9 @@ class Connections(ABC):
             return "disk", f"{peer.name!r} {OF_ANOTHER_CLUSTER}"
         peer.about = about
         try:
-            self.raise_level(about.level)
             problem = self.disks.hear(peer.name, about) if self.disks is not None else ""
+            if not problem:  # a level is for good, so a node of another cluster must not raise it
+                self.raise_level(about.level)
         except (OSError, RingleaderError) as error:
             return "record", f"cannot record the HELLO of {peer.name!r}: {error}"
         if problem:
