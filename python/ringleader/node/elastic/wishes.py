@@ -159,6 +159,12 @@ class _Draft:
                 f"{dc!r} is a new datacenter, and shards will spread to it: to prevent that, first "
                 "`set replicas` by datacenter"
             )
+        first, *others = self.map.nodes.values()
+        if not others and not first.has_joined:
+            self.notes.append(
+                f"from now on, start {first.name} with `serve --dir` alone: by its cluster file, "
+                "a missing disk is a new cluster"
+            )
         zones = sorted({node.zone for node in self.map.nodes.values() if node.dc == dc})
         if not wish.zone and zones and all(zones):
             self.notes.append(f"without --zone, it counts as a zone beside {listed(zones)}")
