@@ -33,8 +33,8 @@ if TYPE_CHECKING:
 #: Each of the four shards gets 2 MB.  At `RATE`, a copy lasts long enough to be hit.
 VALUES = {f"key-{n}": b"%05d" % n * 8000 for n in range(200)}
 RATE = "3MB/s"
-#: How long a victim stays away: from less than an election to several.
-AWAY_S = (0.0, 0.5, 2.0)
+#: From less than an election timeout to more than peers wait for a silent node.
+STOPPED_S = (0.2, 1.0, 4.0)
 #: From one hit to the next, or to the end of all moves.
 MOVES_SECONDS_MAX = 120.0
 #: A round is 3 > 6 > 3.  So many in a row may hit nothing.
@@ -106,6 +106,7 @@ class Hunt:
 
     def _revive(self, hit: Hit, staying: list[str]) -> None:
         cluster, node, began_s = self.cluster, self.cluster.nodes[hit.victim], time.monotonic()
+        witness = next(name for name in staying if name != node.name)
         self._sprung.unlink()
         self.left.remove(hit.trap)
         self.hits.append(hit)
@@ -114,11 +115,13 @@ class Hunt:
             f"{signal.Signals(number).name} in {step.name} of {title(hit.group)}:", role, node.name
         )
         assert node.process is not None
-        time.sleep(self._rng.choice(AWAY_S[number == signal.SIGSTOP :]))
         if number == signal.SIGKILL:
             assert node.process.wait(LONG_S) == -signal.SIGKILL
+            if hit.move.target is None or hit.move.target.node != node.name:
+                self._wait(lambda: self._is_routed(hit, witness), witness)  # without the victim
             cluster.launch(node.name)
         else:
+            time.sleep(self._rng.choice(STOPPED_S))
             assert ") T " in Path(f"/proc/{node.process.pid}/stat").read_text()
             cluster.resume(node.name)
 
@@ -132,8 +135,12 @@ class Hunt:
         away_s = time.monotonic() - began_s + 2 * REPORT_PERIOD_S  # from report to report
         if away_s > DEBT_PATIENCE_MS / 1000 and node.name not in staying:
             time.sleep(2 * REPORT_PERIOD_S)
-            if node.name not in self._map(staying[0]).nodes:
+            if node.name not in self._map(witness).nodes:
                 self.overdue.add(node.name)
+
+    def _is_routed(self, hit: Hit, witness: str) -> bool:
+        replicas = self._map(witness).groups[hit.group].replicas
+        return hit.move.source not in replicas and hit.move.target in (*replicas, None)
 
     def _see_off(self, node: Node) -> None:
         assert node.process is not None

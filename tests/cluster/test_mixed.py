@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -15,9 +16,34 @@ from cluster.releases import FIRST, release
 if TYPE_CHECKING:
     from cluster.conftest import Asked
 
-#: So that logs are cut.  The first release runs uncompiled, and cannot take much more.
+#: So that logs are cut.
 BALLAST_BYTES = 1500
 REST_SECONDS = 10.0
+
+CRC_IN_C = """
+unsigned crc32c(const unsigned char *data, unsigned count, unsigned value) {
+    for (value = ~value; count--; ) {
+        value ^= *data++;
+        for (int bit = 0; bit < 8; bit++) value = value >> 1 ^ (value & 1 ? 0x82F63B78 : 0);
+    }
+    return ~value;
+}
+"""
+CRC_IN_PYTHON = """
+import ctypes
+_library = ctypes.CDLL(__file__ + ".so")
+def _crc32c(data, value):
+    return _library.crc32c(bytes(data), len(data), ctypes.c_uint(value)) & MASK32
+"""
+
+
+def with_fast_crc(code: Path) -> Path:
+    """The first release runs uncompiled.  Its own CRC would stall it for seconds at each start."""
+    twin = code / "ringleader/_reference/hashing.py"
+    command = ["cc", "-O2", "-shared", "-fPIC", "-xc", "-", "-o", f"{twin}.so"]
+    subprocess.run(command, input=CRC_IN_C, text=True, check=True)
+    twin.write_text(twin.read_text() + CRC_IN_PYTHON)
+    return code
 
 
 class Mixer(Nemesis):
@@ -41,7 +67,7 @@ class Mixer(Nemesis):
 def test_versions_are_mixed(tmp_path: Path, consensus: str, asked: Asked) -> None:
     if not asked.mixed_seconds:
         pytest.skip("only in long runs: set RINGLEADER_MIXED_SECONDS")
-    old = release(FIRST, tmp_path / "first")
+    old = with_fast_crc(release(FIRST, tmp_path / "first"))
     settings = {"consensus": consensus, "shards": 2, "timing": {"election_ms": 400}}
     with Cluster(tmp_path / "c", settings=settings) as cluster:
         for node in cluster.nodes.values():

@@ -46,6 +46,7 @@ class Hit(NamedTuple):
     trap: Trap
     victim: str
     group: int
+    move: Move
 
 
 class Seat(NamedTuple):
@@ -157,7 +158,7 @@ class Wire:
             if (victim := cast[trap.role]) in seats and holds():
                 with suppress(FileNotFoundError):  # another node was faster
                     (self._folder / "armed").unlink()
-                    write(self._folder / "sprung", Hit(trap, victim, number))
+                    write(self._folder / "sprung", Hit(trap, victim, number, move))
                     os.kill(seats[victim].pid, trap.signal)
                 return
 
