@@ -70,6 +70,13 @@ def test_the_key_of_a_local_cluster_is_found(refused, tmp_path):
     assert "us-1/admin.key: damaged" in refused("cluster", "status", "--dir", ".")
 
 
+def test_a_node_joins_a_local_cluster_in_its_directory(cluster, world, tmp_path):
+    config = local.prepared(tmp_path, local.Options())
+    first, second = (cluster(f"add {name} --json")["message"].split() for name in "de")
+    assert first[-4:-1] == ["--dir", str(config.directory("d")), "--port"]
+    assert int(second[-1]) == int(first[-1]) + 1
+
+
 def test_dry_runs_change_nothing(cluster, world):
     before = world.map
     for line in ("add d", "replace b d", "set replicas 1", "drain a", "pause", "split --shards 4"):

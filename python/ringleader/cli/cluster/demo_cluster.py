@@ -318,10 +318,10 @@ def _start(out: Console, cluster: LocalCluster) -> None:
     took = _wait_until(cluster, lambda seen: is_serving(seen) and _all_at_home(seen))
     wan = ", ".join(f"{'-'.join(sorted(pair))} {ms:g} ms" for pair, ms in config.wan.items())
     out.print(
-        f"{config.shards} shards, a replica of each in every datacenter, by {config.consensus}; "
-        f"all serve after {took:.1f} s."
+        f"{config.shards} shards, a replica of each in every datacenter, by {config.consensus}.\n"
+        f"All serve after {took:.1f} s."
     )
-    out.print(f"Round trips between datacenters: {wan}.  Every write is on disk at a majority.")
+    out.print(f"Round trips between datacenters: {wan}.\nEvery write is on disk at a majority.")
 
 
 def _load(out: Console, cluster: LocalCluster, paths: Sequence[bytes]) -> dict[str, str]:
@@ -451,7 +451,7 @@ def _heal(out: Console, cluster: LocalCluster, writers: Writers, sizes: dict[str
         f"{HOME} is started again: {took:.1f} s later it has caught up, and leads all shards again."
     )
     time.sleep(HEALED_SECONDS)
-    _verify(out, cluster, HOME, story, sizes, "after its return, read there")
+    _verify(out, cluster, HOME, story, sizes, "in it after its return")
 
 
 def _show_failures(out: Console, story: Story) -> None:

@@ -28,8 +28,9 @@ def grow(out: Console, cluster: LocalCluster, dc: str) -> None:
     errand, made = Errand(str(cluster.directory), as_json=False), secret.new()
     errand.out = out
     try:
-        out.print(f"$ ringleader cluster add {name} --dc {dc} --weight 2", style="bold")
-        errand.wish(Add(name, secret.key_of(made), dc, weight=2))
+        place = f"--dc {dc} --zone {name} --weight 2"
+        out.print(f"$ ringleader cluster add {name} {place}", style="bold")
+        errand.wish(Add(name, secret.key_of(made), dc, name, 2))
         out.print(f"$ ringleader join ADDRESS --secret SECRET --dir {name}", style="bold")
         cluster.join(name, made)
         status = _follow(errand, cluster, name)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import shlex
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -13,7 +14,7 @@ from rich.text import Text
 from ringleader.cli.cluster import screens, settings
 from ringleader.cli.cluster.options import refusals
 from ringleader.cli.cluster.screens import about, counted
-from ringleader.cli.cluster.wishing import Errand, NotYet
+from ringleader.cli.cluster.wishing import Errand, NotYet, local_cluster
 from ringleader.node.elastic import requests
 from ringleader.node.elastic.report import Status
 from ringleader.node.elastic.wishes import INVITATION_MS
@@ -69,12 +70,17 @@ def _add(errand: Errand, name: str, dc: str | None, zone: str, weight: float) ->
 def _invitation(errand: Errand, name: str, made: str, leaving: str = "") -> str:
     if errand.dry_run:
         return ""
-    nodes = errand.status().nodes
-    node = min(nodes, key=lambda n: (n.state == "down", n.state != "up", n.name == leaving))
+    status = errand.status()
+    node = min(status.nodes, key=lambda n: (n.state == "down", n.state != "up", n.name == leaving))
     address = f"{f'[{node.host}]' if ':' in node.host else node.host}:{node.peer_port}"
     errand.result |= {"address": address, "secret": made}
-    errand.say(f"on the new machine, within {about(INVITATION_MS / 1000)}:")
-    return f"ringleader join {address} --secret {made} --dir {name}"
+    where, options = "on the new machine", ["--dir", name]
+    if config := local_cluster(errand.directory):  # there, the next `up` finds the node
+        port = max(each.port for each in status.nodes) + len(status.invited)
+        options = ["--dir", str(config.directory(name).absolute()), "--port", str(port)]
+        where = "in another terminal"
+    errand.say(f"{where}, within {about(INVITATION_MS / 1000)}:")
+    return shlex.join(["ringleader", "join", address, "--secret", made, *options])
 
 
 def _set(errand: Errand, words: Sequence[str]) -> str:

@@ -17,6 +17,7 @@ from ringleader.cli.cluster import screens
 from ringleader.cli.tables import console
 from ringleader.errors import RefusedError, SettingError, UnreachableError
 from ringleader.node.cluster import identity, level, local
+from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.elastic.report import Status
 from ringleader.node.elastic.requests import Cancel, Drain, Pause, Plan, Reply, Request, Split, Wish
 from ringleader.node.peers import admin
@@ -38,11 +39,17 @@ class NotYet(Exception):
     """The command ends before its wish has come true."""
 
 
+def local_cluster(directory: Path) -> ClusterConfig | None:
+    """The cluster file, if this is a directory of `ringleader up`."""
+    if (directory / admin.FILE_NAME).exists() or not (directory / local.FILE_NAME).exists():
+        return None
+    return local.found(directory)
+
+
 def _with_key(directory: Path) -> Path:
     """The directory itself; for that of `ringleader up`, the node's with the newest addresses."""
-    if (directory / admin.FILE_NAME).exists() or not (directory / local.FILE_NAME).exists():
-        return directory
-    keys = list(Path(local.found(directory).data_dir).glob(f"*/{admin.FILE_NAME}"))
+    config = local_cluster(directory)
+    keys = list(Path(config.data_dir).glob(f"*/{admin.FILE_NAME}")) if config else []
     return max(keys, key=lambda path: path.stat().st_mtime).parent if keys else directory
 
 
@@ -72,7 +79,7 @@ class Errand:
         self.seen = Status()
         self.out = console()
         self.out.quiet = as_json
-        self._directory = Path(directory)
+        self.directory = Path(directory)
         self.wait_s = math.inf
         self._epoch = 0
 
@@ -85,11 +92,11 @@ class Errand:
             data = msgspec.msgpack.encode(request)
         except (OverflowError, UnicodeError):
             raise SettingError("a number is too large, or a name is not valid text") from None
-        if not self._directory.is_dir():
-            raise RefusedError(f"{self._directory}: no such directory: give a node's with --dir")
-        _await_key(self._directory)
+        if not self.directory.is_dir():
+            raise RefusedError(f"{self.directory}: no such directory: give a node's with --dir")
+        _await_key(self.directory)
         try:
-            return msgspec.msgpack.decode(admin.ask(_with_key(self._directory), data), type=kind)
+            return msgspec.msgpack.decode(admin.ask(_with_key(self.directory), data), type=kind)
         except UnreachableError as error:
             raise NotYet(str(error)) from None
         except msgspec.DecodeError as error:
