@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 
 from ringleader.consensus.membership import Membership, NodeId, check_id, id_bytes
 from ringleader.consensus.quorum import AtLeast, QuorumSystem
+from ringleader.consensus.survivor import is_makeshift
 from ringleader.errors import ConfigError, FormatError, MembershipError
 from ringleader.kernels import hashing
 
@@ -120,9 +121,10 @@ def name_of(membership: Membership) -> int:
 
 
 def digest_of(system: QuorumSystem) -> int:
-    """CRC32C of both quorum families (docs/formats/log.md), or 0 unless both are `AtLeast`."""
+    """CRC32C of both quorum families (docs/formats/log.md), or 0 unless both are `AtLeast`
+    and meant to last."""
     commits, elects = getattr(system, "replication", None), getattr(system, "election", None)
-    if not isinstance(commits, AtLeast) or not isinstance(elects, AtLeast):
+    if not isinstance(commits, AtLeast) or not isinstance(elects, AtLeast) or is_makeshift(system):
         return 0
     return hashing.crc32c(_packed(commits) + _packed(elects)) or 1
 

@@ -105,20 +105,9 @@ from ringleader.consensus.paxos.progress import Progress
 from ringleader.consensus.paxos.status import PeerStatus, Status
 from ringleader.consensus.progress import CatchUp, CoreProgress
 from ringleader.consensus.quorum import Majority, QuorumSystem, VoteResult
-from ringleader.consensus.ready import (
-    HardState,
-    Placed,
-    ReadState,
-    Ready,
-    Received,
-    Snapshot,
-)
-from ringleader.errors import (
-    ConfigError,
-    LogError,
-    MembershipError,
-    ProposalRefused,
-)
+from ringleader.consensus.ready import HardState, Placed, ReadState, Ready, Received, Snapshot
+from ringleader.consensus.survivor import without
+from ringleader.errors import ConfigError, LogError, MembershipError, ProposalRefused
 from ringleader.kernels import hashing
 from ringleader.limits import BLOCK_BYTES_MAX, BLOCK_ENTRIES_MAX, MEMBERS_MAX
 
@@ -1331,6 +1320,15 @@ class MultiPaxos(CoreBase):
     def is_changing(self) -> bool:
         """Whether a membership change is pending."""
         return self._change_pending()
+
+    def write_off(self, node: NodeId) -> None:
+        """Do without `node` where it is one of two voters. Read `consensus.survivor` first."""
+        self.config = without(self.config, node)
+        self.quorum = Nobody()  # so that the quorums are made anew
+        self._use_memberships()
+        if self.role_number == LEADER:
+            self._newcomer_promised()  # the promises so far may be enough now
+            self._advance_commit()
 
     def _change_pending(self) -> bool:
         if self.memberships[-1][0] > self.commit + 1:

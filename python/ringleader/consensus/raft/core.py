@@ -101,6 +101,7 @@ from ringleader.consensus.ready import (
     Received,
     Snapshot,
 )
+from ringleader.consensus.survivor import without
 from ringleader.errors import (
     ConfigError,
     FormatError,
@@ -475,13 +476,7 @@ class Raft(CoreBase):
         for voter in self.membership.members:
             if voter != self.id and self.membership.is_voter(voter):
                 request = RequestVote(
-                    self.id,
-                    voter,
-                    term,
-                    self._last,
-                    self.log.last_term,
-                    pre,
-                    transfer,
+                    self.id, voter, term, self._last, self.log.last_term, pre, transfer
                 )
                 if pre:
                     self._early.append(request)
@@ -952,13 +947,8 @@ class Raft(CoreBase):
                 return
         self._reply(
             SnapshotReply(
-                self.id,
-                message.sender,
-                self.term,
-                index,
-                self._incoming_bytes,
-                False,
-                message.round,
+                *(self.id, message.sender, self.term),
+                *(index, self._incoming_bytes, False, message.round),
             )
         )
 
@@ -1053,6 +1043,13 @@ class Raft(CoreBase):
     def is_changing(self) -> bool:
         """Whether a membership change is in progress."""
         return bool(self.membership_index > self.commit or self.membership.joint)
+
+    def write_off(self, node: NodeId) -> None:
+        """Do without `node` where it is one of two voters. Read `consensus.survivor` first."""
+        self.config = without(self.config, node)
+        self._use_membership(self.membership_index, self.membership)
+        if self.role_number == LEADER:
+            self._advance_commit()
 
     def _append_membership(self, membership: Membership) -> int:
         index: int = self.log.append(self.term, [MEMBERSHIP + membership.to_bytes()], control=True)
