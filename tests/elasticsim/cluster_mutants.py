@@ -17,7 +17,7 @@ from typing import Any
 from cellsim import cell_mutants
 
 from ringleader.elasticsim.scenario import Elastic
-from ringleader.node.elastic import goal, split, steps
+from ringleader.node.elastic import goal, member, split, steps
 from ringleader.node.elastic.map import Map
 from ringleader.node.elastic.member import Member
 from ringleader.node.elastic.replicas import Replicas
@@ -60,17 +60,22 @@ MUTANTS = {
         "nodes = [replace(node, zone='') for node in holders(map)]", "membership"),
     "old-coordinator-obeyed": Mutant(
         "3", Member.obey, "order.epoch >= self._epochs[number]", "True", "network,membership"),
+    "order-of-an-old-term": Mutant(
+        "3", Member._step, "order.term == work.term", "order.term", "network,crash,membership"),
     "routed-before-the-swap": Mutant(
         "3", steps.next_step, "Next(Step.CATCH_UP,", "Next(Step.ROUTE,"),
     "undo-leaves-the-learner": Mutant("3", steps._undo, "if coming and", "if False and"),
     "no-limit-on-moves": Mutant("3", goal.next_moves, "map.policy.moves", "64"),
     "delete-without-asking": Mutant(
-        "4", Replicas.ask, "in lives.items():",
-        "in lives.items():\n                self.put_out(Out(number, life))"),
+        "4", Replicas.ask, "self._tell(Ask(number, held.life))",
+        "self.put_out(Out(number, held.life))"),
     "life-reused": Mutant("5", Map.begin, ", next_life=life", ""),
     "empty-disk-believes-the-map": Mutant(
-        "5", Replicas.ask, "in lives.items():",
-        "in lives.items():\n                self.hold(number, life)", "loss"),
+        "5", Replicas.ask, "self._tell(Lost(number, life))", "self.hold(number, life)", "loss"),
+    "survivor-waits-for-the-lost": Mutant(
+        "12", Member.write_off, "core.write_off(name)", "pass", "loss,membership"),
+    "paxos-move-ends-before-the-new-voters-know": Mutant(
+        "1", member._is_settled, "or core.terms_stay", "or True"),
     "paxos-refuses-writes-during-a-change": Mutant(
         "7", Shard.is_pressed.fget, "core.terms_stay or", "True or", "membership"),
     "log-not-dropped": Mutant(

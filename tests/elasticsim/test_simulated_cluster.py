@@ -10,17 +10,22 @@ import pytest
 from elasticsim.cluster_mutants import MUTANTS, SEEDS, recorded, settings
 
 from ringleader.elasticsim import ending
+from ringleader.elasticsim.clients import THINK_US
 from ringleader.elasticsim.faults import ROLES
+from ringleader.elasticsim.process import Process
 from ringleader.elasticsim.scenario import Elastic, Kill
+from ringleader.elasticsim.wire import Frame
 from ringleader.errors import InvariantViolation
-from ringleader.node.elastic.map import Step
+from ringleader.node.elastic.map import MAP_GROUP, Step
 from ringleader.node.shards.shard import BUSY
 from ringleader.sim.runner import SECOND, Report, Settings, Subject, Total, run
 
 MUST_HAPPEN = (
     *(f"jobs done: {kind}" for kind in ("add", "remove", "replace", "set", "split")),
+    "commits of a pair's survivor",
     "crashes inside a turn",
     "disks lost",
+    "disks lost in a move of one or two replicas",
     "moves undone",
     "nodes that learn of their removal",
     "replicas seen at rest",
@@ -57,6 +62,30 @@ def test_a_move_ends_whoever_dies_at_any_step(step: Step, role: str, consensus: 
     coverage = sound(chosen, Kill(step, role)).coverage
     assert coverage["kills"] == coverage["jobs done: replace"] == 1
     assert "moves undone" not in coverage
+
+
+@pytest.mark.parametrize("seed", [1, 4])
+@pytest.mark.parametrize("step", ["step 4: catch up", "step 6: swap"])
+def test_a_map_without_a_majority_stops_no_command(
+    step: str, seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = Elastic(settings(seed, faults="none", duration_us=12 * SECOND, nodes=4))
+    cluster.clients.think_us = THINK_US[0]
+    receive, site, epochs = Process.receive, cluster.site, {}
+
+    def deaf(process: Process, frame: Frame) -> None:
+        if site.truth.coverage[step] and not site.is_healed:
+            frame.messages = [each for each in frame.messages if each[0] != MAP_GROUP]
+            epochs[site.clock.now_us] = site.truth.map.epoch
+        receive(process, frame)
+
+    monkeypatch.setattr(Process, "receive", deaf)
+    cluster.run()
+    since_us, until_us = min(epochs) + 3 * SECOND, max(epochs)
+    assert len({epoch for at_us, epoch in epochs.items() if at_us > since_us}) == 1
+    calls = [call for call in cluster.clients.calls if since_us < call.invoked_us < until_us]
+    assert len(calls) > 50
+    assert all(call.is_ok and call.returned_us < call.invoked_us + SECOND for call in calls)
 
 
 @pytest.mark.parametrize("name", MUTANTS)

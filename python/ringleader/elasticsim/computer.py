@@ -89,6 +89,7 @@ class Computer:
     """One node.  `sim.nemesis` treats it as a `SimNode`.
 
     kept, keeping   the agent's durable state, and the one being written.
+    orders          all that were sent to it, with their senders.
     lost            it never starts again.
     fuse            steps of turns until it crashes; -1: never.
     """
@@ -105,7 +106,9 @@ class Computer:
         self.disk = _Disk(site.clock, random, sync=site.profile.sync, faults=faults)
         self.disk.run = self.run
         self.disk_id = name
+        self.wiped_epoch = 0
         self.port = site.network.add(name, dc)
+        self.orders: dict[bytes, str] = {}
         self.process: Any = None
         self.ticker: Ticker | None = None
         self.up = self.lost = self._is_busy = False
@@ -158,7 +161,13 @@ class Computer:
         self.site.truth.coverage["disks lost"] += 1
         self.disk.wipe()
         self.disk_id += "'"
+        self.wiped_epoch = self.site.truth.map.epoch
         self.kept = self.keeping = Kept(self.random.choice((self.kept.map, None)))
+
+    def revive(self) -> None:
+        """Start a node that was thought to be gone for good."""
+        self.lost = False
+        self.start(self.life)
 
     def burns(self) -> bool:
         """Count one step.  Returns whether the process has crashed at it."""

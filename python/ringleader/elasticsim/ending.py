@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from ringleader.elasticsim.computer import Computer, Site
 from ringleader.elasticsim.truth import Told, with_room
 from ringleader.node.cluster.slots import slot_of
-from ringleader.node.elastic.map import Group, title
+from ringleader.node.elastic.map import MAP_GROUP, Group, title
 
 
 def unfinished(site: Site) -> Iterator[str]:
@@ -73,6 +73,12 @@ def check_placement(site: Site) -> None:
             truth.violate(12, f"{Told(shard)}, but replicas is {map.policy.replicas}")
         if free := with_room(map, shard.nodes):
             truth.violate(2, f"{Told(shard)}: the zone of {free[0]} is free")
+    group = map.groups[MAP_GROUP]
+    count = sum(node.weight > 0 for node in map.nodes.values())
+    if len(group.nodes) != {4: 3}.get(count, min(count, 5)):
+        truth.violate(12, f"{Told(group)}, but {count} nodes could hold it")
+    if free := with_room(map, group.nodes):
+        truth.violate(2, f"{Told(group)}: the zone of {free[0]} is free")
     for name, node in map.nodes.items():
         if load[name] and not node.weight:
             truth.violate(12, f"{name} has weight 0, and {load[name]} shards")

@@ -1,4 +1,4 @@
-"""The faults of `sim.nemesis` for a whole cluster, and crashes at a chosen step of a move."""
+"""The faults of `sim.nemesis` for a whole cluster, and those aimed at a step of a move."""
 
 from __future__ import annotations
 
@@ -7,13 +7,19 @@ from collections.abc import Collection
 from random import Random
 from typing import Any, Final
 
+import msgspec
+
 from ringleader.consensus.driver import Driver
 from ringleader.elasticsim.clients import Clients
 from ringleader.elasticsim.computer import Computer, Site
 from ringleader.elasticsim.operator import Operator
+from ringleader.elasticsim.wire import Frame
 from ringleader.errors import MembershipError, NotLeader, ProposalRefused
+from ringleader.node.cluster.lives import node_of
 from ringleader.node.elastic import requests
 from ringleader.node.elastic.map import MAP_GROUP, Move, Step
+from ringleader.node.elastic.messages import Order
+from ringleader.node.elastic.replicas import placed
 from ringleader.sim.nemesis import Decision, Nemesis
 from ringleader.sim.profiles import DiskFaults
 
@@ -26,6 +32,10 @@ def in_role(site: Site, role: str, number: int, move: Move) -> Computer | None:
         end = getattr(move, role)
         return site.nodes.get(end.node) if end else None
     return site.nodes.get(site.truth.leader(number if role == "leader" else MAP_GROUP))
+
+
+def _group_of(order: bytes) -> int:
+    return msgspec.msgpack.decode(order, type=Order).group
 
 
 class _AsGroup:
@@ -51,7 +61,8 @@ class _AsGroup:
 
 
 class ClusterNemesis(Nemesis):
-    """A change of membership is a wish here.  Some cancels and crashes wait for a move's step."""
+    """A change of membership is a wish here.  Some cancels, crashes and lost disks wait for a
+    move's step.  A new leader may get an order that was sent long ago."""
 
     def __init__(
         self, operator: Operator, clients: Clients, decisions: Collection[Decision]
@@ -62,7 +73,10 @@ class ClusterNemesis(Nemesis):
         super().__init__(group, decisions)
         self._ambushes: dict[Step, tuple[str, int]] = {}
         self._regrets: dict[Step, Random] = {}
+        self._losses: dict[Step, tuple[str, Decision, Random]] = {}
+        self._random = Random(f"{self.site.seed}:old orders")
         self.site.truth.on_step = self._spring
+        self.site.truth.on_leader = self._haunt
 
     def _crash(self, decision: Decision, random: Random) -> None:
         if random.randrange(3):
@@ -78,6 +92,24 @@ class ClusterNemesis(Nemesis):
             if node := in_role(self.site, role, number, move):
                 self.site.truth.coverage[f"crashes aimed at the {role}"] += 1
                 self.site.clock.after(0, node.crash, down_us)
+        if step in self._losses:
+            role, decision, random = self._losses.pop(step)
+            node = in_role(self.site, role, number, move)
+            # Any moment of the step will do: a swap alone has several states.
+            delay_us = random.randrange(10 ** random.randint(3, 5) * 3)
+            self.site.clock.after(delay_us, lambda _: self._destroy(node, decision, random))
+
+    def _haunt(self, number: int, name: str) -> None:
+        site, random, node = self.site, self._random, self.site.nodes[name]
+        if self._healed or not site.faults.network.duplicate_rate:
+            return
+        old = [data for data in node.orders if _group_of(data) == number]
+        if old:
+            data = random.choice(old)
+            frame = Frame(node.orders[data], name)
+            frame.data.append(data)
+            site.truth.coverage["old orders to new leaders"] += 1
+            node.later(random.randrange(site.election_us), node.process.receive, frame)
 
     def _change(self, decision: Decision, random: Random) -> None:
         self.operator.wish(random)
@@ -102,43 +134,66 @@ class ClusterNemesis(Nemesis):
         if node and driver and driver.core.role == "leader":
             node.run(transfer, driver)
 
-    def _victim(self, decision: Decision, random: Random) -> Computer | None:
-        """Stop a node whose data the cluster can spare: it has got over all earlier losses."""
-        site, running = self.site, self.site.running()
+    def _is_spare(self, node: Computer) -> bool:
+        """Whether the cluster promises to survive the loss of this disk: it has got over all
+        earlier losses, and the node is not the only voter of a group."""
+        site = self.site
         map = site.truth.map
-        if self.operator.fewest < 2 or not map.epoch or not running:
-            return None
-        if any(it.lost or it.disk.flipped for it in site.nodes.values() if it.id in map.nodes):
-            return None
+        if self._healed or not map.epoch or not node.up:
+            return False
+        for name, each in map.nodes.items():
+            if each.is_gone or ((it := site.nodes.get(name)) and (it.lost or it.disk.flipped)):
+                return False
+        if any(getattr(wish, "is_gone", False) for wish in self.operator.open.values()):
+            return False
         for number, group in map.groups.items():
             facts = site.truth.groups[number]
-            if self.operator.fewest < 3 and (group.move or group.parent is not None):
-                return None  # a pair survives the loss of its majority only between changes
-            for each in (*group.replicas, group.move.target if group.move else None):
-                if each and each.member in facts.disks:
-                    is_lost = facts.disks[each.member] != site.nodes[each.node].disk_id
-                    if is_lost or (each in group.replicas and not facts.cores[each.member].commit):
-                        return None
-                elif each in group.replicas:
-                    return None
-        node = random.choice(running)
+            if group.nodes == (node.id,) or (facts.alone and node_of(facts.alone) == node.id):
+                return False
+            for each in placed(group):
+                if (disk := facts.disks.get(each.member)) is None:
+                    # It has yet to begin.  A founder or a split's child cannot on a later disk.
+                    it = site.nodes.get(each.node)
+                    if each in group.replicas and it and it.wiped_epoch >= facts.first_epoch:
+                        return False
+                elif disk != site.nodes[each.node].disk_id:
+                    return False
+        return True
+
+    def _stop(self, node: Computer, decision: Decision) -> bool:
+        if not self._is_spare(node):
+            return False
         node.power = True
         node.crash(decision.lasts_us)
-        return node
+        return True
 
     def _flip(self, decision: Decision, random: Random) -> None:
-        if self.operator.fewest > 2 and (node := self._victim(decision, random)):
+        node = random.choice([*self.site.nodes.values()])
+        if self._stop(node, decision):
             node.disk.flip_synced()
 
     def _lose(self, decision: Decision, random: Random) -> None:
-        node = self._victim(decision, random)
-        if node is None:
+        if random.randrange(2):
+            step = random.choice([Step.SWAP] * 3 + [*Step])
+            self._losses[step] = random.choice(ROLES), decision, random
+        else:
+            self._destroy(random.choice([*self.site.nodes.values()]), decision, random)
+
+    def _destroy(self, node: Computer | None, decision: Decision, random: Random) -> None:
+        if node is None or not self._stop(node, decision):
             return
-        if self.operator.fewest < 3 or random.random() < 0.6:
+        truth = self.site.truth
+        for group, _ in truth.map.moves():
+            if len(group.replicas) < 3 and group.on(node.id):
+                truth.coverage["disks lost in a move of one or two replicas"] += 1
+        if random.random() < 0.6:
             node.wipe()
             return
         node.lost = True
-        self.site.truth.note(node.id, "is gone for good")
-        self.site.truth.coverage["nodes gone for good"] += 1
-        cures = (requests.Remove(node.id), requests.SetPolicy(repair_after_s=3))
-        self._end(self.operator.ask, decision, random.choice(cures))
+        truth.note(node.id, "is gone for good")
+        truth.coverage["nodes gone for good"] += 1
+        gone = requests.Remove(node.id, is_gone=True)
+        cure = random.choice((gone, requests.Remove(node.id), requests.SetPolicy(repair_after_s=3)))
+        self._end(self.operator.ask, decision, cure)
+        if cure is gone and random.randrange(2):  # the operator was wrong
+            self.site.clock.after(random.randrange(8_000_000), lambda _: node.revive())

@@ -12,9 +12,10 @@ import msgspec
 from ringleader.elasticsim.computer import Computer, Site
 from ringleader.node.cluster.config import NodeConfig
 from ringleader.node.cluster.layout import Layout
-from ringleader.node.elastic import requests
+from ringleader.node.elastic import goal, requests
 from ringleader.node.elastic.host import Held, Kept
 from ringleader.node.elastic.map import MAP_GROUP, Group, Head, Map, Node, Policy, Replica
+from ringleader.node.elastic.replicas import placed
 from ringleader.node.elastic.requests import Reply, Request, Wish
 
 SHARDS: Final = 4
@@ -38,7 +39,7 @@ class Operator:
         self.fewest = fewest
         self.random = Random(f"{site.seed}:operator")
         self.open: dict[int, Wish] = {}
-        self._asked = self._named = 0
+        self._asked = self._named = self._tries = 0
 
     def _name(self) -> str:
         self._named += 1
@@ -158,8 +159,43 @@ class Operator:
     def tidy(self) -> None:
         """After the healing: do what no cluster does by itself."""
         map, nodes = self.site.truth.map, self.site.nodes
+        self._refetch()
         if map.policy.paused and not self.open:
             self.ask(requests.Resume())
         for name, node in map.nodes.items():
-            if not self.open and not node.leaving and (name not in nodes or nodes[name].lost):
+            if self.open or node.is_gone or (name in nodes and not nodes[name].lost):
+                continue
+            # A refusal changes nothing.  So it may try both ways, until one is open.
+            self._tries += 1
+            if self._tries % 2 and not node.leaving:
                 self.replace(name)
+            elif any(name in pair for group in map.groups.values() for pair in _pairs(group)):
+                self._give_up(name)
+
+    def _give_up(self, name: str) -> None:
+        """Remove a dead node that has one of two replicas.  That may need a new node first."""
+        map = self.site.truth.map
+        old = map.nodes[name]
+        if goal.shortage(map.policy.replicas, goal.holders(map, [name])):
+            new = self._name()
+            self.ask(requests.Add(new, _SECRET, old.dc, old.zone), partial(self._join, new))
+        else:
+            self.ask(requests.Remove(name, is_gone=True))
+
+    def _refetch(self) -> None:
+        """If a dead node is one of the map's two, no wish is heard.  Its name gets a new disk."""
+        group = self.site.truth.map.groups.get(MAP_GROUP)
+        for name in sorted({name for pair in _pairs(group) for name in pair} if group else ()):
+            node = self.site.nodes.get(name)
+            if node and node.lost and not self.site.truth.map.nodes[name].is_gone:
+                node.wipe()
+                node.revive()
+
+
+def _pairs(group: Group) -> list[set[str]]:
+    """The nodes of each two voters that a group may have."""
+    both = {each.node for each in placed(group)}
+    sets = [{*group.nodes}, both]
+    if group.move and group.move.source:
+        sets.append(both - {group.move.source.node})
+    return [nodes for nodes in sets if len(nodes) == 2]

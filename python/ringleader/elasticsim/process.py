@@ -274,6 +274,8 @@ class Process:
     def send(self, node: str, data: bytes) -> None:
         if b"Out" in data and type(out := messages.decode(data)) is messages.Out:
             self.truth.groups[out.group].confirmed_out.add(member(node, out.life))
+        if b"Order" in data[:12] and node in self.site.nodes:
+            self.site.nodes[node].orders[data] = self.name
         self.wire.send_data(node, data)
 
     def is_up(self, node: str) -> bool:

@@ -34,7 +34,7 @@ class Elastic:
         self.clock, self.network, self.checker = site.clock, site.network, site.truth
         self.random = Random(f"{settings.seed}:cluster")
         self.count = settings.nodes or self.random.randint(3, len(profile.nodes))
-        self.operator = Operator(site, min(self.count, self.random.choice((1, 2, 3, 3, 3, 3))))
+        self.operator = Operator(site, min(self.count, self.random.choice((1, 2, 2, 3, 3, 3))))
         self.clients = Clients(site, settings.clients)
 
     def run(self) -> None:

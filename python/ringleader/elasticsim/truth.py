@@ -12,6 +12,8 @@ from typing import Any, Final, NoReturn
 
 from ringleader.consensus.constants import LEADER
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
+from ringleader.consensus.quorum import Majority
+from ringleader.consensus.survivor import is_makeshift, written_off
 from ringleader.errors import InvariantViolation
 from ringleader.node.cluster.lives import node_of
 from ringleader.node.elastic.map import EMPTY, Group, Map, Move, Step, title
@@ -19,7 +21,8 @@ from ringleader.sim.checker import STORY_EVENTS
 from ringleader.sim.clock import Clock
 
 INVARIANTS: Final = {
-    1: "a swap brings in a live voter that has caught up, keeps a live majority, and its leader",
+    1: "a swap brings in a live voter that has caught up, keeps a live majority and its leader, "
+    "and is over only when a quorum of the new voters holds the log before it",
     2: "no move crowds a zone, except on the way to a goal that had no free zone",
     3: "one map for each epoch; moves keep their limits; a group's members are those of the map",
     4: "a replica is deleted only after its group has confirmed that it is out",
@@ -46,11 +49,16 @@ class Facts:
     commit, membership  the newest that any replica knew to be committed.
     cores       the last core of each life, even if its process has ended.
     entered     for each life that ever was a member: the commit index before that.
+    since       the last entry that the present voters have from the former ones.
+    alone       the member that a leader has proposed as the only voter, in this move.
     disks       on which each life last began.
     heard_us    (member, node) -> when the member last got a message from there.
     """
 
     commit: int = 0
+    first_epoch: int = 0
+    since: int = 0
+    alone: NodeId | None = None
     membership: Membership = field(default_factory=Membership)
     leaders: dict[int, NodeId] = field(default_factory=dict)
     cores: dict[NodeId, Any] = field(default_factory=dict)
@@ -58,6 +66,7 @@ class Facts:
     disks: dict[NodeId, str] = field(default_factory=dict)
     heard_us: dict[tuple[NodeId, NodeId], int] = field(default_factory=dict)
     lives: set[int] = field(default_factory=set)
+    written_off: set[NodeId] = field(default_factory=set)
     confirmed_out: set[NodeId] = field(default_factory=set)
     steps: set[Step] = field(default_factory=set)
 
@@ -87,6 +96,7 @@ class Truth:
         map: the newest committed one.
         suspected_us: when a coordinator last took each node for down.
         on_step: is told when a move reaches a step for the first time.
+        on_leader: is told the group and the node of each new leader.
     """
 
     def __init__(self, clock: Clock, election_us: int) -> None:
@@ -97,6 +107,7 @@ class Truth:
         self.coverage: Counter[str] = Counter()
         self.suspected_us: dict[str, int] = {}
         self.on_step: Callable[[int, Move, Step], None] = lambda *_: None
+        self.on_leader: Callable[[int, str], None] = lambda *_: None
         self.story: deque[tuple[int, tuple[object, ...]]] = deque(maxlen=STORY_EVENTS)
         self._maps = [EMPTY]
 
@@ -149,6 +160,7 @@ class Truth:
         for number, group in new.groups.items():
             facts = self.groups.setdefault(number, Facts())
             if number not in old.groups:
+                facts.first_epoch = new.epoch
                 facts.lives.update(each.life for each in group.replicas)
                 if old.epoch:
                     self.coverage["splits"] += 1
@@ -163,9 +175,11 @@ class Truth:
         self._check_members(new.number)
         before, after = ((it.source, it.target) if it else None for it in (old.move, new.move))
         if old.move and before != after:
+            self.groups[new.number].alone = None
             if set(old.replicas) == set(new.replicas):
                 self.coverage["moves undone"] += 1
             else:
+                self._check_handed_over(new)
                 self._reach(new.number, old.move, Step.DELETE)
         worst = max(crowding(self._maps[-2], old.goal), crowding(self.map, new.nodes))
         if set(new.goal) != set(old.goal) and crowding(self.map, new.goal) > worst:
@@ -175,6 +189,15 @@ class Truth:
                     self.violate(2, f"{Told(new)}: the zone of {name} is free")
         if new.move and before != after:
             self._begun(new, new.move)
+
+    def _check_handed_over(self, group: Group) -> None:
+        facts, members = self.groups[group.number], [each.member for each in group.replicas]
+        held = {id: core.log.last for id, core in facts.cores.items()}
+        lacking = [id for id in members if held.get(id, 0) < facts.since]
+        if len(members) == 2:
+            lacking = [id for id in lacking if id not in facts.written_off]
+        if 2 * len(lacking) >= len(members):
+            self.violate(1, f"{Told(group)}: the move is over, but {lacking} lack {facts.since}")
 
     def _begun(self, group: Group, move: Move) -> None:
         map, facts = self.map, self.groups[group.number]
@@ -214,10 +237,10 @@ class Truth:
     def started(self, number: int, core: Any, disk: str) -> None:
         facts, id = self.groups.setdefault(number, Facts()), core.id
         if id in facts.entered and facts.disks.get(id, disk) != disk:
-            # Of two voters, each was in every quorum.  So the other one knows all promises.
-            if len(facts.membership.voters) != 2 and id in facts.membership.members:
-                self.violate(5, f"{id} of {title(number)} begins again on an empty disk")
-            self.coverage["lost replicas of pairs begun again"] += 1
+            self.violate(5, f"{id} of {title(number)} begins again on an empty disk")
+        node = self.map.nodes.get(node_of(id))
+        if id in facts.written_off and node and not node.is_gone:
+            self.violate(5, f"{id} of {title(number)} was written off, and begins")
         facts.cores[id], facts.disks[id] = core, disk
 
     def after(self, number: int, core: Any) -> None:
@@ -228,10 +251,17 @@ class Truth:
                 self.violate(6, f"{other} and {core.id} lead {title(number)} in one term")
             self.note(core.id, "leads", title(number))
             self.coverage["elections"] += 1
+            self.on_leader(number, node_of(core.id))
+        if core.config.quorum is not Majority:
+            facts.written_off |= written_off(core.config)
+            if core.commit > facts.commit and is_makeshift(core.quorum):
+                self.coverage["commits of a pair's survivor"] += 1
         if core.commit > facts.commit:
             before, facts.commit = facts.commit, core.commit
             now = core.membership_at(core.commit)
             if now is not facts.membership and now.voters:
+                if facts.membership.voters not in ((), now.voters):
+                    facts.since = next(at for at, it in core.memberships if it is now) - 1
                 is_new, facts.membership = now != facts.membership, now
                 if is_new:
                     self.note(title(number), "commits", now)
@@ -247,6 +277,8 @@ class Truth:
         voters = {*old.voters, *change.voters} - {*change.remove}
         if voters == {*old.voters}:
             return
+        if len(voters) == 1:
+            facts.alone = core.id
         since_us = max(0, self.clock.now_us - SILENT_ELECTIONS * self.election_us)
         live = {id for id in voters if facts.heard_us.get((core.id, node_of(id)), 0) > since_us}
         live.add(core.id)

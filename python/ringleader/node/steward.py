@@ -142,11 +142,7 @@ class Steward:
         self.enter()
         data = data[len(MARK) :]
         try:
-            if self.agent.map is None and type(make := messages.decode(data)) is messages.Make:
-                if (make.group, make.life, make.boot) == (MAP_GROUP, 0, self._boot):  # see `_found`
-                    self.agent.replicas.hold(MAP_GROUP, 0, make.founders)
-            else:
-                self.agent.receive(peer, data)
+            self.agent.receive(peer, data)
         except FormatError:
             self._peers.refused["format"] += 1
 
@@ -209,9 +205,9 @@ class Steward:
             key = secrets.token_bytes(32)
             self.agent.found(founding.draft(self._part.written, seen | {self.name: own.id}, key))
         if len(self._founders) == 2 and MAP_GROUP not in self.agent.replicas.held:
-            # If one of two founders lost its disk this early, no map comes without it.
+            # If one of two founders lost its disk this early, the other founds the map alone.
             for name in set(self._founders) - {self.name}:
-                self.send(name, messages.encode(messages.Ask(MAP_GROUP, 0, self._boot, True)))
+                self.send(name, messages.encode(messages.Lost(MAP_GROUP, 0)))
 
     def _describe(self, map: Map) -> None:
         """Tell the coordinator where the map differs from this node."""

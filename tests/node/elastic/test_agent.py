@@ -83,12 +83,12 @@ def test_a_wiped_target_never_begins_its_life_again(world):
     assert host.kept.held[0].life > make.life
 
 
-@pytest.mark.parametrize(("names", "life"), [("abc", 1), ("ab", 0)])
-def test_lost_replicas_come_back(consensus, names, life):
+@pytest.mark.parametrize("names", ["abc", "ab"])
+def test_lost_replicas_come_back(consensus, names):
     world = World(consensus, names, shards=4)
     world.up["a"].wipe()
     world.settle()
-    assert {held.life for held in world.up["a"].kept.held.values()} == {life}
+    assert {held.life for held in world.up["a"].kept.held.values()} == {1}
 
 
 def test_a_replica_stays_until_its_group_confirms(world):

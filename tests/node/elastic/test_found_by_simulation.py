@@ -1,10 +1,13 @@
 """Failures of simulated clusters, and their siblings, as scenes: a seed would go stale."""
 
+from random import Random
+
 import pytest
 from node.elastic.agents import World
 
-from ringleader.node.elastic import requests
-from ringleader.node.elastic.map import EMPTY, MAP_GROUP
+from ringleader.elasticsim.truth import crowding
+from ringleader.node.elastic import goal, requests
+from ringleader.node.elastic.map import EMPTY, MAP_GROUP, Group, Node, Replica
 
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
@@ -34,9 +37,30 @@ def test_an_empty_replica_of_a_pair_cannot_elect_a_former_third(consensus):
     world.settle()
     world.up["b"].wipe()
     world.run(10)
-    assert not world.up["b"].drivers
+    assert all(held.life for held in world.up["b"].kept.held.values())
     former.start()
     world.settle()
+
+
+def test_the_way_to_a_goal_crowds_no_zone_to_even_out_datacenters():
+    places = zip("1234567", ("eu", "eu", "us", "us", "ap", "ap", "us"), "yxzzxxy", strict=True)
+    map = EMPTY.with_nodes(*(Node(*place) for place in places))
+    group = Group(MAP_GROUP, tuple(Replica(name) for name in "13524"), goal=tuple("13567"))
+    assert goal.left(map, group) == [("4", "7"), ("2", "6")]
+
+
+def test_no_way_to_any_goal_crowds_a_zone():
+    random = Random(1)
+    for _ in range(1000):
+        nodes = [Node(name, random.choice("abc"), random.choice("xyz")) for name in "123456789"]
+        map = EMPTY.with_nodes(*nodes)
+        now, due = (random.sample(sorted(map.nodes), random.randint(1, 5)) for _ in range(2))
+        group = Group(0, tuple(Replica(name) for name in now), goal=tuple(due))
+        for source, target in goal.left(map, group):
+            most = max(crowding(map, now), crowding(map, due))
+            now = [name for name in (*now, target) if name not in ("", source)]
+            assert crowding(map, now) <= most
+        assert {*now} == {*due}
 
 
 def test_a_former_coordinator_gives_up_a_change_to_a_map_with_fewer_groups():

@@ -180,14 +180,25 @@ def test_the_only_node_that_has_saved_the_child_may_be_lost(make):
     settle(world, 2)
 
 
-def test_a_replica_that_missed_the_seed_gets_the_child_by_a_move(make):
+def test_a_replica_that_missed_the_seed_only_lags(make):
     world = make()
     behind = begin_without(world, "c")
     settle(world, 2)
     compact(world)
+    world.up["a"].files.clear()  # so the child has no majority without c
+    world.up["a"].wipe()
     behind.start()
     settle(world, 2)
-    assert world.map.groups[1].on("c").life == 4
+    assert [world.map.groups[1].on(name).life for name in "ac"] == [4, 3]
+
+
+def test_a_pair_may_lose_a_disk_in_a_split(make):
+    world = make("ab")
+    world.wish(requests.Split(2))
+    world.until(lambda: world.map.splitting)
+    world.up["b"].files.clear()
+    world.up["b"].wipe()
+    settle(world, 2)
 
 
 def prepare_without(world, name):

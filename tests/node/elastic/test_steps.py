@@ -37,6 +37,12 @@ def walk(membership, leader, source, target, dead, undo_at):
     return due, membership
 
 
+def test_a_single_replica_takes_back_a_target_that_voted_and_died():
+    both = Membership([SOURCE.member, TARGET.member])
+    due = next_step(Move(SOURCE, TARGET, undo=True), View("a", both, {"a"}))
+    assert both.changed(due.change).left() == Membership(["a"])
+
+
 @pytest.mark.parametrize(("voters", "source", "target"), MOVES)
 def test_a_move_ends_whole_or_undone_or_says_why(voters, source, target):
     before, names = Membership([*voters]), [*voters, TARGET.member]

@@ -115,6 +115,12 @@ def drain() -> None:
 
 @_errand
 @click.argument("node")
+@click.option(
+    "--gone",
+    is_flag=True,
+    help="It is lost for good: where it has one of two replicas, the other goes on alone.  "
+    "This cannot be cancelled.",
+)
 @_dry_run
 @_wait
 def remove() -> None:

@@ -113,8 +113,8 @@ def _drain(errand: Errand, node: str, time: str) -> str:
     return f"{node} leads nothing for {about(seconds)}: stop it when you like"
 
 
-def _remove(errand: Errand, node: str) -> str:
-    plan = errand.wish(requests.Remove(node))
+def _remove(errand: Errand, node: str, gone: bool) -> str:
+    plan = errand.wish(requests.Remove(node, gone))
     if not plan.job:
         return f"{node} is {'no longer invited' if plan.changes else 'removed already'}"
     errand.follow(plan.job)

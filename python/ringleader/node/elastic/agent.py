@@ -23,7 +23,7 @@ from ringleader.node.elastic.coordinator import Coordinator
 from ringleader.node.elastic.desk import Desk
 from ringleader.node.elastic.follow import Follower
 from ringleader.node.elastic.host import Host, Kept
-from ringleader.node.elastic.map import MAP_GROUP, Map, title
+from ringleader.node.elastic.map import MAP_GROUP, Map, Replica, title
 from ringleader.node.elastic.mapgroup import map_of
 from ringleader.node.elastic.member import Member, leads
 from ringleader.node.elastic.replicas import Replicas
@@ -160,10 +160,9 @@ class Agent:
             case messages.Make():
                 self.replicas.make(message)
             case messages.Ask():
-                group = self.map.groups.get(message.group) if self.map else None
-                # Before the first map, the map group has only its founders.
-                has_third = self.census.copies(group) > 2 if group else message.group != MAP_GROUP
-                self.member.answer(node, message, has_third)
+                self.member.answer(node, message)
+            case messages.Lost():
+                self.member.write_off(message.group, Replica(node, message.life))
             case messages.Out():
                 self.replicas.put_out(message)
             case messages.Fetch():

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ringleader.node.elastic.host import Host
-from ringleader.node.elastic.map import Group, Map
+from ringleader.node.elastic.map import Map
 from ringleader.node.elastic.messages import Report
 
 
@@ -73,14 +73,6 @@ class Census:
     def patience_ms(self) -> int:
         """The least of any node; 0: unknown."""
         return min((it.setup.patience_ms for it in self.reports.values() if it.setup), default=0)
-
-    def copies(self, group: Group) -> int:
-        """A group's replicas, and the former ones that are not known to be deleted."""
-        return len(group.replicas) + sum(
-            debt.node not in self.reports
-            or (group.number, debt.life) not in self.reports[debt.node].deleted
-            for debt in group.debts
-        )
 
     def coordinator(self) -> str | None:
         """The node that leads the map group in the highest term."""

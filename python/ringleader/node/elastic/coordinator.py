@@ -74,6 +74,7 @@ class Coordinator:
             dict(census.sizes),
             census.misplaced(map),
             census.patience_ms(),
+            {number for report in census.up().values() for number in report.lost},
         )
 
     def tick(self, draft: Map | None) -> None:
@@ -128,10 +129,10 @@ class Coordinator:
             map = self._begun(map, _renewals(map, reports))
             yield
             # A group with a lost replica gets that back first.
-            hurt = {number for report in reports.values() for number in report.lost}
-            waiting = [map.groups[n] for n in hurt.union(self.put_off) if n in map.groups]
+            facts = self.facts(map)
+            waiting = [map.groups[n] for n in {*facts.hurt, *self.put_off} if n in map.groups]
             free = map.with_groups(*(replace(group, goal=()) for group in waiting))
-            map = self._begun(map, goal.next_moves(free, self.facts(map)))
+            map = self._begun(map, goal.next_moves(free, facts))
         return map
 
     def _recorded(self, map: Map, group: Group, move: Move, reports: dict[str, Report]) -> Map:
@@ -159,7 +160,9 @@ class Coordinator:
             return map.undoing(number)  # it would keep repair from the group
         # A lost target never catches up.  A lost voter may block the move, and is more urgent.
         lost = {each for each in placed(group) if _is_lost(number, each, reports)}
-        if target in lost or (lost and move.source not in lost and len(group.replicas) > 2):
+        if len(group.replicas) == 2:
+            lost.update(each for each in group.replicas if map.nodes[each.node].is_gone)
+        if target in lost or (lost and move.source not in lost):
             return map.undoing(number)
         return map
 
@@ -180,7 +183,7 @@ def _is_lost(number: int, replica: Replica, reports: dict[str, Report]) -> bool:
 
 
 def _renewals(map: Map, reports: dict[str, Report]) -> list[tuple[int, str, str]]:
-    """Moves that give lost replicas a new life on the same node.  Pairs help themselves."""
+    """Moves that give lost replicas a new life on the same node."""
     found: dict[int, str] = {}
     for node, report in sorted(reports.items()):
         if not report.lost:
@@ -195,7 +198,8 @@ def _renewals(map: Map, reports: dict[str, Report]) -> list[tuple[int, str, str]
                 continue
             others = [each for each in group.replicas if each.node in reports]
             whole = sum(not _is_lost(number, each, reports) for each in others)
-            if Replica(node, life) in group.replicas and 2 * whole > len(group.replicas):
+            is_able = 2 * whole > len(group.replicas) or (whole, len(group.replicas)) == (1, 2)
+            if Replica(node, life) in group.replicas and is_able:
                 found[number] = node
                 room -= 1
     return [(number, node, node) for number, node in found.items()]

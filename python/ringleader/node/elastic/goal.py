@@ -37,6 +37,7 @@ class Facts:
         down: for each node that does not answer, the ms since it last did.
         sizes: the bytes that a copy of each group takes.
         misplaced, patience_ms: see `Census`.
+        hurt: the groups of which a node has lost its replica.
     """
 
     now_ms: int = 0
@@ -44,6 +45,7 @@ class Facts:
     sizes: Mapping[int, int] = field(default_factory=dict)
     misplaced: Collection[str] = ()
     patience_ms: int = 0
+    hurt: Collection[int] = ()
 
     def has_majority(self, nodes: Collection[str]) -> bool:
         """Whether most of these nodes are up."""
@@ -62,6 +64,12 @@ def lost(map: Map, facts: Facts) -> set[str]:
         if 0 < 1000 * map.policy.repair_after_s <= facts.down.get(name, 0)
         and not node.drained_until_ms
     }
+
+
+def can_decide(map: Map, nodes: Collection[str], facts: Facts) -> bool:
+    """Whether a group on these nodes has a quorum.  Of two, one may be gone for good."""
+    left = [name for name in nodes if not map.nodes[name].is_gone]
+    return facts.has_majority(left if len(nodes) == 2 else nodes)
 
 
 def holders(map: Map, but: Collection[str] = ()) -> list[Node]:
@@ -237,16 +245,24 @@ def _choices(map: Map, nodes: Sequence[str], goal: Sequence[str]) -> list[tuple[
     """The (source, target) that may come next: those that keep the group spread best."""
     sources = [name for name in nodes if name not in goal] or [""]
     targets = [name for name in goal if name not in nodes] or [""]
+    if len(nodes) == 2 and (gone := [name for name in sources if name and map.nodes[name].is_gone]):
+        sources = gone  # with it, no other pair would have a majority
+        targets += [""] * (len(goal) < 2 and all(targets))
     pairs = [(source, target) for source in sources for target in targets if source or target]
     if len(pairs) < 2:
         return pairs
 
-    def harm(source: str, target: str) -> tuple[int, int]:
+    def doubles(names: Sequence[str]) -> int:
+        return len(names) - len({(map.nodes[name].dc, map.nodes[name].zone) for name in names})
+
+    def harm(source: str, target: str) -> tuple[bool, int, int]:
         after = _after(nodes, source, target)
         dcs = [map.nodes[name].dc for name in after]
         surplus = sum(max(0, dcs.count(dc) - due.count(dc)) for dc in set(dcs))
-        return surplus, crowding(map, after)
+        return doubles(after) > most, surplus, crowding(map, after)
 
+    # Some move always keeps within this bound, but maybe not one that evens out the datacenters.
+    most = max(doubles(nodes), doubles(goal))
     due = [map.nodes[name].dc for name in goal]
     harms = [harm(*pair) for pair in pairs]
     least = min(harms)
@@ -299,7 +315,7 @@ def next_moves(map: Map, facts: Facts) -> list[tuple[int, str, str]]:
             and all(debt.node != target for debt in group.debts)
             and facts.has_majority(_after(nodes, source, target))
         ]
-        if pairs and facts.has_majority(nodes):
+        if pairs and can_decide(map, nodes, facts):
             source, target = min(pairs, key=lambda pair: pair[0] not in down)
             found.append((number, source, target))
             for name, busy, full in ((source, giving, no_source), (target, taking, no_target)):

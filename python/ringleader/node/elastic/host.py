@@ -19,11 +19,13 @@ class Held(msgspec.Struct, frozen=True):
     founders    the member ids with which the group began.  Empty if this replica joined later.
     is_out      its group has confirmed that it is no member, or its first log is not whole yet.
                 After a restart, it is dropped.
+    children    the shards that were split off it while it was on this disk.
     """
 
     life: int = 0
     founders: tuple[str, ...] = ()
     is_out: bool = False
+    children: tuple[int, ...] = ()
 
 
 class Kept(msgspec.Struct, frozen=True):

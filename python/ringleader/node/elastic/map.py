@@ -96,6 +96,7 @@ class Node(Struct, frozen=True, omit_defaults=True):
         disk: the id of its directory; "": not known yet.
         knows: the highest level of its release.
         leaving: it gets no replicas, and is forgotten once it has none.
+        is_gone: it is leaving, and is written off in groups of two.  That is never taken back.
         drained_until_ms: if not 0, it should lead nothing, and is not repaired.  The coordinator
             sets it back to 0, so readers need no clock.
         filed: the fields that follow the cluster file (`effective`).  A founder's name always does.
@@ -114,6 +115,7 @@ class Node(Struct, frozen=True, omit_defaults=True):
     disk: str = ""
     knows: int = 4
     leaving: bool = False
+    is_gone: bool = False
     drained_until_ms: Count = 0
     filed: tuple[str, ...] = ()
 

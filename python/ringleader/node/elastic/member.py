@@ -9,6 +9,9 @@ The leader checks the conditions of each step itself.  Two rules keep an old coo
 Say a leader of term T answers an order of epoch E.  Every order from before E names T or an earlier
 term.  Rule 2 stops it in T, and an earlier term commits nothing any more.  So the answer "undone"
 stays true.  Rule 2 needs no disk, because a restart ends the term.
+
+A lost replica is replaced by a move.  If it is one of two voters, there is no quorum for that.  So
+it is written off: see `consensus.survivor`.
 """
 
 from __future__ import annotations
@@ -19,11 +22,13 @@ from typing import Any, Final
 
 from ringleader.consensus.driver import Driver, Outcome
 from ringleader.consensus.membership import NodeId
+from ringleader.consensus.survivor import written_off
 from ringleader.errors import MembershipError, ProposalRefused
 from ringleader.node.cluster.lives import member, node_of
 from ringleader.node.elastic.host import Host
-from ringleader.node.elastic.map import Map, Move, Step
-from ringleader.node.elastic.messages import Ask, Make, Order, Out, Seen, Send
+from ringleader.node.elastic.map import Map, Move, Replica, Step
+from ringleader.node.elastic.messages import Ask, Order, Out, Seen, Send
+from ringleader.node.elastic.replicas import placed
 from ringleader.node.elastic.steps import Next, View, next_step
 
 #: A learner that lacks at most this many entries keeps up.
@@ -103,45 +108,41 @@ class Member:
 
         confirm(driver, confirmed)
 
-    def answer(self, node: str, ask: Ask, has_third: bool) -> None:
-        """Tell a node that its replica is out, or that it may make a lost one again.
-
-        Args:
-            has_third: more than two replicas may exist.  An empty voter could elect a former one.
-        """
-        driver = self._drivers.get(ask.group)
-        if driver is None or driver.failed is not None:
+    def answer(self, node: str, ask: Ask) -> None:
+        """Tell a node if its replica is out."""
+        if (driver := self._drivers.get(ask.group)) is None:
             return
         core: Any = driver.core
-        asker = member(node, ask.life)
 
         def confirmed() -> None:
-            if not core.is_changing and asker not in core.membership.members:
+            if _is_settled(core) and member(node, ask.life) not in core.membership.members:
                 self._send(node, Out(ask.group, ask.life))
 
-        pair = _pair(core)
-        if not ask.is_lost:
-            if pair and core.leader is None and asker not in core.membership.members:
-                self._send(node, Out(ask.group, ask.life))  # no quorum can know better
-            confirm(driver, confirmed)
-        elif asker in pair and core.leader is None and not has_third:
-            # Two voters have no quorum to replace one.  But every quorum included this replica, so
-            # the other may begin empty, once no leader counts on its old log.  A snapshot spares it
-            # the earlier memberships, in which it may have been the only voter.
-            if len(core.memberships) > 1:
-                if not _compacted(driver, core.last_applied):
-                    return
-                if core.snapshot is not None:
-                    core.compact(core.snapshot)
-            self._send(node, Make(ask.group, ask.life, ask.boot, pair))
+        confirm(driver, confirmed)
+
+    def write_off(self, number: int, replica: Replica) -> None:
+        """Do without a replica where it is one of two voters, until the next start."""
+        driver: Any = self._drivers.get(number)
+        if driver is None or driver.failed is not None:
+            return
+        core, name = driver.core, replica.member
+        is_voter = any(each.is_voter(name) for _, each in core.memberships)
+        if is_voter and name not in written_off(core.config):
+            driver.wake()
+            core.write_off(name)
+            driver.pump()
 
     def steer(self, map: Map) -> None:
         """Tell the cores who should lead.  During a move nobody: a new leader would copy anew."""
         drained = {name for name, node in map.nodes.items() if node.drained_until_ms}
+        gone = {name for name, node in map.nodes.items() if node.is_gone}
         told, self._told = self._told, {}
         for number, driver in self._drivers.items():
             if (group := map.groups.get(number)) is None:
                 continue
+            for each in placed(group) if gone else ():
+                if each.node in gone:
+                    self.write_off(number, each)
             self._told[number] = (driver, group, drained)
             if told.get(number) != self._told[number]:
                 core: Any = driver.core
@@ -166,7 +167,7 @@ class Member:
 
     def _step(self, driver: Driver, order: Order, map: Map) -> Seen | None:
         core: Any = driver.core
-        if core.is_changing or core.transferee is not None:
+        if not _is_settled(core) or core.transferee is not None:
             return None
         number, move, now_s = order.group, order.move, self.host.now_s()
         work = self._work.get(number)
@@ -231,17 +232,15 @@ class Member:
         return tuple(heirs)
 
 
-def _pair(core: Any) -> tuple[str, ...]:
-    """This replica and another one, if every quorum that may be in force needs both; else ()."""
-    voters: tuple[str, ...] = core.membership.voters
-    if len(voters) != 2 or core.id not in voters:
-        return ()
-    if not core.is_changing:
-        return voters
-    # After a restart, Raft may have forgotten that the end of its last change is committed.
-    since = [each for index, each in core.memberships if index > core.commit]
-    since.append(core.membership_at(core.commit))
-    return voters if core.terms_stay and all(each.voters == voters for each in since) else ()
+def _is_settled(core: Any) -> bool:
+    """Whether a leader's last change of membership is over, and its voters need no former one."""
+    if core.is_changing or core.terms_stay:
+        return not core.is_changing
+    # In Multi-Paxos the old voters alone choose the slots before the change.  A quorum of the new
+    # ones must learn them, or one lost disk could take the last copy.
+    last = core.memberships[-1][0] - 1
+    knowing = [name for name, peer in core.progress.items() if peer.known >= last]
+    return bool(core.quorum.has_quorum([core.id, *knowing]))
 
 
 def _is_near(core: Any, name: NodeId) -> bool:

@@ -88,16 +88,20 @@ class Make(_Message, frozen=True):
     group: Count
     life: Count
     boot: Count
-    founders: tuple[str, ...] = ()
 
 
 class Ask(_Message, frozen=True):
-    """To a group's replicas: is my replica `Out`?  Or, if it is lost: may I `Make` it again?"""
+    """To a group's replicas: is my replica `Out`?"""
 
     group: Count
     life: Count
-    boot: Count
-    is_lost: bool = False
+
+
+class Lost(_Message, frozen=True):
+    """To a group's replicas: this one of mine will never run again."""
+
+    group: Count
+    life: Count
 
 
 class Out(_Message, frozen=True):
@@ -136,7 +140,7 @@ class Answer(_Message, frozen=True):
     reply: bytes
 
 
-Message: TypeAlias = Order | Seen | Report | Make | Ask | Out | Fetch | Newer | Call | Answer
+Message: TypeAlias = Order | Seen | Report | Make | Ask | Lost | Out | Fetch | Newer | Call | Answer
 #: Sends to a node, which may be the sender itself.
 Send: TypeAlias = Callable[[str, Message], None]
 

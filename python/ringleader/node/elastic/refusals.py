@@ -154,6 +154,17 @@ def check_room(map: Map) -> None:
             )
 
 
+def check_gone(map: Map, name: str, facts: Facts) -> None:
+    """A node is down, and leaves no group of two without a replica."""
+    if name not in facts.down:
+        raise Refused(f"{name} is up: remove it without --gone")
+    for number, group in map.groups.items():
+        if name in group.nodes and len(group.nodes) == 2:
+            (other,) = set(group.nodes) - {name}
+            if map.nodes[other].is_gone or other in facts.down or number in facts.hurt:
+                raise Refused(f"{name} may have the only copy of {title(number)}: see {other}")
+
+
 def check_majorities(old: Map, new: Map, facts: Facts) -> Sliced[None]:
     """The groups that get other nodes can decide that, and can decide afterwards."""
     if set(goal.wanted(new.groups[MAP_GROUP])) != set(goal.wanted(old.groups[MAP_GROUP])):
@@ -161,7 +172,10 @@ def check_majorities(old: Map, new: Map, facts: Facts) -> Sliced[None]:
     for at, (number, group) in enumerate(new.groups.items() if facts.down else ()):
         if group.goal and set(group.goal) != set(goal.wanted(old.groups[number])):
             for nodes, verb in ((group.nodes, "has"), (group.goal, "would have")):
-                if not facts.has_majority(nodes):
-                    down = listed(sorted(name for name in nodes if name in facts.down))
-                    raise Refused(f"{title(number)} {verb} no majority: first start {down}")
+                if not goal.can_decide(new, nodes, facts):
+                    down = sorted(name for name in nodes if name in facts.down)
+                    cure = f"first start {listed(down)}"
+                    if (verb, len(nodes), len(down)) == ("has", 2, 1):
+                        cure += f", or `ringleader cluster remove {down[0]} --gone`"
+                    raise Refused(f"{title(number)} {verb} no majority: {cure}")
         yield from breath(at)

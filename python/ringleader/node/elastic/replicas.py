@@ -5,6 +5,9 @@
    process.  The map alone is not enough: an earlier disk may have voted under the life it names.
 3. A replica is dropped only when the map has no place for it, and its group's leader has confirmed
    with a quorum that it is no member.  That is recorded first, so a crash cannot bring it back.
+4. A life that was reported as lost never begins.  Its group may have written it off.
+5. A shard that was split off may begin empty, without that word, beside the replica that it came
+   from.  Only this disk can have run it.  So to miss a split is to lag, not to lose a replica.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from ringleader.consensus.driver import Driver
 from ringleader.node.elastic.host import Held, Host, Kept
 from ringleader.node.elastic.machine import Machine
 from ringleader.node.elastic.map import MAP_GROUP, Group, Map, Replica, Step
-from ringleader.node.elastic.messages import Ask, Make, Out, Send
+from ringleader.node.elastic.messages import Ask, Lost, Make, Out, Send
 
 
 def placed(group: Group) -> list[Replica]:
@@ -59,7 +62,10 @@ class Replicas:
 
     def use(self, map: Map) -> None:
         """Keep a newer map."""
-        self._map = map
+        old, self._map = self._map, map
+        if old and len(map.groups) > len(old.groups):
+            self._note_children(old, map)
+        self._begin_children()
         self._save(self._on_change)
 
     def hold(
@@ -94,8 +100,9 @@ class Replicas:
         group = self._map.groups.get(make.group) if self._map else None
         if make.boot != self._boot or group is None or make.group in self.held:
             return
-        if Replica(self.host.name, make.life) in placed(group):
-            self.hold(make.group, make.life, make.founders)
+        move = group.move
+        if move and move.step == Step.MAKE and move.target == Replica(self.host.name, make.life):
+            self.hold(make.group, make.life)
 
     def put_out(self, out: Out) -> None:
         """Drop a replica; see rule 3."""
@@ -105,26 +112,21 @@ class Replicas:
             self._save(partial(self._drop, out.group))
 
     def ask(self) -> None:
-        """Ask the other replicas about those that should go, and those that are lost."""
-        if self._map is None:
-            return
-        unplaced = {n: held.life for n, held in self.held.items() if self._is_unplaced(n)}
-        for lives, is_lost in ((unplaced, False), (self.lost(), True)):
-            for number, life in lives.items():
-                replicas = placed(self._map.groups[number])
-                for node in sorted({each.node for each in replicas} - {self.host.name}):
-                    self._send(node, Ask(number, life, self._boot, is_lost))
+        """Ask the other replicas about those that should go, and tell them of lost ones."""
+        for number, held in self.held.items():
+            if self._is_unplaced(number):
+                self._tell(Ask(number, held.life))
+        map, saved = self.saved.map, self.saved.held  # rule 4 must outlast a crash
+        for number, group in map.groups.items() if map else ():
+            for life in self._begun(group):
+                # A later life takes the place of a lost one before the group has replaced that.
+                if number not in saved or saved[number].life > life:
+                    self._tell(Lost(number, life))
 
     def lost(self) -> dict[int, int]:
         """By group: the life that should have begun here, and is not on this disk."""
-        found = {}
-        for number, group in self._map.groups.items() if self._map else ():
-            if number not in self.held and group.parent is None:  # else a split brings it
-                is_made = group.move is not None and group.move.step > Step.MAKE
-                for each in placed(group) if is_made else group.replicas:
-                    if each.node == self.host.name:
-                        found[number] = each.life
-        return found
+        groups = self._map.groups.items() if self._map else ()
+        return {n: life for n, group in groups if n not in self.held for life in self._begun(group)}
 
     def moving(self) -> dict[int, int]:
         """For each group with a move: the life that runs here."""
@@ -143,6 +145,38 @@ class Replicas:
             and (number not in held or held[number].life != debt.life)
         ]
 
+    def _tell(self, message: Ask | Lost) -> None:
+        assert self._map is not None
+        nodes = {each.node for each in placed(self._map.groups[message.group])}
+        for node in sorted(nodes - {self.host.name}):
+            self._send(node, message)
+
+    def _begun(self, group: Group) -> list[int]:
+        """The lives of a group that should have begun here."""
+        if group.parent is not None:
+            return []  # a split brings it
+        replicas = placed(group) if group.move and group.move.step > Step.MAKE else group.replicas
+        return [each.life for each in replicas if each.node == self.host.name]
+
+    def _note_children(self, old: Map, new: Map) -> None:
+        children = [new.groups[number] for number in new.groups.keys() - old.groups.keys()]
+        for number, held in self.held.items():
+            parent = old.groups.get(number)
+            if parent and Replica(self.host.name, held.life) in parent.replicas:
+                own = sorted(it.number for it in children if it.slots and it.start in parent.slots)
+                if own:
+                    self.held[number] = replace(held, children=(*held.children, *own))
+
+    def _begin_children(self) -> None:
+        """See rule 5."""
+        groups = self._map.groups if self._map else {}
+        for number in [n for held in self.held.values() for n in held.children]:
+            if number not in self.held and groups[number].parent is None:
+                for each in groups[number].replicas:
+                    if each.node == self.host.name:
+                        self.held[number] = Held(each.life)
+                        self._after_save.append(partial(self._begin, number))
+
     def _is_unplaced(self, number: int) -> bool:
         group = self._map.groups.get(number) if self._map else None
         held = self.held[number]
@@ -159,6 +193,7 @@ class Replicas:
     def _drop(self, number: int) -> None:
         def dropped() -> None:
             del self.held[number]
+            self._begin_children()
             self._save(self._on_change)
 
         self.drivers.pop(number, None)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Container, Mapping
 from typing import Final
 
@@ -14,11 +14,16 @@ from ringleader.node.elastic.census import Census
 from ringleader.node.elastic.map import MAP_GROUP, Group, Job, Map, Node, Policy, Step, title
 from ringleader.node.elastic.messages import Report
 from ringleader.node.elastic.progress import STUCK_S, Progress, Track
+from ringleader.node.elastic.replicas import placed
 
 #: Of the moves that have not begun, so many are listed.
 WAITING_LISTED: Final = 64
 #: A leader answers several times a second.
 UNHEARD_S: Final = 3.0
+BEYOND_REPAIR: Final = (
+    "lost disks may have had the only copy of acknowledged writes; restore a backup, or make one "
+    "with `ringleader backup --accept-loss`"
+)
 
 
 class NodeStatus(Struct, frozen=True):
@@ -134,6 +139,7 @@ def status(
     for words, numbers in (
         ("no leader", map.groups.keys() - led),
         *((f"{name} lacks its replica", up[name].lost.keys()) for name in sorted(up)),
+        *((words, numbers - led) for words, numbers in sorted(tally.stranded.items())),
         ("a move stands still", {move.group for move in tally.moves if move.is_stuck}),
     ):
         if numbers:
@@ -170,6 +176,8 @@ class _Tally:
         self.waiting: list[MoveStatus] = []
         self.giving = Counter(move.source.node for _, move in map.moves() if move.source)
         self.taking = Counter(move.target.node for _, move in map.moves() if move.target)
+        #: The groups that may never have a leader again without help, by the reason and the cure.
+        self.stranded: defaultdict[str, set[int]] = defaultdict(set)
         self.held: Counter[str] = Counter()
         self.wanted: Counter[str] = Counter()
         self.debts: Counter[str] = Counter()
@@ -194,6 +202,8 @@ class _Tally:
             self.waiting.append(
                 MoveStatus(group.number, source, target, group.job, "waits", size, why=why)
             )
+        if words := self._cure(group, not (track and group.move) or self.moves[-1].is_stuck):
+            self.stranded[words].add(group.number)
 
     def node(
         self, node: Node, report: Report | None, down_ms: int | None, now_ms: int
@@ -273,9 +283,30 @@ class _Tally:
             group.number, source, target, group.job, words, size, done, why, still_s, is_stuck
         )
 
+    def _cure(self, group: Group, is_still: bool) -> str:
+        """What a group needs if it has no leader; "": only time, or the nodes that are down."""
+        up, nodes, move = self.up, self.map.nodes, group.move
+        sets = [{*group.replicas}]
+        if move and move.step > Step.MAKE:  # only the group knows which voters are in force
+            sets.append({each for each in placed(group) if each != move.source})
+        for voters in sets if is_still else ():
+            whole = [
+                each.node
+                for each in voters
+                if not nodes[each.node].is_gone
+                and (each.node not in up or up[each.node].lost.get(group.number) != each.life)
+            ]
+            if len(whole) < (1 if len(voters) == 2 else len(voters) // 2 + 1):
+                return BEYOND_REPAIR
+            if len(voters) == len(whole) == 2 and len(down := set(whole) - up.keys()) == 1:
+                name = down.pop()
+                cure = "--refetch" if group.number == MAP_GROUP else f"`remove {name} --gone`"
+                return f"one of two replicas is on {name}; if its disk is lost, use {cure}"
+        return ""
+
     def _obstacle(self, group: Group, target: str) -> str:
         down = [name for name in group.nodes if name not in self.up]
-        if 2 * len(down) >= len(group.nodes):
+        if not goal.can_decide(self.map, group.nodes, goal.Facts(down=dict.fromkeys(down, 0))):
             return f"it has no majority without {', '.join(down)}"
         if target and target not in self.up:
             return f"{target} is down"

@@ -90,9 +90,10 @@ class Drain(_Wish, frozen=True):
 
 
 class Remove(_Wish, frozen=True):
-    """Empty a node and forget it, or withdraw its invitation."""
+    """Empty a node and forget it, or withdraw its invitation.  `is_gone`: as in `Node`."""
 
     name: str
+    is_gone: bool = False
 
 
 class Replace(_Wish, frozen=True):

@@ -9,8 +9,8 @@
 4. Each replica saves what it lacks of the seed, and runs the child.  When a majority has, the
    preferred leader campaigns.  After a crash, a replica saves the whole seed anew.
 5. When no live replica is still at it, the coordinator clears `Group.parent`.
-6. The parent's leader releases the seed.  A replica that has missed it counts as lost, and gets the
-   child by a move.
+6. The parent's leader releases the seed.  A replica that has missed it begins the child empty,
+   and catches up (`replicas`, rule 5).
 
 So at all times a majority holds the upper half: as the seed, or as the child.
 """
@@ -47,12 +47,16 @@ def advance(map: Map, reports: Mapping[str, Report]) -> Map:
     """End the split under way, or begin the next.  `reports` are of the nodes that are up."""
     if splitting := map.splitting:
         child = map.groups[splitting[1]]
+        if len(child.replicas) == 2:  # the survivor of two is a quorum
+            lost = {name for name, report in reports.items() if child.parent in report.lost}
+            lost.update(name for name in child.nodes if map.nodes[name].is_gone)
+            child = replace(child, replicas=tuple(r for r in child.replicas if r.node not in lost))
         born = _born(child, reports)
         if None in born or 2 * born.count(True) <= len(child.replicas):
             return map
         job = [each for each in jobs.running(map) if each.kind == "split"]
         map = map.with_jobs(*(replace(each, moves_done=each.moves_done + 1) for each in job))
-        map = map.with_groups(replace(child, parent=None))
+        map = map.with_groups(replace(map.groups[child.number], parent=None))
     due = _due(map) if map.policy.shards and not map.policy.paused else []
     if (shard := _next(map)) is None:
         shard = next((each for each in due if not _obstacle(each, reports)), None)

@@ -54,6 +54,9 @@ def next_step(move: Move, view: View) -> Next:
         return Next(Step.ROUTE)
     if move.undo and (coming or move.target is None):
         return _undo(coming, view)
+    if move.undo and move.target and move.target.member not in view.live:
+        # A single replica moves by way of two voters.  The new one has died in between.
+        return Next(Step.SWAP, ConfChange(remove=[move.target.member], transition="joint"))
     for target in coming:
         if target not in learners:
             return Next(Step.LEARN, ConfChange(learners=coming))

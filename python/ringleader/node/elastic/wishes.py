@@ -119,7 +119,7 @@ class _Draft:
             case requests.Drain():
                 self._drain(wish)
             case requests.Remove():
-                yield from self._remove(wish.name)
+                yield from self._remove(wish.name, wish.is_gone)
             case requests.Replace():
                 yield from self._replace(wish)
             case requests.Rebalance():
@@ -241,8 +241,12 @@ class _Draft:
         leaving = (job for job in jobs.running(self.map) if job.kind in ("remove", "replace"))
         return next(job for job in leaving if job.node == name)
 
-    def _remove(self, name: str) -> Sliced[None]:
+    def _remove(self, name: str, is_gone: bool) -> Sliced[None]:
         map = self.map
+        if is_gone and name in map.nodes and not map.nodes[name].is_gone:
+            refusals.check_gone(map, name, self.facts)
+            self.map = map = map.with_nodes(replace(map.nodes[name], is_gone=True))
+            self.notes.append(f"groups of two go on without {name}: this cannot be cancelled")
         if name not in map.nodes and (name in map.invitations or name in map.removed):
             others = {other: each for other, each in map.invitations.items() if other != name}
             self.map = replace(map, invitations=others)
@@ -413,13 +417,16 @@ class _Draft:
             raise Refused(f"job {id} ({job.title}) is done already")
         if job.kind == "repair" and job.node in goal.lost(self.map, self.facts):
             raise Refused(f"the repair would begin again: first drain {job.node}")
+        leaves = job.kind in ("remove", "replace") and job.node in self.map.nodes
+        if leaves and self.map.nodes[job.node].is_gone:
+            raise Refused(f"{job.node} was given up with --gone: it can only join anew")
         if job.title.startswith("set lock-replicas"):
             raise Refused("the job would begin again: set lock-replicas back instead")
         self.map = jobs.ended(self.map, job, self.facts, cancelled=True)
         if job.kind == "split":
             self._set(shards=0)
             return
-        if job.kind in ("remove", "replace") and job.node in self.map.nodes:
+        if leaves:
             self.map = self.map.with_nodes(replace(self.map.nodes[job.node], leaving=False))
         if job.before and not any(each.before for each in self.map.jobs.values() if each.id > id):
             self._set(replicas=job.before)

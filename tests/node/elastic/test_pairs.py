@@ -1,0 +1,104 @@
+"""Groups of two that lose a disk, at each message of a swap."""
+
+from itertools import count
+
+import pytest
+from node.elastic.agents import World
+
+from ringleader.node.elastic import requests
+from ringleader.node.elastic.map import Step
+from ringleader.node.elastic.report import BEYOND_REPAIR
+
+
+@pytest.fixture(params=["raft", "paxos"])
+def consensus(request):
+    return request.param
+
+
+def wipe_in_the_swap(world, name, at):
+    """Wipe a node before this message of shard 0's swap."""
+    sent, was = count(), world.up[name].boot
+
+    def loses(to, group, message):
+        if group == 0 and world.steps.get(0, 0) >= Step.SWAP and next(sent) == at:
+            world.up[name].wipe()
+        return False
+
+    world.loses = loses
+    world.until(lambda: world.up[name].boot != was)
+
+
+def pair_of_three(consensus):
+    """Shard 0 is on a and b.  The map is also on c."""
+    world = World(consensus, "ab", shards=1)
+    world.join("c")
+    world.settle()
+    world.steps.clear()
+    assert {*world.map.groups[0].nodes} == {*"ab"}
+    return world
+
+
+@pytest.mark.parametrize("victim", "abc")
+@pytest.mark.parametrize("wish", [requests.SetNode("b", weight=0), requests.SetPolicy(replicas=3)])
+def test_any_disk_may_be_lost_at_any_message(consensus, wish, victim):
+    for at in range(9):
+        world = pair_of_three(consensus)
+        world.wish(wish)
+        wipe_in_the_swap(world, victim, at)
+        world.settle()
+        assert "c" in world.map.groups[0].nodes
+
+
+def test_the_survivor_goes_on_after_a_restart(consensus):
+    world = pair_of_three(consensus)
+    world.wish(requests.Pause())
+    world.up["b"].wipe()
+    for _ in range(2):
+        world.run(4)
+        assert world.leader(0).name == "a"
+        world.up["a"].start()
+    world.wish(requests.Resume())
+    world.settle()
+
+
+def test_nobody_stands_in_for_a_voter_that_may_have_gone_on_alone(consensus):
+    world = pair_of_three(consensus)
+    world.wish(requests.SetPolicy(replicas=1))
+    (stays,) = world.map.groups[0].goal
+    goes, boot = world.up["ab".replace(stays, "")], world.up[stays].boot
+
+    def loses(to, group, message):
+        if world.up[stays].boot == boot and goes.drivers[0].core.is_changing:
+            world.up[stays].wipe()
+        return False
+
+    world.loses = loses
+    world.run(45)
+    assert not world.leader(0)
+    assert f"{BEYOND_REPAIR}: shard 0" in world.ask().problems
+
+
+def test_a_node_that_is_gone_is_given_up_only_on_request(consensus):
+    world = pair_of_three(consensus)
+    gone = requests.Remove("b", is_gone=True)
+    assert "b is up" in world.ask(gone).reason
+    del world.up["b"]
+    world.run(8)
+    assert not world.leader(0)
+    assert any("`remove b --gone`: shard 0" in words for words in world.ask().problems)
+    assert "remove b --gone" in world.ask(requests.Remove("b")).reason
+    job = world.wish(gone).job
+    assert "given up" in world.ask(requests.Cancel(job)).reason
+    world.settle()
+    assert [*world.map.nodes] == [*"ac"]
+
+
+def test_the_only_copy_is_not_given_up(consensus):
+    world = pair_of_three(consensus)
+    world.wish(requests.Pause())
+    world.join("d")
+    world.up["a"].disks.pop(0)
+    del world.up["a"].kept.held[0], world.up["b"]
+    world.up["a"].start()
+    world.run(8)
+    assert "only copy of shard 0" in world.ask(requests.Remove("b", is_gone=True)).reason
