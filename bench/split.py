@@ -17,6 +17,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from itertools import cycle
 from pathlib import Path
@@ -37,9 +38,10 @@ def keys(first: int, count: int) -> list[bytes]:
 
 def count_up(cluster: Cluster, name: str, stop: threading.Event) -> tuple[dict[str, int], Waits]:
     """The counters; and when each command began, and how long it took."""
-    counts, waits = {f"{name}:{at}": 0 for at in range(200)}, []
+    counts: Counter[str] = Counter()
+    waits = []
     with cluster.connect(name) as client:
-        for key in cycle(counts):
+        for key in cycle(f"{name}:{at}" for at in range(200)):
             if stop.wait(0.002):
                 break
             counts[key] += 1
@@ -65,7 +67,7 @@ def check(cluster: Cluster, count: int, written: set[bytes], counts: dict[str, i
     cluster.kill()
     cluster.start()
     with cluster.connect("eu-2") as client:
-        assert client.call("DBSIZE") == count + len(counts)
+        assert (size := client.call("DBSIZE")) == count + len(counts), size
         assert client.call("MGET", *counts) == [b"%d" % each for each in counts.values()]
         for first in range(0, count, BATCH):
             some = keys(first, count)

@@ -166,15 +166,15 @@ size_t rl_tree_shared(const rl_path *path, rl_node *other) {
     const rl_item *item = rl_path_item(path);
     const rl_entry *entry = item->to;
     if (rl_tree_seek(other, item->rank, entry->bytes, entry->key_bytes, &there) != entry) return 0;
-    const rl_item *twin = rl_path_item(&there);
-    int left = path->nodes[0]->count - path->at[0], room = there.nodes[0]->count - there.at[0];
-    int run = 1;
-    while (run < left && run < room && item[run].to == twin[run].to) run++;
-    size_t total = (size_t)run;
-    for (int height = 1; height < path->depth && height < there.depth; height++) {
-        const rl_node *node = path->nodes[height];
-        if (node != there.nodes[height]) break;
-        total += node->total - total_of(node, path->at[height] + 1);
+    size_t total = 1;
+    for (int height = 0; height < path->depth && height < there.depth; height++) {
+        const rl_node *node = path->nodes[height], *twin = there.nodes[height];
+        int at = path->at[height] + 1, to = there.at[height] + 1;
+        for (; at < node->count && to < twin->count; at++, to++) {
+            if (node->items[at].to != twin->items[to].to) break;
+            total += height == 0 ? 1 : rl_tree_count(node->items[at].to);
+        }
+        if (at < node->count || to < twin->count) break;
     }
     return total;
 }

@@ -351,4 +351,4 @@ def test_divide_leaves_out_what_a_copy_still_has(kernel: ModuleType, changes: in
         while at < len(data):
             at, calls = data.divide(at, 10, LONG, 0, found, found, without), calls + 1
         assert (at, set(found)) == (len(data), {key for key in touched if key in data})
-        assert kernel is reference or calls <= 1 + 12 * changes
+        assert kernel is reference or calls <= 2 + changes
