@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import time
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -21,8 +22,12 @@ from ringleader.node.backup.salvage import Known, salvage
 from ringleader.node.cluster import outline
 from ringleader.node.cluster.outline import Place
 from ringleader.node.cluster.slots import slot_of
+from ringleader.node.elastic.newborn import Newborn
 from ringleader.node.store import halves
+from ringleader.node.store.snapshots import State
 from ringleader.node.store.store import Store
+from ringleader.storage.directory import Directory
+from ringleader.storage.wal import Wal
 
 #: Three shards with these slots, and `KEYS`.  Each is a hash that expires at 2**50.
 SPLIT = FROZEN.with_name("backup-2.bin")
@@ -68,6 +73,24 @@ def test_a_restore_gives_each_key_to_its_new_shard(restored: Path) -> None:
     with pytest.raises(SettingError, match="no directory holds"):
         salvaged(restored, "a")
     salvaged(restored, "a", older=Backup(SPLIT))
+
+
+def test_a_child_without_its_first_snapshot_is_no_empty_shard(restored: Path) -> None:
+    born = dict(enumerate(outline.decode(outline.encode(config(3))).shards))
+    places = born | {
+        0: replace(born[0], slots=(0, 3000), generation=1),
+        3: Place(("a#1",), (3000, born[0].slots[1]), 1),
+    }
+    with closing(Directory(restored / "a" / "log")) as disk:
+        wal = Wal(disk, config(3).identity().of_log("a", 0))
+        wal.load()
+        stopped: Any = SimpleNamespace(soon=lambda call: None)
+        Newborn(Store(), wal.group(3), stopped, "raft").finish(State(), ["a#1"], pytest.fail)
+        while not wal.group(3).idle:
+            disk.wait()
+    assert within(range(*places[3].slots))
+    known = Known(2, b"key", places, {}, {})
+    assert salvaged(restored, "ab", read_map=lambda _: known).parts[3].node == "(before a split)"
 
 
 def test_only_the_members_of_the_newest_map_are_a_quorum(restored: Path) -> None:

@@ -24,7 +24,7 @@ from ringleader.errors import (
     SettingError,
     StorageError,
 )
-from ringleader.limits import CELL_GROUP
+from ringleader.limits import CELL_GROUP, SHARDS_MAX
 from ringleader.node.backup.file import Backup, Report, Writer, machine_of, name_of
 from ringleader.node.backup.gather import Halves, from_backup
 from ringleader.node.cluster import identity
@@ -86,7 +86,13 @@ class _Survivor:
                     f"{directory}: {error}.  Leave out this directory; `ringleader wal verify` "
                     "tells more"
                 ) from error
-        self.groups = {n: each.recovered() for n, each in recovery.groups.items() if each.log.last}
+        # A shard that was split off gets its keys with its first snapshot, after its first entry.
+        children = range(self.cluster.shards, SHARDS_MAX)
+        self.groups = {
+            n: each.recovered()
+            for n, each in recovery.groups.items()
+            if each.log.last and (each.snapshot or n not in children)
+        }
         self.born = self._as_born()
         self.known = read_map(directory) or self.born
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from ringleader.consensus.driver import Driver, Recovered
 from ringleader.consensus.log import Log
@@ -17,13 +17,15 @@ from ringleader.consensus.membership import Membership
 from ringleader.consensus.pacing import Pacer, Take
 from ringleader.consensus.paxos.ballot import next_ballot
 from ringleader.consensus.ready import BytesSource, HardState, Ready, Snapshot
-from ringleader.limits import SNAPSHOT_PIECE_BYTES
+from ringleader.limits import SNAPSHOT_PIECE_BYTES, STORE_STEP_BYTES
 from ringleader.node.store.division import Division
 from ringleader.node.store.snapshots import Cut, Layers, State
 from ringleader.node.store.store import Store
 from ringleader.storage.group_log import GroupLog
 
 _Job = Generator[None, None, Cut]
+#: Under heavy writes, layers never get small.
+_LAYERS_AWAITED: Final = 8
 
 
 class Newborn:
@@ -52,17 +54,24 @@ class Newborn:
 
     @property
     def is_ready(self) -> bool:
-        """Whether the keys are on disk, and so are those written while that took place."""
-        return len(self._layers.sizes) >= 2
+        """Whether little is left for the last layer, or more waiting would not help."""
+        sizes = self._layers.sizes
+        is_small = len(sizes) >= 2 and sizes[-1] <= STORE_STEP_BYTES
+        return is_small or len(sizes) >= _LAYERS_AWAITED or self._is_full
+
+    @property
+    def _is_full(self) -> bool:
+        """A split that is late must not fill the disk."""
+        sizes = self._layers.sizes
+        return sum(sizes[1:]) > sum(sizes[:1]) + SNAPSHOT_PIECE_BYTES
 
     def follow(self, parent: Store, middle: int) -> None:
         """Bring the parent's halves and the file up to date, unless that is under way."""
-        sizes = self._layers.sizes
-        if self._idle is None or sum(sizes[2:]) > sum(sizes[:1]) + SNAPSHOT_PIECE_BYTES:
-            return  # a split that is late must not fill the disk
+        if self._idle is None or self._is_full:
+            return
         if parent.division is None or parent.division.middle != middle:
             parent.division = Division(middle)
-        for _ in range(1 if sizes else 2):
+        for _ in range(1 if self._layers.sizes else 2):
             self._jobs.append(self._following(parent, parent.division))
         self._go_on()
 

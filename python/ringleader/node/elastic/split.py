@@ -320,5 +320,6 @@ class Splitter:
         ):
             self._campaigned = child.number
             with contextlib.suppress(MembershipError, ProposalRefused):
+                driver.wake()  # the clock of a resting core stands still
                 driver.core.campaign()
                 driver.pump()
