@@ -76,16 +76,16 @@ def check(cluster: Cluster, count: int, written: set[bytes], counts: dict[str, i
             ]
 
 
-def measure(cluster: Cluster, shards: int, count: int, rate: int) -> str:
+def measure(cluster: Cluster, shards: int, count: int, rate: int, settle_s: float) -> str:
     cluster.start()
     with cluster.connect("eu-1") as client:
         for first in range(0, count, BATCH):
             pairs = (item for key in keys(first, count) for item in (key, VALUE))
             assert (reply := client.call("MSET", *pairs)) == b"OK", reply
-    time.sleep(3)  # snapshots end, and sizes are reported
+    time.sleep(settle_s)  # snapshots end
     command = "eu-1", "split", f"--shards={2 * shards}"
     plan = json.dumps(cluster.admin(*command, "--dry-run"))
-    announced = plan.split("pauses for")[1].split('"')[0].strip()
+    announced = plan.split("pauses for")[1].split('"')[0].split(";")[0].strip()
     near, far = multiprocessing.Pipe()
     pids = {node.port: node.process.pid for node in cluster.up() if node.process}
     pinger = multiprocessing.Process(target=ping, args=(pids, far), daemon=True)
@@ -96,7 +96,7 @@ def measure(cluster: Cluster, shards: int, count: int, rate: int) -> str:
         counters = [pool.submit(count_up, cluster, name, stop) for name in cluster.nodes]
         writer = pool.submit(overwrite, cluster, count, rate, stop)
         try:
-            time.sleep(3)
+            time.sleep(settle_s)
             began_s = time.monotonic()
             cluster.admin(*command)
             took_s = time.monotonic() - began_s
@@ -106,8 +106,8 @@ def measure(cluster: Cluster, shards: int, count: int, rate: int) -> str:
     _, turn_ms = near.recv()
     pinger.join()
     waits = [wait for each in counters for wait in each.result()[1]]
-    before_s = max(wait_s for at_s, wait_s in waits if at_s < began_s)
-    pause_s = max(wait_s for at_s, wait_s in waits if at_s >= began_s)
+    before_s = max((wait_s for at_s, wait_s in waits if at_s < began_s), default=0)
+    pause_s = max(wait_s for at_s, wait_s in waits if at_s + wait_s >= began_s)
     counts = {key: value for each in counters for key, value in each.result()[0].items()}
     check(cluster, count, writer.result(), counts)
     assert len(cluster.call("eu-2", "CLUSTER", "SLOTS")) == 2 * shards
@@ -125,6 +125,7 @@ def main() -> None:
     parser.add_argument("--rate", type=int, default=5000)
     parser.add_argument("--consensus", default="raft")
     parser.add_argument("--election-ms", type=int, default=150)
+    parser.add_argument("--settle", type=float, default=3, help="seconds before measuring")
     parser.add_argument("--beside", help="also measure the package in this folder")
     options = parser.parse_args()
     settings = {
@@ -138,7 +139,10 @@ def main() -> None:
             tempfile.TemporaryDirectory() as folder,
             Cluster(Path(folder), settings=settings, environment=environment) as cluster,
         ):
-            print(measure(cluster, options.shards, options.keys, options.rate), path or "")
+            print(
+                measure(cluster, options.shards, options.keys, options.rate, options.settle),
+                path or "",
+            )
 
 
 if __name__ == "__main__":

@@ -198,6 +198,16 @@ def test_large_requests_get_their_answers() -> None:
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
+def test_a_split_under_load_loses_nothing() -> None:
+    command = [sys.executable, "-m", "bench.split", "--keys=20000", "--election-ms=1000"]
+    done = subprocess.run(
+        [*command, "--settle=0.3"], cwd=ROOT, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "1 > 2 shards" in done.stdout
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
 def test_a_growing_cluster_moves_the_bytes_that_it_announced() -> None:
     if reason := no_load():
         pytest.skip(reason)

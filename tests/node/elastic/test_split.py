@@ -123,7 +123,7 @@ def compact(world):
 @pytest.mark.parametrize("names", ["a", "ab", "abc"])
 def test_shards_are_halved_and_nothing_moves(make, names):
     world = make(names)
-    assert "each shard pauses for up to about 0.3 s" in world.wish(requests.Split(4)).notes
+    assert "each shard pauses for up to about 0.3 s" in world.wish(requests.Split(4)).notes[0]
     settle(world, 4)
     assert [shard.start for shard in world.map.shards] == [0, 8192, 4096, 12288]
     assert not world.steps

@@ -15,16 +15,9 @@ from ringleader.node.elastic.requests import Plan, Planned, Survives
 
 #: What a move takes beside its copy.
 MOVE_SECONDS: Final = 1.0
-#: A split pauses the upper half until it is on disk.  Measured with values of 100 bytes, and three
-#: nodes on two overloaded cores, so it errs on the long side.
+#: A split is prepared, so its pause is some round trips and syncs, whatever the shard's size.
+#: `bench.split` measures it.
 SPLIT_SECONDS: Final = 0.3
-SPLIT_BYTES_PER_SECOND: Final = 60_000_000
-
-
-def split_pause_s(facts: Facts) -> float:
-    """About how long the commands of the largest shard wait while it is split."""
-    sizes = [size for number, size in facts.sizes.items() if number < MAP_GROUP]
-    return SPLIT_SECONDS + max(sizes, default=0) / SPLIT_BYTES_PER_SECOND
 
 
 def forecast(old: Map, new: Map, facts: Facts) -> Sliced[Plan]:

@@ -18,7 +18,7 @@ from ringleader import limits
 from ringleader.node.cluster.tables import listed
 from ringleader.node.elastic import goal, jobs, refusals, requests
 from ringleader.node.elastic.balance import Sliced, breath, in_all
-from ringleader.node.elastic.forecast import forecast, split_pause_s
+from ringleader.node.elastic.forecast import SPLIT_SECONDS, forecast
 from ringleader.node.elastic.goal import Facts
 from ringleader.node.elastic.map import MAP_GROUP, Group, Invitation, Job, Map, Node, Replica, title
 from ringleader.node.elastic.refusals import Refused as Refused
@@ -387,10 +387,12 @@ class _Draft:
         if shards > there:
             self.map = self.map.with_jobs(job)
             self._set(shards=shards)
-            pause_s = split_pause_s(self.facts)
-            self.notes.append(f"each shard pauses for up to about {pause_s:.1f} s")
+            self.notes.append(
+                f"each shard pauses for up to about {SPLIT_SECONDS} s; longer with distant, slow "
+                "or overloaded nodes"
+            )
             # The pause is only an estimate.
-            if 0 < self.facts.patience_ms < (advised_ms := round(2000 * pause_s)):
+            if 0 < self.facts.patience_ms < (advised_ms := round(2000 * SPLIT_SECONDS)):
                 self.notes.append(
                     f"commands that wait over {self.facts.patience_ms} ms get -CLUSTERDOWN: to "
                     f"prevent that, first raise limits.patience_ms to {advised_ms} on all nodes"
