@@ -16,8 +16,8 @@ from cluster.releases import FIRST, release
 if TYPE_CHECKING:
     from cluster.conftest import Asked
 
-#: So that logs are cut.
-BALLAST_BYTES = 1500
+#: Snapshots go from one version to the other.  And logs stay short: an uncompiled log is slow.
+BALLAST_BYTES = 30_000
 REST_SECONDS = 10.0
 
 CRC_IN_C = """
