@@ -11,6 +11,7 @@ import pytest
 from node_group import CONFIG, NAMES, TICK_S, Answer, Node, NodeGroup
 
 from ringleader.consensus.driver import Outcome
+from ringleader.consensus.membership import ConfChange
 from ringleader.errors import StorageError
 from ringleader.limits import SHARD_QUEUE_COMMANDS_MAX
 from ringleader.node.peers.codec import Response
@@ -528,6 +529,23 @@ def test_a_batch_waits_for_those_of_an_earlier_term(group: NodeGroup) -> None:
     assert shard.flush()
     driver.dones.pop()(Outcome("refused"))
     assert (driver.count, node.router.parked) == (1, 2)
+
+
+def test_a_write_waits_until_new_voters_have_promised() -> None:
+    """Nothing is in flight, so it is not too much."""
+    group = NodeGroup(consensus="paxos")
+    group["c"].up = False
+    group.lead("a")
+    shard = group["a"].shards[0]
+    shard.driver.change_config(ConfChange(remove=["b"]))
+    group.tick(2)
+    assert not shard.core.is_changing
+    written = group["a"].ask("SET", "k", "v")
+    group.settle()
+    assert written == []
+    group["c"].up = True
+    group.tick(60)
+    assert written == ["OK"]
 
 
 def test_patience_is_not_renewed(group: NodeGroup, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -302,7 +302,8 @@ class Shard:
             self.leads
             and core.transferee is None
             and core.commit >= core.term_start
-            and (core.terms_stay or not core.is_changing)  # Multi-Paxos fills its window then
+            # Multi-Paxos fills its window for a change, and then awaits the new voters' promises.
+            and (core.terms_stay or (not core.is_changing and core.log.last > core.commit))
             and self.driver.failed is None
         )
 
