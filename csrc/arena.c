@@ -6,6 +6,8 @@
 #include <stdlib.h>
 
 #if defined(__linux__)
+#include <pthread.h>
+#include <signal.h>
 #include <sys/mman.h>
 #endif
 
@@ -15,6 +17,8 @@ enum {
     PAGES_BYTES = 256 * 1024, /* from here on, a region is pages of its own */
     PAGES_ROUND = 64 * 1024,  /* a multiple of every page size */
     STEP_BYTES_MAX = 512 * 1024,
+    UNMAP_BYTES_MAX = 32 << 20, /* about 3 ms; more is left to a thread */
+    UNMAP_STEP_BYTES = 2 << 20,
 };
 
 /* `needed` rounded to what a region may be; 0 when that is no size at all. */
@@ -25,6 +29,33 @@ static size_t rounded(size_t needed) {
 }
 
 #if defined(__linux__)
+
+/* The pages begin with their size. In steps: other threads cannot map anything during one. */
+static void *unmap_in_steps(void *pages) {
+    size_t left = *(size_t *)pages;
+    while (left) {
+        size_t keep = (left - 1) / UNMAP_STEP_BYTES * UNMAP_STEP_BYTES;
+        munmap((uint8_t *)pages + keep, left - keep);
+        left = keep;
+    }
+    return NULL;
+}
+
+/* Give back a region's pages, without keeping the caller waiting for many. */
+static void unmap(rl_region *region) {
+    int error = -1;
+    if (region->bytes > UNMAP_BYTES_MAX) {
+        pthread_t thread;
+        sigset_t all, before;
+        memcpy(region->data, &region->mapped, sizeof region->mapped);
+        sigfillset(&all);
+        pthread_sigmask(SIG_SETMASK, &all, &before);
+        error = pthread_create(&thread, NULL, unmap_in_steps, region->data);
+        pthread_sigmask(SIG_SETMASK, &before, NULL);
+        if (!error) pthread_detach(thread);
+    }
+    if (error) munmap(region->data, region->mapped);
+}
 
 /* Reserve `mapped` bytes of pages, the first `used` with the content. */
 static int remap(rl_region *region, size_t used, size_t mapped) {
@@ -63,7 +94,7 @@ static int from_pages_to_heap(rl_region *region, size_t used, size_t bytes) {
     void *moved = malloc(bytes);
     if (moved == NULL) return -1;
     memcpy(moved, region->data, used);
-    munmap(region->data, region->mapped);
+    unmap(region);
     region->data = (uint8_t *)moved;
     region->bytes = bytes;
     region->mapped = 0;
@@ -146,7 +177,7 @@ size_t rl_region_shed(rl_region *region, size_t bytes) {
 void rl_region_free(rl_region *region) {
 #if defined(__linux__)
     if (region->mapped) {
-        munmap(region->data, region->mapped);
+        unmap(region);
     } else {
         free(region->data);
     }
