@@ -13,11 +13,19 @@ from ringleader.node.elastic.goal import Facts
 from ringleader.node.elastic.map import MAP_GROUP, Group, Map
 from ringleader.node.elastic.requests import Plan, Planned, Survives
 
-#: What a move takes beside its copy.
-MOVE_SECONDS: Final = 1.0
+#: What a move of an empty shard takes.
+MOVE_SECONDS: Final = 1.5
+#: Before a snapshot is sent, the leader saves it.  Afterwards the target restores it.
+SAVE_BYTES_PER_SECOND: Final = 200_000_000
+RESTORE_BYTES_PER_SECOND: Final = 150_000_000
 #: A split is prepared, so its pause is some round trips and syncs, whatever the shard's size.
 #: `bench.split` measures it.
 SPLIT_SECONDS: Final = 0.3
+
+
+def settling_s(size: float) -> float:
+    """What a move of so many bytes takes after the last has arrived."""
+    return MOVE_SECONDS + size / RESTORE_BYTES_PER_SECOND
 
 
 def forecast(old: Map, new: Map, facts: Facts) -> Sliced[Plan]:
@@ -40,8 +48,11 @@ def forecast(old: Map, new: Map, facts: Facts) -> Sliced[Plan]:
         yield from breath(at, 16)
     policy = new.policy
     rounds = max(longest, math.ceil(max(turns.values(), default=0) / policy.moves))
-    copies = sent.total() / max(1, len(moves)) * rounds
-    seconds = max([copies, *sent.values()]) / policy.rate + rounds * MOVE_SECONDS
+    size = sent.total() // max(1, sum(move.bytes > 0 for move in moves))
+    sending_s = max([min(size * rounds, sent.total()), *sent.values()]) / policy.rate
+    copies = min(rounds, sent.total() / (size or 1))
+    seconds = sending_s + copies * (size / SAVE_BYTES_PER_SECOND + settling_s(size))
+    seconds += (rounds - copies) * MOVE_SECONDS
     before = yield from survives(old, [group.nodes for group in _serving(old)])
     after = yield from survives(new, [goal.wanted(group) for group in _serving(new)])
     return Plan(

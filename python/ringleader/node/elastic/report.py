@@ -11,6 +11,7 @@ from msgspec import Struct
 from ringleader.node.elastic import goal, jobs, split
 from ringleader.node.elastic.balance import Sliced, breath
 from ringleader.node.elastic.census import Census
+from ringleader.node.elastic.forecast import settling_s
 from ringleader.node.elastic.map import MAP_GROUP, Group, Job, Map, Node, Policy, Step, title
 from ringleader.node.elastic.messages import Report
 from ringleader.node.elastic.progress import STUCK_S, Progress, Track
@@ -250,7 +251,12 @@ class _Tally:
         if job.state != "running" or self.map.policy.paused:
             rate = 0.0
         elif rate and bytes_left:
-            left_s = bytes_left / rate
+            # Jobs share the rate as they share the moves.  One that has none waits for the others.
+            own = [move.bytes for move in self.moves if move.job == job.id]
+            ahead = self.bytes_left.total()
+            if own:
+                ahead = min(ahead, bytes_left * len(self.moves) // len(own))
+            left_s = ahead / rate + settling_s(max(own, default=0))
         elif done:  # small moves take their time too
             left_s = max(0, now_ms - job.started_ms) / 1000 * left / done
         total = max(job.bytes, bytes_left)
