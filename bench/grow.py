@@ -70,13 +70,15 @@ def measure(store: Growing, directory: Path, rate: int, calm_s: float) -> dict[s
         arrived_bytes = store.arrived_bytes()
         time.sleep(calm_s)
         pids = store.pids()
-        peak = max(memory_mb(pids[at], "VmHWM") / memory_mb(pids[at], "VmRSS") for at in NEW)
+        memory = [(memory_mb(pids[at], "VmHWM"), memory_mb(pids[at], "VmRSS")) for at in NEW]
     for line, count in Counter((directory / "errors").read_text().splitlines()).most_common(5):
         print(f"{store.name}: {count} x {line}", file=sys.stderr)
     if load.returncode:
         raise RuntimeError(f"the load on {store.name} broke off")
     requests = np.fromfile(directory / "requests").reshape(-1, 3)
     print(f"{store.name}: moves from {began_s:.3f} to {ended_s:.3f}", file=sys.stderr)
+    most_mb = max(final for _, final in memory)  # a server that got no shard is no target
+    peak = max(peak / final for peak, final in memory if 2 * final > most_mb)
     turns, forecast = directory / "turns", store.forecast
     return {
         "MB moved, seconds": f"{arrived_bytes / 1e6:.4g}, {ended_s - began_s:.0f}",

@@ -218,6 +218,8 @@ FILE_LARGE_BYTES: Final = 2**22
 WAL_JOIN_BYTES_MAX: Final = 2**20
 #: Time in each turn for all replicas to apply entries, and to send and restore snapshots.
 REPLICAS_TURN_S: Final = 0.005
+#: What work that had to wait gets of it in a turn that has little else to do.
+REPLICAS_WAITING_S_MIN: Final = 0.0003
 #: One slice of a backlog of committed entries. A single entry may be larger.
 APPLY_SLICE_BYTES: Final = 2**16
 APPLY_SLICE_ENTRIES: Final = 16

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -15,6 +16,7 @@ from ringleader import limits
 from ringleader.consensus import paxos, raft
 from ringleader.consensus.driver import Driver
 from ringleader.consensus.log import ENTRY_BYTES, Log
+from ringleader.node.monitor.metrics import resident_bytes
 from ringleader.node.shards.pacer import LoopPacer
 from ringleader.sim.clock import Clock
 from ringleader.sim.disk import SimDisk
@@ -322,13 +324,16 @@ def test_replicas_share_one_budget_for_each_turn() -> None:
     class Loop(list[Callable[[], None]]):
         call_soon = list.append
 
-    loop, done = Loop(), []
-    pacer = LoopPacer(
-        loop, lambda call: call(), lambda: None, lambda: len(done) * limits.REPLICAS_TURN_S * 0.4
-    )
-    for number in range(7):
+    def now_s() -> float:
+        return (others + 0.4 * len(done)) * limits.REPLICAS_TURN_S
+
+    loop, done, others = Loop(), [], 0.0
+    pacer = LoopPacer(loop, lambda call: call(), lambda: None, now_s)
+    for number in range(10):
         pacer.soon(lambda number=number: done.append(number))
-    for count in (3, 6, 7, 7):
+    # They get as much as the rest of the turn took, but one slice at least.
+    for rest, count in ((9, 3), (9, 6), (0, 7), (0.5, 9), (9, 10), (9, 10)):
+        others += rest
         loop.pop()()
         assert done == list(range(count))
     assert not loop
@@ -353,3 +358,17 @@ def test_compaction_does_not_move_a_large_log() -> None:
             bytes(data) == payload(at)
             for at, data in log.entries(log.base + 1, log.last + 1, 2**30)
         )
+
+
+@pytest.mark.skipif(
+    sys.platform != "linux" or "_reference" in Log.__module__, reason="needs remapped pages"
+)
+def test_a_large_log_that_is_dropped_gives_its_memory_back() -> None:
+    log = Log()
+    for _ in range(64):
+        log.append(1, [bytes(1_000_003)])
+    full_bytes, until_s = resident_bytes(), time.monotonic() + 30
+    del log
+    while resident_bytes() > full_bytes - 60_000_000:  # another thread frees it
+        assert time.monotonic() < until_s
+        time.sleep(0.01)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections import deque
 from collections.abc import Callable
@@ -12,11 +13,14 @@ from functools import partial
 from ringleader.consensus.pacing import Cut
 from ringleader.consensus.paxos.messages import Fetch
 from ringleader.consensus.raft.messages import SnapshotReply
-from ringleader.limits import REPLICAS_TURN_S, SNAPSHOT_PIECE_BYTES
+from ringleader.limits import REPLICAS_TURN_S, REPLICAS_WAITING_S_MIN, SNAPSHOT_PIECE_BYTES
 
 
 class LoopPacer:
     """A `consensus.pacing.Pacer`.  Replicas that wait take turns, one slice each.
+
+    They get as much time as the rest of the last turn took, within the budget.  A write needs
+    several turns, so a restore that used the whole budget of each would multiply its wait.
 
     Args:
         run: runs a call as an event of the node.  It must not raise.
@@ -39,6 +43,7 @@ class LoopPacer:
         self._now_s = now_s
         #: The end of this turn's budget.  Unless it is None, `_next_turn` is scheduled.
         self._until_s: float | None = None
+        self._served_s = -math.inf
         self._waiting: deque[Callable[[], None]] = deque()
         self._thread = ThreadPoolExecutor(1, "snapshots")
         self._closed = False
@@ -72,9 +77,12 @@ class LoopPacer:
 
     def _next_turn(self) -> None:
         self._until_s = None
-        while self._waiting and not self._closed and self.has_time():
+        now_s = self._now_s()
+        until_s = now_s + max(now_s - self._served_s, REPLICAS_WAITING_S_MIN)
+        while self._waiting and not self._closed and self.has_time() and self._now_s() < until_s:
             self._run(self._waiting.popleft())
             self._flush()
+        self._served_s = self._now_s()
 
 
 def _some_pieces(cut: Cut) -> list[bytes] | Exception:
