@@ -232,6 +232,8 @@ class Steward:
         if not charter.is_founded and charter.replicas == sorted(founders):
             with contextlib.suppress(OSError, RingleaderError):  # the map is a record, too
                 charter.found()
+                self._peers.announce()
+                self.log("the lock service begins", nodes=",".join(charter.replicas))
         is_founder = Replica(self.name) in map.groups[CELL_GROUP].replicas
         may_have_voted = charter.may_have_voted or self._part.has_lost
         if is_founder and self._part.is_enrolled and not may_have_voted:
