@@ -16,9 +16,11 @@ from typing import Any
 
 from cellsim import cell_mutants
 
-from ringleader.elasticsim.scenario import Elastic
+from ringleader.elasticsim.process import Process
+from ringleader.elasticsim.scenario import Elastic, OldOrders
+from ringleader.elasticsim.wire import Frame
 from ringleader.node.elastic import goal, member, split, steps
-from ringleader.node.elastic.map import Map
+from ringleader.node.elastic.map import Map, Step
 from ringleader.node.elastic.member import Member
 from ringleader.node.elastic.replicas import Replicas
 from ringleader.node.shards.router import Router
@@ -36,15 +38,36 @@ def settings(seed: int, **more: Any) -> Settings:
 
 
 class Mutant(cell_mutants.Mutant):
-    """`found_by` has the numbers of invariants."""
+    """`found_by` has the numbers of invariants.  `story` is a scenario."""
 
     def search(self, seeds: Iterable[int]) -> tuple[int, str] | None:
+        scenario: Any = self.story or Elastic
         with self.put_in():
             for seed in seeds:
-                failure = run(settings(seed, faults=self.faults), scenario=Elastic).failure
+                failure = run(settings(seed, faults=self.faults), scenario=scenario).failure
                 if failure and str(failure.number) in self.found_by.split():
                     return seed, failure.text
         return None
+
+
+class _Deaf(Process):
+    """From a swap on, the entries of shard 0 reach only its leader and the source."""
+
+    def receive(self, frame: Frame) -> None:
+        group = self.truth.map.groups.get(0)
+        move = group.move if group else None
+        if move and move.source and move.source.node != self.name and not self.site.is_healed:
+            if Step.SWAP in self.truth.groups[0].steps:
+                frame.messages = [
+                    it for it in frame.messages if it[0] or not getattr(it[1], "block", None)
+                ]
+        super().receive(frame)
+
+
+class Lagging(Elastic):
+    def __init__(self, settings: Settings) -> None:
+        super().__init__(settings)
+        self.site.boot, self.site.is_calm = _Deaf, False
 
 
 # fmt: off
@@ -59,9 +82,9 @@ MUTANTS = {
         "2", goal.balanced, "nodes = holders(map)",
         "nodes = [replace(node, zone='') for node in holders(map)]", "membership"),
     "old-coordinator-obeyed": Mutant(
-        "3", Member.obey, "order.epoch >= self._epochs[number]", "True", "network,membership"),
+        "3", Member.obey, "order.epoch >= self._epochs[number]", "True", "none", OldOrders),
     "order-of-an-old-term": Mutant(
-        "3", Member._step, "order.term == work.term", "order.term", "network,crash,membership"),
+        "3", Member._step, "order.term == work.term", "order.term", "none", OldOrders),
     "routed-before-the-swap": Mutant(
         "3", steps.next_step, "Next(Step.CATCH_UP,", "Next(Step.ROUTE,"),
     "undo-leaves-the-learner": Mutant("3", steps._undo, "if coming and", "if False and"),
@@ -75,7 +98,7 @@ MUTANTS = {
     "survivor-waits-for-the-lost": Mutant(
         "12", Member.write_off, "core.write_off(name)", "pass", "loss,membership"),
     "paxos-move-ends-before-the-new-voters-know": Mutant(
-        "1", member._is_settled, "or core.terms_stay", "or True"),
+        "1", member._is_settled, "or core.terms_stay", "or True", "none", Lagging),
     "paxos-refuses-writes-during-a-change": Mutant(
         "7", Shard.is_pressed.fget, "core.terms_stay or", "True or", "membership"),
     "log-not-dropped": Mutant(

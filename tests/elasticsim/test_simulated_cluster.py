@@ -13,7 +13,7 @@ from ringleader.elasticsim import ending
 from ringleader.elasticsim.clients import THINK_US
 from ringleader.elasticsim.faults import ROLES
 from ringleader.elasticsim.process import Process
-from ringleader.elasticsim.scenario import Elastic, Kill
+from ringleader.elasticsim.scenario import Elastic, Kill, OldOrders
 from ringleader.elasticsim.wire import Frame
 from ringleader.errors import InvariantViolation
 from ringleader.node.elastic.map import MAP_GROUP, Step
@@ -62,6 +62,13 @@ def test_a_move_ends_whoever_dies_at_any_step(step: Step, role: str, consensus: 
     coverage = sound(chosen, Kill(step, role)).coverage
     assert coverage["kills"] == coverage["jobs done: replace"] == 1
     assert "moves undone" not in coverage
+
+
+@pytest.mark.parametrize("seed", [1, 4])
+def test_orders_of_an_old_term_change_nothing(seed: int) -> None:
+    coverage = sound(settings(seed, faults="none"), OldOrders).coverage
+    assert coverage["moves undone"]
+    assert coverage["old orders repeated"]
 
 
 @pytest.mark.parametrize("seed", [1, 4])

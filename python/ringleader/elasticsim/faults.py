@@ -34,6 +34,14 @@ def in_role(site: Site, role: str, number: int, move: Move) -> Computer | None:
     return site.nodes.get(site.truth.leader(number if role == "leader" else MAP_GROUP))
 
 
+def repeat(node: Computer, order: bytes, delay_us: int) -> None:
+    """Let one of the orders that were sent to a node arrive again."""
+    frame = Frame(node.orders[order], node.id)
+    frame.data.append(order)
+    node.site.truth.coverage["old orders repeated"] += 1
+    node.later(delay_us, node.process.receive, frame)
+
+
 def _group_of(order: bytes) -> int:
     return msgspec.msgpack.decode(order, type=Order).group
 
@@ -105,11 +113,7 @@ class ClusterNemesis(Nemesis):
             return
         old = [data for data in node.orders if _group_of(data) == number]
         if old:
-            data = random.choice(old)
-            frame = Frame(node.orders[data], name)
-            frame.data.append(data)
-            site.truth.coverage["old orders to new leaders"] += 1
-            node.later(random.randrange(site.election_us), node.process.receive, frame)
+            repeat(node, random.choice(old), random.randrange(site.election_us))
 
     def _change(self, decision: Decision, random: Random) -> None:
         self.operator.wish(random)

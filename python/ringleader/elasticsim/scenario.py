@@ -11,7 +11,7 @@ from typing import Final
 from ringleader.elasticsim import ending
 from ringleader.elasticsim.clients import KEYS, THINK_US, Clients
 from ringleader.elasticsim.computer import Site
-from ringleader.elasticsim.faults import ClusterNemesis, in_role
+from ringleader.elasticsim.faults import ClusterNemesis, in_role, repeat
 from ringleader.elasticsim.operator import Operator
 from ringleader.elasticsim.process import Process
 from ringleader.node.elastic import requests
@@ -137,3 +137,33 @@ class _Killing(Elastic):
         if node and step == self.kill.step and number != MAP_GROUP and not coverage["kills"]:
             coverage["kills"] += 1
             self.clock.after(0, node.crash, self.random.choice((1, 4)) * self.site.election_us)
+
+
+class OldOrders(Elastic):
+    """A replacement is cancelled, and the orders for its moves come again: first to leaders that
+    remember a later epoch, then after a restart of all nodes."""
+
+    def run(self) -> None:
+        site, truth = self.site, self.checker
+        site.is_calm = False
+        self.operator.found(self.count, 3)
+        self.wait(self.unfinished)
+        truth.on_step = self._cancel
+        self.operator.replace(truth.map.shards[0].nodes[0])
+        self.wait(self.unfinished)
+        self._repeat()
+        for node in site.running():
+            node.crash(0)
+        self.clock.run(self.clock.now_us + 6 * site.election_us)
+        self._repeat()
+        self.finish()
+
+    def _repeat(self) -> None:
+        for node in self.site.running():
+            for at, order in enumerate(node.orders):
+                repeat(node, order, 50_000 * at)
+        self.clock.run(self.clock.now_us + 3 * self.site.election_us)
+
+    def _cancel(self, number: int, move: Move, step: Step) -> None:
+        if step == Step.LEARN:
+            self.operator.ask(requests.Cancel(self.checker.map.groups[number].job))

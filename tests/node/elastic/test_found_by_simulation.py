@@ -7,7 +7,7 @@ from node.elastic.agents import World
 
 from ringleader.elasticsim.truth import crowding
 from ringleader.node.elastic import goal, requests
-from ringleader.node.elastic.map import EMPTY, MAP_GROUP, Group, Node, Replica
+from ringleader.node.elastic.map import EMPTY, MAP_GROUP, Group, Node, Replica, Step
 
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
@@ -70,3 +70,23 @@ def test_a_former_coordinator_gives_up_a_change_to_a_map_with_fewer_groups():
     agent = world.leader(MAP_GROUP).agent
     agent._publish(EMPTY)
     assert agent.map == world.map
+
+
+def test_a_paxos_source_stays_until_a_quorum_of_the_new_voters_has_the_log():
+    world = World("paxos", shards=1)
+    stays = world.leader(0).name
+    source, lags = sorted({*"abc"} - {stays})
+    world.join("d", replaces=source)
+    world.until(lambda: world.step(0) == Step.CATCH_UP)
+
+    def loses(to, group, message):
+        is_late = to == "d" and world.steps[0] >= Step.SWAP and getattr(message, "block", None)
+        return group == 0 and (to == lags or bool(is_late))
+
+    world.loses = loses
+    world.run(10)
+    assert "d#1" in world.leader(0).drivers[0].core.membership.voters
+    assert 0 in world.up[source].disks
+    world.loses = lambda to, group, message: False
+    world.up[stays].wipe()
+    world.settle()
