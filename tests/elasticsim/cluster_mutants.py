@@ -16,13 +16,15 @@ from typing import Any
 
 from cellsim import cell_mutants
 
+from ringleader.elasticsim.operator import SHARDS
 from ringleader.elasticsim.process import Process
 from ringleader.elasticsim.scenario import Elastic, OldOrders
 from ringleader.elasticsim.wire import Frame
 from ringleader.node.elastic import goal, member, split, steps
-from ringleader.node.elastic.map import Map, Step
+from ringleader.node.elastic.map import MAP_GROUP, Map, Step
 from ringleader.node.elastic.member import Member
 from ringleader.node.elastic.replicas import Replicas
+from ringleader.node.elastic.requests import Split
 from ringleader.node.shards.router import Router
 from ringleader.node.shards.shard import Shard
 from ringleader.sim.runner import Settings, run
@@ -51,23 +53,26 @@ class Mutant(cell_mutants.Mutant):
 
 
 class _Deaf(Process):
-    """From a swap on, the entries of shard 0 reach only its leader and the source."""
-
     def receive(self, frame: Frame) -> None:
-        group = self.truth.map.groups.get(0)
-        move = group.move if group else None
-        if move and move.source and move.source.node != self.name and not self.site.is_healed:
-            if Step.SWAP in self.truth.groups[0].steps:
-                frame.messages = [
-                    it for it in frame.messages if it[0] or not getattr(it[1], "block", None)
-                ]
+        frame.messages = [it for it in frame.messages if self.site.is_healed or self._hears(*it)]
         super().receive(frame)
+
+    def _hears(self, number: int, message: object) -> bool:
+        group = self.truth.map.groups.get(number)
+        if group is None or number == MAP_GROUP or not getattr(message, "block", None):
+            return True
+        if (move := group.move) and move.source and move.source.node != self.name:
+            return Step.SWAP not in self.truth.groups[number].steps
+        return not self.truth.coverage["splits"]
 
 
 class Lagging(Elastic):
+    """From a swap on, a shard's entries reach only the source.  From a split on, nobody."""
+
     def __init__(self, settings: Settings) -> None:
         super().__init__(settings)
         self.site.boot, self.site.is_calm = _Deaf, False
+        self.clock.after(settings.end_us // 2, self.operator.ask, Split(SHARDS + 1))
 
 
 # fmt: off
@@ -104,7 +109,8 @@ MUTANTS = {
     "log-not-dropped": Mutant(
         "12", Replicas._drop, "self.host.drop(number, dropped)", "dropped()", "none"),
     "split-ends-before-the-child-is-saved": Mutant(
-        "12", split.advance, "_born(child, reports)", "[True] * len(child.replicas)"),
+        "12", split.advance, "_born(child, reports)", "[True] * len(child.replicas)", "none",
+        Lagging),
     "old-slots-after-a-split": Mutant(
         "6", Router._switch, "self.shard_of_slot[:], ", "_, ", "membership"),
 }

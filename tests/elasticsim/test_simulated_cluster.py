@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 import pytest
-from elasticsim.cluster_mutants import MUTANTS, SEEDS, recorded, settings
+from elasticsim.cluster_mutants import MUTANTS, SEEDS, Lagging, recorded, settings
 
 from ringleader.elasticsim import ending
 from ringleader.elasticsim.clients import THINK_US
@@ -62,6 +62,10 @@ def test_a_move_ends_whoever_dies_at_any_step(step: Step, role: str, consensus: 
     coverage = sound(chosen, Kill(step, role)).coverage
     assert coverage["kills"] == coverage["jobs done: replace"] == 1
     assert "moves undone" not in coverage
+
+
+def test_replicas_may_lag_behind_a_swap_or_a_split() -> None:
+    assert sound(settings(2, faults="none"), Lagging).coverage["splits"]
 
 
 @pytest.mark.parametrize("seed", [1, 4])
