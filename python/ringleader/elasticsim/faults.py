@@ -145,8 +145,8 @@ class ClusterNemesis(Nemesis):
         map = site.truth.map
         if self._healed or not map.epoch or not node.up:
             return False
-        for name, each in map.nodes.items():
-            if each.is_gone or ((it := site.nodes.get(name)) and (it.lost or it.disk.flipped)):
+        for name, listed in map.nodes.items():
+            if listed.is_gone or ((it := site.nodes.get(name)) and (it.lost or it.disk.flipped)):
                 return False
         if any(getattr(wish, "is_gone", False) for wish in self.operator.open.values()):
             return False

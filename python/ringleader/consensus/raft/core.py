@@ -945,11 +945,9 @@ class Raft(CoreBase):
                     SnapshotReply(self.id, message.sender, self.term, index, 0, True, message.round)
                 )
                 return
+        received = self._incoming_bytes
         self._reply(
-            SnapshotReply(
-                *(self.id, message.sender, self.term),
-                *(index, self._incoming_bytes, False, message.round),
-            )
+            SnapshotReply(self.id, message.sender, self.term, index, received, False, message.round)
         )
 
     def _install_snapshot(self, message: InstallSnapshot) -> None:
