@@ -5,7 +5,9 @@ from itertools import count
 import pytest
 from node.elastic.agents import World
 
+from ringleader.consensus.survivor import written_off
 from ringleader.node.elastic import requests
+from ringleader.node.elastic.host import Kept
 from ringleader.node.elastic.map import Step
 from ringleader.node.elastic.report import BEYOND_REPAIR
 
@@ -102,3 +104,10 @@ def test_the_only_copy_is_not_given_up(consensus):
     world.up["a"].start()
     world.run(8)
     assert "only copy of shard 0" in world.ask(requests.Remove("b", is_gone=True)).reason
+
+
+def test_a_founder_that_got_the_map_before_it_listed_its_replicas_is_not_written_off(consensus):
+    world = World(consensus, "ab", shards=1)
+    world.up["b"].agent.replicas.saved = Kept(world.map)  # the list is still being written
+    world.run(2)
+    assert not written_off(world.up["a"].drivers[0].core.config)

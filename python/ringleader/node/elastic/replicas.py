@@ -116,11 +116,12 @@ class Replicas:
         for number, held in self.held.items():
             if self._is_unplaced(number):
                 self._tell(Ask(number, held.life))
-        map, saved = self.saved.map, self.saved.held  # rule 4 must outlast a crash
+        # Rule 4 must outlast a crash.  And a founder may get the map before it lists its replicas.
+        map, lists = self.saved.map, (self.saved.held, self.held)
         for number, group in map.groups.items() if map else ():
             for life in self._begun(group):
                 # A later life takes the place of a lost one before the group has replaced that.
-                if number not in saved or saved[number].life > life:
+                if all(number not in each or each[number].life > life for each in lists):
                     self._tell(Lost(number, life))
 
     def lost(self) -> dict[int, int]:
