@@ -155,6 +155,8 @@ def test_the_only_replica(tmp_path: Path, count: int) -> None:
         cluster.start()
         write(cluster, a, KEYS)
         wait_until(lambda: not cluster.admin(a, "status")["problems"], "all have the map")
+        if count > 2:  # then its shards begin with other slots than they were founded with
+            cluster.admin(a, "split", "--shards", "12")
         cluster.kill(b)
         shutil.rmtree(cluster.nodes[b].directory)
         cluster.start(b)

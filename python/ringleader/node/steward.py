@@ -25,11 +25,12 @@ from ringleader.node.elastic import founding, kept, messages
 from ringleader.node.elastic.agent import Agent
 from ringleader.node.elastic.effective import ADDRESS, effective, is_outgrown, overruled
 from ringleader.node.elastic.host import Held, Kept
-from ringleader.node.elastic.map import MAP_GROUP, Map, Replica
+from ringleader.node.elastic.map import MAP_GROUP, Group, Map, Replica
 from ringleader.node.elastic.requests import Describe, Reply
 from ringleader.node.groups import Groups
 from ringleader.node.part import Part
 from ringleader.node.peers import admin
+from ringleader.node.store.snapshots import State
 from ringleader.node.store.store import Store
 
 #: Begins the node data of agents.
@@ -191,11 +192,24 @@ class Steward:
         replicas, is_saved = self.agent.replicas, True
         for number, group in map.groups.items():
             if group.nodes == (self.name,) and number != MAP_GROUP and not group.move:
-                (only,) = group.replicas
-                replicas.hold(number, only.life, (only.member,))
-                is_saved &= number in replicas.saved.held
+                if number not in replicas.held:
+                    self._begin_empty(group)
+                is_saved &= number in replicas.drivers
         if is_saved:
             self._part.join()
+
+    def _begin_empty(self, group: Group) -> None:
+        replicas, number, (only,) = self.agent.replicas, group.number, group.replicas
+
+        def bear() -> None:
+            state = State(generation=group.generation, slots=group.slots)
+            keep = partial(replicas.keep, number, only.life, self._wake)
+            self.bear(number).finish(state, [only.member], keep)
+
+        if group.generation:  # an empty log would begin with the slots from before the split
+            replicas.reserve(number, bear)
+        else:
+            replicas.hold(number, only.life, (only.member,))
 
     def _found(self) -> None:
         own = self._part.disks
