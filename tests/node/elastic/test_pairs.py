@@ -95,6 +95,27 @@ def test_a_node_that_is_gone_is_given_up_only_on_request(consensus):
     assert [*world.map.nodes] == [*"ac"]
 
 
+def test_a_node_that_was_given_up_never_goes_on_alone(consensus):
+    world = World(consensus, "ab", shards=1)
+    for name in "cde":
+        world.join(name)
+        world.settle()
+    assert {*world.map.groups[0].nodes} == {*"ab"}
+    a, b = world.up["a"], world.up.pop("b")
+    world.run(8)
+    world.wish(requests.Remove("b", is_gone=True))
+    world.settle()
+    # b returns with its old map, and meets only a, which has lost its disk.
+    for name in "cde":
+        del world.up[name]
+    a.kept, a.disks = Kept(), {}
+    a.start()
+    b.start()
+    world.run(5)
+    assert a.agent.replicas.lost()
+    assert not world.leader(0)
+
+
 def test_the_only_copy_is_not_given_up(consensus):
     world = pair_of_three(consensus)
     world.wish(requests.Pause())

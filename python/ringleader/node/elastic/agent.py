@@ -161,8 +161,15 @@ class Agent:
                 self.replicas.make(message)
             case messages.Ask():
                 self.member.answer(node, message)
-            case messages.Lost():
-                self.member.write_off(message.group, Replica(node, message.life))
+            case messages.Lost() if message.group == MAP_GROUP:
+                # No coordinator can vouch for it.  But two voters give no node up without both.
+                self.member.write_off(MAP_GROUP, Replica(node, message.life))
+            case messages.Lost() if self.coordinator:
+                self.coordinator.vouch(message.group, Replica(node, message.life))
+            case messages.WriteOff():
+                held = self.replicas.held.get(message.group)
+                if held and message.survivor == Replica(self.host.name, held.life):
+                    self.member.write_off(message.group, message.lost)
             case messages.Out():
                 self.replicas.put_out(message)
             case messages.Fetch():

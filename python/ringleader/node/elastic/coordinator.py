@@ -24,7 +24,7 @@ from ringleader.node.elastic.host import Host
 from ringleader.node.elastic.map import Group, Map, Move, Replica, Step, title
 from ringleader.node.elastic.mapgroup import Editor, map_of
 from ringleader.node.elastic.member import confirm
-from ringleader.node.elastic.messages import Make, Order, Report, Send
+from ringleader.node.elastic.messages import Make, Order, Report, Send, WriteOff
 from ringleader.node.elastic.progress import STUCK_S, Progress
 from ringleader.node.elastic.replicas import placed
 
@@ -87,6 +87,21 @@ class Coordinator:
         if not self._is_editing:
             self._is_editing = True
             self.editor.add(partial(self._upkeep, draft), self._edited)
+
+    def vouch(self, number: int, lost: Replica) -> None:
+        """Let a group's other replicas do without a lost one.
+
+        Not those on a node that was given up: the lost one may have gone on without them.  Only a
+        map that is confirmed after the loss tells which these are.
+        """
+
+        def confirmed() -> None:
+            map = map_of(self.driver)
+            for each in placed(map.groups[number]) if number in map.groups else ():
+                if each.node != lost.node and not map.nodes[each.node].is_gone:
+                    self._send(each.node, WriteOff(number, lost, each))
+
+        confirm(self.driver, confirmed)
 
     def _edited(self, is_done: bool) -> None:
         self._is_editing = False

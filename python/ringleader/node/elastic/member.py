@@ -26,7 +26,7 @@ from ringleader.consensus.survivor import written_off
 from ringleader.errors import MembershipError, ProposalRefused
 from ringleader.node.cluster.lives import member, node_of
 from ringleader.node.elastic.host import Host
-from ringleader.node.elastic.map import Map, Move, Replica, Step
+from ringleader.node.elastic.map import Map, Move, Replica, Step, title
 from ringleader.node.elastic.messages import Ask, Order, Out, Seen, Send
 from ringleader.node.elastic.replicas import placed
 from ringleader.node.elastic.steps import Next, View, next_step
@@ -130,6 +130,7 @@ class Member:
         if is_voter and name not in written_off(core.config):
             driver.wake()
             core.write_off(name)
+            self.host.log("wrote off a replica", group=title(number), replica=name)
             driver.pump()
 
     def steer(self, map: Map) -> None:
@@ -140,9 +141,10 @@ class Member:
         for number, driver in self._drivers.items():
             if (group := map.groups.get(number)) is None:
                 continue
-            for each in placed(group) if gone else ():
-                if each.node in gone:
-                    self.write_off(number, each)
+            if gone and any(each.member == driver.core.id for each in placed(group)):
+                for each in placed(group):
+                    if each.node in gone and self.host.name not in gone:
+                        self.write_off(number, each)
             self._told[number] = (driver, group, drained)
             if told.get(number) != self._told[number]:
                 core: Any = driver.core

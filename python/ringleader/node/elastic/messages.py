@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from ringleader import limits
 from ringleader.errors import FormatError
-from ringleader.node.elastic.map import Count, Move, Step
+from ringleader.node.elastic.map import Count, Move, Replica, Step
 
 
 class _Message(Struct, frozen=True, tag=True, omit_defaults=True):
@@ -98,10 +98,18 @@ class Ask(_Message, frozen=True):
 
 
 class Lost(_Message, frozen=True):
-    """To a group's replicas: this one of mine will never run again."""
+    """To the map's replicas: this one of mine will never run again."""
 
     group: Count
     life: Count
+
+
+class WriteOff(_Message, frozen=True):
+    """Coordinator to `survivor`: do without `lost`."""
+
+    group: Count
+    lost: Replica
+    survivor: Replica
 
 
 class Out(_Message, frozen=True):
@@ -140,7 +148,9 @@ class Answer(_Message, frozen=True):
     reply: bytes
 
 
-Message: TypeAlias = Order | Seen | Report | Make | Ask | Lost | Out | Fetch | Newer | Call | Answer
+Message: TypeAlias = (
+    Order | Seen | Report | Make | Ask | Lost | WriteOff | Out | Fetch | Newer | Call | Answer
+)
 #: Sends to a node, which may be the sender itself.
 Send: TypeAlias = Callable[[str, Message], None]
 

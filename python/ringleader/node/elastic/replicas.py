@@ -5,7 +5,8 @@
    process.  The map alone is not enough: an earlier disk may have voted under the life it names.
 3. A replica is dropped only when the map has no place for it, and its group's leader has confirmed
    with a quorum that it is no member.  That is recorded first, so a crash cannot bring it back.
-4. A life that was reported as lost never begins.  Its group may have written it off.
+4. A life that was reported as lost never begins, because its group may have written it off.  Only
+   a group's single replica begins again, empty: see `steward`.
 5. A shard that was split off may begin empty, without that word, beside the replica that it came
    from.  Only this disk can have run it.  So to miss a split is to lag, not to lose a replica.
 """
@@ -112,14 +113,14 @@ class Replicas:
             self._save(partial(self._drop, out.group))
 
     def ask(self) -> None:
-        """Ask the other replicas about those that should go, and tell them of lost ones."""
+        """Ask about the replicas that should go, and report lost ones that may be one of two."""
         for number, held in self.held.items():
             if self._is_unplaced(number):
                 self._tell(Ask(number, held.life))
         # Rule 4 must outlast a crash.  And a founder may get the map before it lists its replicas.
         map, lists = self.saved.map, (self.saved.held, self.held)
         for number, group in map.groups.items() if map else ():
-            for life in self._begun(group):
+            for life in self._begun(group) if len(group.replicas) < 3 or group.move else ():
                 # A later life takes the place of a lost one before the group has replaced that.
                 if all(number not in each or each[number].life > life for each in lists):
                     self._tell(Lost(number, life))
@@ -148,8 +149,9 @@ class Replicas:
 
     def _tell(self, message: Ask | Lost) -> None:
         assert self._map is not None
-        nodes = {each.node for each in placed(self._map.groups[message.group])}
-        for node in sorted(nodes - {self.host.name}):
+        number = MAP_GROUP if isinstance(message, Lost) else message.group
+        nodes = {each.node for each in placed(self._map.groups[number])}
+        for node in sorted(nodes - {self.host.name} if number == message.group else nodes):
             self._send(node, message)
 
     def _begun(self, group: Group) -> list[int]:
