@@ -53,7 +53,7 @@ def longest_turn(folder: Path, pids: Sequence[int], since_s: float) -> str:
 def measure(store: Growing, directory: Path, rate: int, calm_s: float) -> dict[str, str]:
     """The cells of one column."""
     store.start(directory)
-    words = (CONNECTIONS_MAX, rate, "steady", store.size.value_bytes, store.keys)
+    words = (CONNECTIONS_MAX, rate, "steady", store.size.value_bytes, store.keys, store.ranges)
     command = [str(load_program()), store.protocol, ",".join(store.endpoints), *map(str, words)]
     with (
         (directory / "requests").open("wb") as output,

@@ -63,6 +63,8 @@ class Growing:
 
     name = ""
     protocol = "resp"
+    #: The parts in which its slots move.
+    ranges = 2**14
     #: The bytes and seconds that the store has announced, if it does.
     forecast: tuple[int, float] | None = None
 
@@ -115,6 +117,7 @@ class Ours(Growing):
         super().__init__(size, 1 if shards == 1 else 1.5)
         self._settings = {"shards": shards, "consensus": consensus}
         self._is_plain = is_plain
+        self.ranges = shards
 
     def start(self, directory: Path) -> None:
         self.cluster = cluster = Cluster(

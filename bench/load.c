@@ -2,7 +2,7 @@
  *
  *   load PROTOCOL ENDPOINTS CONNECTIONS COUNT OPERATION VALUE_BYTES KEYS [DEPTH]
  *   load PROTOCOL ENDPOINTS CONNECTIONS 0     probe     VALUE_BYTES KEYS
- *   load PROTOCOL ENDPOINTS CONNECTIONS RATE  steady    VALUE_BYTES KEYS
+ *   load PROTOCOL ENDPOINTS CONNECTIONS RATE  steady    VALUE_BYTES KEYS RANGES
  *
  * PROTOCOL   grpc, zookeeper, resp, or readonly (resp after a READONLY)
  * ENDPOINTS  a.b.c.d:port, with commas; connections are dealt out to them in turn
@@ -20,7 +20,8 @@
  *
  * A steady load is an open loop: RATE requests are due each second, puts and gets in turn, until the
  * standard input ends.  Each takes a free connection, of at most CONNECTIONS to an endpoint, or waits
- * for one.  It follows MOVED and ASK, as a cluster client does.  For each request it writes three
+ * for one.  It follows MOVED and ASK.  The slots move in RANGES equal parts, and one MOVED counts for
+ * a whole part, as for a client that then reads CLUSTER SLOTS.  For each request it writes three
  * doubles: when it was due, the seconds from then to its answer, and 1 if it failed.  A request fails
  * on an error, on a missing key in RESP, and if it could not be sent for LATE_S.
  *
@@ -83,12 +84,12 @@ static protocol_t protocol;
 static operation_t operation;
 static int epoll_fd, endpoint_count;
 static struct sockaddr_in endpoints[ENDPOINTS_MAX];
-static uint32_t value_size, key_count, depth = 1;
+static uint32_t value_size, key_count, depth = 1, ranges = SLOTS;
 static uint64_t to_send, answered, failed, fill_next, rng = 88172645463325252ull;
 static uint32_t *latencies_us;
 static uint8_t value[VALUE_BYTES_MAX];
 static pool_t pools[ENDPOINTS_MAX];
-static uint8_t endpoint_of_slot[SLOTS];
+static uint8_t endpoint_of_range[SLOTS];
 
 static uint64_t now_ns(void) {
     struct timespec t;
@@ -347,6 +348,8 @@ static void release(connection_t *c) {
     pool->idle[pool->idle_count++] = c;
 }
 
+static uint32_t range_of(uint32_t slot) { return ((slot + 1) * ranges - 1) / SLOTS; }
+
 /* Whether a reply is MOVED or ASK.  Only the port counts: all endpoints are on the first's host. */
 static int redirects(connection_t *c, const uint8_t *reply, size_t size) {
     char line[80] = {0}, word[8];
@@ -362,7 +365,7 @@ static int redirects(connection_t *c, const uint8_t *reply, size_t size) {
         endpoints[to].sin_port = htons((uint16_t)port);
     }
     c->due.is_asking = *word == 'A';
-    if (!c->due.is_asking) endpoint_of_slot[slot] = (uint8_t)to;
+    if (!c->due.is_asking) endpoint_of_range[range_of(slot)] = (uint8_t)to;
     enqueue(to, c->due);
     c->open--;
     release(c);
@@ -592,8 +595,9 @@ static void send_waiting(int endpoint, int connections) {
 
 static void steady(int connections, uint64_t rate) {
     if (!rate || connections > POOL_MAX || (protocol != RESP && protocol != GRPC)) die("arguments");
-    for (int slot = 0; slot < SLOTS; slot++)
-        endpoint_of_slot[slot] = (uint8_t)(slot * endpoint_count / SLOTS);
+    if (!ranges || ranges > SLOTS) die("arguments");
+    for (uint32_t at = 0; at < ranges; at++)
+        endpoint_of_range[at] = (uint8_t)(at * (uint32_t)endpoint_count / ranges);
     fcntl(0, F_SETFL, O_NONBLOCK);
     uint64_t began = now_ns(), ended = 0, count = 0;
     while (!ended || answered < count) {
@@ -603,7 +607,7 @@ static void steady(int connections, uint64_t rate) {
         if (!ended && read(0, &byte, 1) == 0) ended = at;
         for (; !ended && (due_ns = began + count * 1000000000ull / rate) <= at; count++) {
             due_t due = {due_ns, (uint32_t)(next_random() % key_count), count % 2, 0};
-            enqueue(endpoint_of_slot[slot_of(key_of(due.key))], due);
+            enqueue(endpoint_of_range[range_of(slot_of(key_of(due.key)))], due);
         }
         for (int i = 0; i < endpoint_count; i++) send_waiting(i, connections);
         turn(1); /* so a request leaves up to 1 ms late, which counts */
@@ -635,7 +639,7 @@ int main(int argc, char **argv) {
                                             : PROBE;
     value_size = (uint32_t)atoi(argv[6]);
     key_count = (uint32_t)atoi(argv[7]);
-    if (argc > 8) depth = (uint32_t)atoi(argv[8]);
+    if (argc > 8) *(operation == STEADY ? &ranges : &depth) = (uint32_t)atoi(argv[8]);
     if (!endpoint_count || connections < 1 || value_size > VALUE_BYTES_MAX || !key_count || !depth ||
         depth > DEPTH_MAX || (protocol == GRPC && depth > 1))
         die("arguments");
