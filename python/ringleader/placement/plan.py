@@ -109,6 +109,11 @@ class Step:
 class Plan:
     """A movement in steps; made by `Movement.plan`.
 
+    A node copies only what it holds at that time. A range is dropped only after all its new nodes
+    have it. No node has more than `max_concurrent_per_node` transfers out, or in, at a time. The
+    same movement and settings give the same plan. Times assume that data is spread evenly over the
+    hashes, and that each node sends and receives at `max_bytes_per_s`.
+
     Attributes:
         movement: the planned `Movement`.
         steps: in order.

@@ -1,5 +1,11 @@
 """Paxos. Multi-Paxos is in `core`, with its `messages` and `config`. Single-decree Paxos
-(`Proposer`, `Acceptor`, `Learner`) is in `decree`."""
+(`Proposer`, `Acceptor`, `Learner`) is in `decree`.
+
+`log.term(slot)` is the ballot in which the entry was accepted *here*. It can differ between nodes;
+committed values cannot. Entries after a gap or a replaced entry are kept *aside*. Persist
+`Ready.aside`, and forget older ones after the rest of a `Ready` with `clears_aside` is durable.
+Pass `Recovered.aside` to `MultiPaxos` after a restart.
+"""
 
 from ringleader.consensus import core as core_base
 from ringleader.consensus import message, ready

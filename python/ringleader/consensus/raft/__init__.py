@@ -1,4 +1,15 @@
-"""Raft: the algorithm is in `core`, its RPCs in `messages`, its settings in `config`."""
+"""Raft: the algorithm is in `core`, its RPCs in `messages`, its settings in `config`.
+
+With witnesses, the group works while a quorum is up that includes a full replica which was *in
+step* when the others failed: it stored within `election_ticks` what the leader sent
+(`Status.peers[...].in_step`). The leader sends witnesses an entry only after every full voter in
+step has it. So writes wait for the slower full replica. If it fails, they pause for
+`election_ticks` and up to two heartbeats. Then new entries have one full copy: if the leader fails
+too, the group waits for its return, but loses nothing. A leader that restarts alone with the
+witness waits `election_ticks` before it commits.
+
+A removed witness cannot return as a full member under its id.
+"""
 
 from ringleader.consensus import core as core_base
 from ringleader.consensus import message, ready
