@@ -35,6 +35,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "storage": {"errors", "limits", "kernels", "hashing", "consensus"},
     "sim": {"errors", "limits", "kernels", "hashing", "consensus", "storage"},
     "locks": {"errors", "limits"},
+    "live": {"errors", "limits", "forks", "placement", "locks"},
     "cell": {"errors", "limits", "locks", "consensus"},
     "node": {
         "_text",

@@ -546,6 +546,14 @@ CELL_STALL_S: Final = 0.5
 #: Steps of the linearizability checker on one key. Then it gives up.
 LINEARIZABILITY_STEPS_MAX: Final = 2**21
 
+# --- live rings -----------------------------------------------------------------------------
+# Followers with other values would disagree: these are part of the format.
+#: Of a member's entry, with the name of its znode or field.
+LIVE_ENTRY_BYTES_MAX: Final = 4096
+LIVE_ENTRY_BRACKETS_MAX: Final = 32
+#: About 150 MB, or 26,000 members of 160 points.
+LIVE_POINTS_MAX: Final = 2**22
+
 # --- availability ---------------------------------------------------------------------------
 #: Datacenters of one model. The model enumerates which of them are lost.
 AVAILABILITY_DATACENTERS_MAX: Final = 16

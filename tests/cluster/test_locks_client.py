@@ -121,10 +121,10 @@ def test_the_python_of_the_manual(hosts: str, capsys: pytest.CaptureFixture[str]
     page = (Path(__file__).parents[2] / "docs/howto/locks.md").read_text(encoding="utf-8")
     source = "".join(block.partition("```")[0] for block in page.split("```python")[1:])
     theirs = "127.0.0.1:7300,127.0.0.1:7301,127.0.0.1:7302"
-    assert source.count(theirs) == source.count("connect(") == 1
+    assert source.count(theirs) == source.count("127.0.0.1:7300") == 2
     exec(source.replace(theirs, hosts), {})
     said = capsys.readouterr().out.replace("changed", "").split()
-    assert " ".join(said) == "leading: report leading: index stored: block 1 b'100' b'200'"
+    assert " ".join(said) == "leading: report leading: index stored: block 1 b'100' b'200' cache-1"
 
 
 def test_everyday_jobs_on_five_nodes(tmp_path: Path) -> None:

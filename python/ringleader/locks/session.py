@@ -197,6 +197,11 @@ class Session:
             self._learned = self._learned or []
             self.send(Call(Op.GET_DATA, jute.CONFIG, calls.WATCH, ONCE, answered))
 
+    def hosts(self) -> list[str]:
+        """Those that were given, and those that the cell has moved to."""
+        known = [*self._hosts, *(self._learned or ())]
+        return [f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in known]
+
     def require_alive(self) -> None:
         if self.ended:
             raise self.ended[0](self.ended[1])

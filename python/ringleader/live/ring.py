@@ -1,0 +1,194 @@
+"""`LiveRing`: a `HashRing` whose nodes come from a source."""
+
+from __future__ import annotations
+
+import hashlib
+from abc import abstractmethod
+from collections.abc import Callable
+from typing import Any, NamedTuple, NoReturn, Self, TypeVar
+
+from ringleader.errors import EmptyRingError, MisuseError
+from ringleader.live.entries import Entries, members
+from ringleader.live.worker import Worker, log
+from ringleader.locks.watch import checked
+from ringleader.placement.ring import HashRing
+
+_Callback = TypeVar("_Callback", bound=Callable[[HashRing, HashRing], object])
+
+
+class Source(Worker):
+    """Reads the entries in each step, and gives them to `tell`."""
+
+    tell: Callable[[Entries], None]
+
+    @abstractmethod
+    def is_current(self) -> bool: ...
+
+
+class _State(NamedTuple):
+    """`ring` never changes: users get copies."""
+
+    ring: HashRing
+    version: str
+
+    @classmethod
+    def of(cls, ring: HashRing) -> _State:
+        return cls(ring, hashlib.blake2b(ring.to_bytes(), digest_size=16).hexdigest())
+
+
+class LiveRing(HashRing):
+    """A `HashRing` that follows its members, from `from_cell` or `from_store`.
+
+    Lookups run the code of `HashRing` directly. They never wait, and see the ring either before
+    or after a change. Without a member of positive weight, they raise `EmptyRingError`. Methods
+    that would change the ring raise `MisuseError`. Copies and pickles are plain rings that stay as
+    they are: use one for `lookup`, whose positions shift when members come and go.
+
+    The points are always hashed, as balanced ones depend on the order of changes. So followers
+    with the same members and settings have the same ring. They do not all change at the same
+    instant: where two owners would do harm, also use a lock.
+
+    If the source cannot be reached, the last ring stays and is `stale`, until it can again.
+    The child of a fork goes on following, with the callbacks, on a connection of its own.
+    It follows until `close`, or the end of its `with` block.
+    """
+
+    def __init__(self, source: Source, *, vnodes: int, hash: str, seed: int) -> None:
+        super().__init__(vnodes=vnodes, hash=hash, seed=seed)
+        self._changing = _Refusal(source._title)  # type: ignore[assignment]
+        self._source = source
+        self._state = _State.of(HashRing(vnodes=vnodes, hash=hash, seed=seed))
+        self._entries: Entries | None = None
+        self._ignored: dict[str, str] = {}
+        self._listeners: list[_Listener] = []
+        source.tell = self._take
+        source._start()
+
+    @property
+    def version(self) -> str:
+        """A digest of members and settings: equal for equal rings, in any process. Not ordered."""
+        return self._state.version
+
+    @property
+    def stale(self) -> bool:
+        """Whether changes may be missing, because the source does not answer, or after `close`."""
+        return self._source._closed.is_set() or not self._source.is_current()
+
+    @property
+    def ignored(self) -> dict[str, str]:
+        """The znodes or fields that are left out, each with the reason."""
+        return dict(self._ignored)
+
+    def snapshot(self) -> tuple[HashRing, str]:
+        """A copy, and the `version` of that copy."""
+        ring, version = self._state
+        return ring.copy(), version
+
+    def on_change(self, callback: _Callback) -> _Callback:
+        """Call `callback(old, new)` with two plain rings after a change. Also a decorator.
+
+        `old.diff(new)` tells what moves, unless one of them is empty. Each callback has its own
+        thread, so a slow one delays nothing else. Several changes can share one call: `old` is
+        always the `new` of the call before. Exceptions are logged.
+        """
+        checked(callback)
+        listener = _Listener(self, callback)
+        self._listeners.append(listener)
+        listener._wake.set()  # the ring may have changed before the listener was in the list
+        listener._spawn()
+        if self._source._closed.is_set():
+            listener.close()
+            raise MisuseError("the ring is closed, and changes no more")
+        return callback
+
+    def close(self) -> None:
+        """Stop following. The last ring stays. A callback that has begun runs to its end."""
+        self._source.close()
+        for listener in self._listeners:
+            listener.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.close()
+
+    def copy(self) -> HashRing:  # type: ignore[override]
+        """A plain `HashRing` of the present members. O(1)."""
+        twin = self._state.ring.copy()
+        twin._share(self)  # `_state` is set a moment later, and a lookup may have seen more
+        return twin
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return self.copy().__reduce__()
+
+    def __repr__(self) -> str:
+        how = "stale" if self.stale else "current"
+        return f"<LiveRing of {self._source._title}, {how}: {self.copy()!r}>"
+
+    def _take(self, entries: Entries) -> None:
+        if entries == self._entries:
+            return
+        nodes, ignored = members(entries, self.vnodes)
+        state = _State.of(HashRing(nodes, vnodes=self.vnodes, hash=self.hash, seed=self.seed))
+        if self._source._closed.is_set():
+            return
+        if new := [label for label in ignored if label not in self._ignored]:
+            text = "%s: new entries ignored: %d, such as %.80r: %.200s"
+            log.warning(text, self._source._title, len(new), new[0], ignored[new[0]])
+        self._ignored = ignored
+        if state.version == self.version:
+            state = self._state  # it keeps its tables for policies
+        if state.ring.point_count:
+            self._share(state.ring)
+            self.__class__ = LiveRing
+        else:
+            self.__class__ = _VacantRing
+            self._share(state.ring)
+        self._state, self._entries = state, entries
+        for listener in self._listeners:
+            listener._wake.set()
+
+
+class _VacantRing(LiveRing):
+    """A `LiveRing` while nobody can own a key.
+
+    The kernel's error would advise `add_node`.  Catching it would slow every lookup down.
+    """
+
+    def _refuse(self, *args: Any, **options: Any) -> NoReturn:
+        raise EmptyRingError(
+            f"{self._source._title} has no member with a positive weight"
+            + (f"; entries ignored: {len(self._ignored)}, see `ignored`" if self._ignored else "")
+            + ("; the ring is stale" if self.stale else "")
+        )
+
+    __getitem__ = get_node = get_nodes = handoffs = _refuse
+    lookup = lookup_names = lookup_replicas = group_keys = _refuse
+
+
+class _Refusal:
+    """In place of the lock that each change of a `HashRing` takes."""
+
+    def __init__(self, title: str) -> None:
+        self._title = title
+
+    def __enter__(self) -> NoReturn:
+        raise MisuseError(f"this ring follows {self._title}: change the members there, or a copy()")
+
+    def __exit__(self, *error: object) -> None: ...
+
+
+class _Listener(Worker):
+    def __init__(self, ring: LiveRing, callback: Callable[[HashRing, HashRing], object]) -> None:
+        super().__init__(ring._source._title)
+        self._ring, self._callback, self._told = ring, callback, ring._state
+
+    def _step(self) -> None:
+        old, new = self._told, self._ring._state
+        self._told = new
+        if old.version != new.version:
+            try:
+                self._callback(old.ring.copy(), new.ring.copy())
+            except BaseException:
+                log.exception("a callback for %s failed", self._title)
