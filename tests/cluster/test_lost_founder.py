@@ -69,8 +69,10 @@ def test_a_wiped_founder_founds_no_second_cluster(tmp_path: Path, founders: int)
         # The others are up.
         wipe(cluster, whole_volume=True)
         stays_out(cluster, "saw another disk")
+        if founders > 1:  # its file has their addresses, so it gets the map
+            wait_until((founder.directory / "map.json").exists, "it keeps the map")
         cluster.kill(FOUNDER)
-        if founders > 1:  # its file has their addresses, so it has got the map
+        if founders > 1:
             cluster.launch(FOUNDER, options=["--refetch"])
             wait_until(lambda: status(cluster, FOUNDER)["waiting"] is None, "it is back")
             cluster.kill("eu-2")
