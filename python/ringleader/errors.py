@@ -6,7 +6,19 @@ Each derives from `RingleaderError` and from the matching built-in exception, so
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+
+
+def nearest(name: object, known: Iterable[str]) -> str:
+    """For the message about a wrong word: " (did you mean 'x'?)", or "" if nothing is near.
+
+    :meta private:
+    """
+    import difflib
+
+    words = {word.casefold(): word for word in known}
+    near = difflib.get_close_matches(str(name)[:200].casefold(), words, n=1, cutoff=0.6)
+    return f" (did you mean {words[near[0]]!r}?)" if near else ""
 
 
 class RingleaderError(Exception):

@@ -38,7 +38,7 @@ from typing import Final
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader.errors import SettingError, SettingTypeError
+from ringleader.errors import SettingError, SettingTypeError, nearest
 from ringleader.kernels import hashing as _kernel
 from ringleader.keys import Column, KeyColumn, compute
 
@@ -106,7 +106,9 @@ def resolve_hash(name: str, seed: int) -> tuple[int, int, int]:
     if not isinstance(name, str):
         raise SettingTypeError(f"hash must be a str, not {type(name).__name__}")
     if name not in HASHES:
-        raise SettingError(f"hash {name!r} is not one of {', '.join(HASHES)}")
+        raise SettingError(
+            f"hash {name!r} is not one of {', '.join(HASHES)}{nearest(name, HASHES)}"
+        )
     if isinstance(seed, bool):
         raise SettingTypeError("seed must be an int, not bool")
     try:

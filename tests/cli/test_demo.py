@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import sys
 from collections.abc import Callable
@@ -60,9 +61,12 @@ def test_the_cluster_loses_a_datacenter_and_no_write(
         ("HEALED_SECONDS", 0.5),
     ):
         monkeypatch.setattr(demo_cluster, name, value)
-    result = run("demo", "--keys", "1000", "--rounds", "1", "--nodes-per-dc", "1")
+    result = run("demo", "--keys", "1000", "--rounds", "1", "--nodes-per-dc", "1", "--json")
     assert result.exit_code == 0, result.output
-    text = " ".join(result.stdout.split())
+    figures = json.loads(result.stdout)
+    assert sum(node["keys"] for node in figures["load"]["integer keys"]) == 1000
+    assert 0 < figures["cluster"]["acknowledged"] <= figures["cluster"]["writes"]
+    text = " ".join(result.stderr.split())
     assert "Loaded 600 file paths with redis-py" in text
     assert "kill -9 of eu-1" in text
     assert "Writes from us and ap go on" in text

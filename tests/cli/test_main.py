@@ -104,18 +104,25 @@ def test_misuse_ends_with_2_and_a_hint(start: Start) -> None:
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="pseudo-terminals are POSIX")
-def test_a_terminal_gets_a_progress_bar_and_colour(start: Start) -> None:
+def test_a_terminal_gets_a_progress_bar_and_colour(
+    start: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
     import os
     import pty
+    import select
 
+    monkeypatch.setenv("TERM", "xterm")
     master, slave = pty.openpty()
-    process = start("-m", "ringleader", "assign", "-", "--nodes", "a,b", stdout=slave, stderr=slave)
+    code = "from ringleader.cli import main, progress; progress.DELAY_S = 0; main()"
+    process = start("-c", code, "assign", "-", "--nodes", "a,b", stdout=slave, stderr=slave)
     os.close(slave)
     assert process.stdin is not None
     process.stdin.write(b"k\n" * 1000)
-    process.stdin.close()
     seen = b""
     while True:
+        if b"placing" in seen:  # the work lasts until then
+            process.stdin.close()
+        assert select.select([master], [], [], 60)[0], seen
         try:
             chunk = os.read(master, 4096)
         except OSError:  # how Linux says that the other end is closed

@@ -188,3 +188,12 @@ def test_the_log_of_one_group(run: Run, tmp_path: Path) -> None:
     found = json.loads(run("wal", "verify", "one", "--json").stdout)
     assert [group["group"] for group in found["groups"]] == [12]
     assert found["groups"][0]["last"] == 1
+
+
+def test_verify_reports_how_far_it_is(data: Path) -> None:
+    from ringleader.storage import examine
+
+    told: list[tuple[int, int]] = []
+    examine.verify(data, lambda done, total: told.append((done, total)))
+    assert told == sorted(told)
+    assert 0 == told[0][0] < told[-1][0] <= told[-1][1] == told[0][1]

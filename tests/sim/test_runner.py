@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import json
 import re
 import subprocess
 import sys
@@ -188,6 +189,11 @@ class TestCommand:
         assert "shrunk from" in result.output
         (line,) = re.findall(r"ringleader simulate --seed .*", result.output)
         assert "--until" in line
+        seed = line.split()[3]
+        one = ("--first", seed, "--seeds", "1", "--profile", "lan-5", "--duration", "12s")
+        result = invoke(*one, "--no-shrink", "--json")
+        assert result.exit_code == 1, result.output
+        assert json.loads(result.stdout)["failure"]["seed"] == int(seed)
 
     @pytest.mark.parametrize(
         ("arguments", "text"),

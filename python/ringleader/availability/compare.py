@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal, TypeAlias
 
@@ -159,6 +159,7 @@ def better(
     replicas_max: int | None = None,
     sizes: bool = False,
     by: By = "write",
+    progress: Callable[[int, int], object] = lambda done, total: None,
 ) -> list[Choice]:
     """Rank the policy and all other placements of its replicas.
 
@@ -175,6 +176,7 @@ def better(
         sizes: instead of `read` and `write`, try all smallest consistent quorums: r + w = n + 1,
             where w is a majority.
         by: rank by "write", "read", or the "worse" of the two.
+        progress: called with the number of alternatives tried, and of all.
 
     Returns:
         The choices, best first; the policy itself is among them, marked `given`.
@@ -198,7 +200,7 @@ def better(
     own = tuple(
         tuple(sorted((counts.get(name, 0) for name in group), reverse=True)) for group in groups
     )
-    tried = 0
+    trials: list[tuple[Mapping[str, int], QuorumLike, QuorumLike]] = []
     for total in totals:
         pairs: list[tuple[QuorumLike, QuorumLike]] = [(read, write)]
         if sizes:
@@ -206,19 +208,20 @@ def better(
         for placed in _distributions([len(group) for group in groups], total):
             # `own` is the caller's policy, up to an exchange of equal datacenters.
             here = counts if placed == own else _by_name(names, groups, placed)
-            for reads, writes in pairs:
-                tried += 1
-                if tried > PLACEMENTS_COMPARED_MAX:
-                    raise LimitError(
-                        f"more than {PLACEMENTS_COMPARED_MAX} placements to compare: use fewer "
-                        "replicas or datacenters"
-                    )
-                try:
-                    choice = assess(sites.model(here), reads, writes)
-                except QuorumError:
-                    continue  # this placement cannot have the quorum
-                if here is not counts or choice.quorums != found[0].quorums:
-                    found.append(choice)
+            trials += [(here, reads, writes) for reads, writes in pairs]
+            if len(trials) > PLACEMENTS_COMPARED_MAX:
+                raise LimitError(
+                    f"more than {PLACEMENTS_COMPARED_MAX} placements to compare: use fewer "
+                    "replicas or datacenters"
+                )
+    for done, (placement, reads, writes) in enumerate(trials):
+        progress(done, len(trials))
+        try:
+            choice = assess(sites.model(placement), reads, writes)
+        except QuorumError:
+            continue  # this placement cannot have the quorum
+        if placement is not counts or choice.quorums != found[0].quorums:
+            found.append(choice)
     return ranked(found, by)
 
 

@@ -26,7 +26,7 @@ from itertools import combinations
 from operator import index
 from typing import TypeAlias
 
-from ringleader.errors import QuorumError, SettingTypeError
+from ringleader.errors import QuorumError, SettingTypeError, nearest
 
 #: Replicas in each datacenter.
 Counts: TypeAlias = Mapping[str, int]
@@ -183,7 +183,8 @@ def _named(text: str, counts: Counts) -> Quorum:
             return _of_all(int(kind), counts)
         if kind == "each_quorum":
             return InEach(len(counts), {dc: majority_of(n) for dc, n in counts.items()})
-    raise QuorumError(f"unknown quorum {text!r}; use one of {', '.join(KINDS)}")
+    near = nearest(text, KINDS)
+    raise QuorumError(f"unknown quorum {text!r}; use one of {', '.join(KINDS)}{near}")
 
 
 def _is_number(text: str) -> bool:

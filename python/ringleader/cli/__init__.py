@@ -17,6 +17,7 @@
     ringleader lock PATH -- COMMAND                 run a command while holding a lock
     ringleader cell ls|get|set|holders|...          show or change the lock service's tree
     ringleader demo                                 show placement, and the loss of a datacenter
+    ringleader completion bash|zsh|fish             print the completion script of a shell
 
 Exit codes: 0 success; 1 `simulate` or `wal verify` found an error, or a node has a problem; 2
 refused, with the reason on stderr and nothing changed; 130 interrupted; 141 the reader of the

@@ -12,6 +12,7 @@ import click
 import rich  # noqa: F401  the commands print with it; a missing one is reported at the start
 
 from ringleader import __version__
+from ringleader.cli.words import OneOf
 from ringleader.errors import RingleaderError
 
 EXIT_REFUSED = 2
@@ -34,6 +35,7 @@ MODULES = {
     "cell": "locks.cell",
     "cluster": "cluster.cluster",
     "compare": "rings.compare",
+    "completion": "completion",
     "demo": "cluster.demo",
     "join": "cluster.join",
     "lock": "locks.lock",
@@ -63,7 +65,24 @@ class App(click.Group):
         for each in (command, *getattr(command, "commands", {}).values()):
             # click wraps a summary that it is given, but cuts off one that it makes itself.
             each.short_help = " ".join((each.help or "").partition("\n\n")[0].split())
+            for parameter in each.params:
+                if type(parameter.type) is click.Choice:
+                    parameter.type = OneOf(parameter.type.choices, parameter.type.case_sensitive)
         return command
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        try:
+            return super().resolve_command(ctx, args)
+        except click.NoSuchCommand as error:  # click knows only commands that are loaded
+            name = error.command_name
+            wrong = click.NoSuchCommand(name, possibilities=MODULES, ctx=ctx)
+            groups = [
+                g for g in MODULES if name in getattr(self.get_command(ctx, g), "commands", ())
+            ]
+            wrong.possibilities = [f"{group} {name}" for group in groups] or wrong.possibilities
+            raise wrong from None
 
     def invoke(self, ctx: click.Context) -> Any:
         try:

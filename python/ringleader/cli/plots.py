@@ -19,6 +19,7 @@ import numpy as np
 
 from ringleader.cli.extras import needed
 from ringleader.cli.files.atomic import replacing
+from ringleader.cli.progress import working
 from ringleader.cli.tables import Load, by_datacenter, loads_of
 from ringleader.errors import EmptyRingError, FormatError, OutputExists
 from ringleader.placement import HashRing
@@ -49,6 +50,7 @@ _HUES = ("#0072B2", "#E69F00", "#009E73", "#CC79A7", "#56B4E9", "#D55E00", "#8C6
 Colour = tuple[float, float, float]
 
 
+@working("drawing")
 def save_ring(ring: HashRing, path: str, *, force: bool) -> None:
     """Draw `ring` into a PNG or SVG file.
 

@@ -4,21 +4,31 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from ringleader.cli.as_json import json_option, print_json
+from ringleader.cli.progress import working
+from ringleader.cli.words import Offered
 from ringleader.sim import profiles
 from ringleader.sim.family import FAMILIES
-from ringleader.sim.runner import Report, Settings, Subject, Total, run, run_many, shrink
+from ringleader.sim.runner import (
+    SHRINK_RUNS_MAX,
+    Report,
+    Settings,
+    Subject,
+    Total,
+    run,
+    run_many,
+    shrink,
+)
 
 if TYPE_CHECKING:
     from rich.console import Console
 
 EXIT_BROKEN = 1
-#: Seconds between two progress lines if the output is not a terminal.
+#: Seconds between two progress lines where there is no bar.
 PLAIN_PROGRESS_S = 10.0
 STORY_WIDTH = 200
 
@@ -99,12 +109,14 @@ class _Numbers(click.ParamType[tuple[int, ...]]):
 @click.option("--seed", type=click.IntRange(0, 2**63), help="Run only this seed.")
 @click.option(
     "--profile",
+    type=Offered(profiles.PROFILES),
     default="wan-3dc",
     show_default=True,
     help=f"Nodes and network: {', '.join(profiles.PROFILES)}.",
 )
 @click.option(
     "--faults",
+    type=Offered(profiles.FAULTS),
     default="all",
     show_default=True,
     help=f"Kinds of faults, separated by commas: {', '.join(profiles.FAULTS)}.",
@@ -142,6 +154,7 @@ class _Numbers(click.ParamType[tuple[int, ...]]):
     default=True,
     help="After a failure, look for a shorter run with fewer faults that also fails.",
 )
+@json_option
 def simulate(
     consensus: str,
     machine: str,
@@ -157,6 +170,7 @@ def simulate(
     only: tuple[int, ...] | None,
     until: int | None,
     shrinks: bool,
+    as_json: bool,
 ) -> None:
     """Test consensus in virtual time, with crashes, partitions, bad disks and drifting clocks.
 
@@ -181,33 +195,60 @@ def simulate(
     )
     settings.check()
     scenario = _scenario(machine)
-    out = console()
+    out = console(stderr=as_json)
     total = Total()
     begun = time.perf_counter()
     failed: Report | None = None
     if seed is not None:
-        report = run(settings, scenario=scenario)
+        with working(f"seed {seed}"):
+            report = run(settings, scenario=scenario)
         total.add(report)
         failed = report if report.failure is not None else None
     else:
-        numbers = range(first, first + seeds)
-        with _progress(out, seeds) as show:
+        numbers, printed_s = range(first, first + seeds), 0.0
+        with working("simulating") as bar:
+            bar.update(0, seeds)
             for report in run_many(settings, numbers, jobs, scenario=scenario):
                 total.add(report)
-                show(total, time.perf_counter() - begun)
+                runs, wall_s = f"{total.runs:,} of {seeds:,} runs", time.perf_counter() - begun
+                bar.update(
+                    total.runs, seeds, f"{runs}, {total.virtual_us / 3.6e9:,.2f} virtual hours"
+                )
+                if not bar.is_shown and wall_s - printed_s >= PLAIN_PROGRESS_S:
+                    printed_s = wall_s
+                    out.print(f"{runs}: {_rates(total, wall_s)}")
                 if report.failure is not None:
                     failed = report
                     break
     wall_s = time.perf_counter() - begun
+    states = () if machine == "cluster" else FAMILIES[consensus].states
+    states = (*states, *sorted(total.coverage.keys() - {*states}))
+    out.quiet = as_json
     _show_total(out, total, wall_s, seed is not None)
     if seed is not None:
         out.print(f"digest {report.digest}")
+    failure = None
     if failed is None:
-        _show_coverage(out, total, () if machine == "cluster" else FAMILIES[consensus].states)
+        _show_coverage(out, total, states)
         out.print("All invariants held.", style="bold green")
-        return
-    _show_failure(out, failed, shrinks, scenario, machine)
-    raise click.exceptions.Exit(EXIT_BROKEN)
+    else:
+        failure = _show_failure(out, failed, shrinks, scenario, machine)
+    if as_json:
+        result = {
+            "runs": total.runs,
+            "seconds": wall_s,
+            "virtual_seconds": total.virtual_us / 1e6,
+            "messages": total.messages,
+            "digest": None if seed is None else report.digest,
+            "states": [
+                {"state": name, "times": total.coverage[name], "runs": total.reached[name]}
+                for name in states
+            ],
+            "failure": failure,
+        }
+        print_json(result, indent=2)
+    if failure:
+        raise click.exceptions.Exit(EXIT_BROKEN)
 
 
 def _scenario(machine: str) -> Subject | None:
@@ -242,32 +283,6 @@ def _rates(total: Total, wall_s: float) -> str:
     )
 
 
-@contextmanager
-def _progress(out: Console, seeds: int) -> Iterator[Any]:
-    """A function that shows the progress of the runs."""
-    if out.is_terminal:
-        from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
-
-        columns = (BarColumn(), MofNCompleteColumn(), TextColumn("{task.description}"))
-        with Progress(*columns, console=out, transient=True) as progress:
-            task = progress.add_task("", total=seeds)
-
-            def update(total: Total, wall_s: float) -> None:
-                progress.update(task, completed=total.runs, description=_rates(total, wall_s))
-
-            yield update
-        return
-    last_s = 0.0
-
-    def line(total: Total, wall_s: float) -> None:
-        nonlocal last_s
-        if wall_s - last_s >= PLAIN_PROGRESS_S:
-            last_s = wall_s
-            out.print(f"{total.runs:,} of {seeds:,} runs: {_rates(total, wall_s)}")
-
-    yield line
-
-
 def _show_coverage(out: Console, total: Total, states: tuple[str, ...]) -> None:
     from rich.box import SIMPLE_HEAD
     from rich.table import Table
@@ -276,8 +291,7 @@ def _show_coverage(out: Console, total: Total, states: tuple[str, ...]) -> None:
     table.add_column("state reached")
     table.add_column("times", justify="right")
     table.add_column("runs", justify="right")
-    names: Iterable[str] = (*states, *sorted(total.coverage.keys() - {*states}))
-    for name in names:
+    for name in states:
         count = total.coverage[name]
         table.add_row(name, f"{count:,}", f"{total.reached[name]:,}", style="" if count else "dim")
     out.print(table)
@@ -285,14 +299,19 @@ def _show_coverage(out: Console, total: Total, states: tuple[str, ...]) -> None:
 
 def _show_failure(
     out: Console, failed: Report, shrinks: bool, scenario: Subject | None, machine: str
-) -> None:
+) -> dict[str, Any]:
+    """Print a failure, and return the same for JSON."""
     assert failed.failure is not None
     out.print(f"seed {failed.settings.seed}: {failed.failure.text}", style="bold red")
     smallest = failed
     if shrinks and failed.failure.number:
         before = len(failed.settings.decisions())
-        with out.status("shrinking") if out.is_terminal else _nothing():
-            smallest = shrink(failed, scenario=scenario)
+        with working("shrinking", at_most=True) as bar:
+            smallest = shrink(
+                failed,
+                scenario=scenario,
+                progress=lambda _, runs: bar.update(runs, SHRINK_RUNS_MAX),
+            )
         assert smallest.failure is not None
         out.print(
             f"shrunk from {before} faults in {failed.virtual_us / 1e6:.1f} s to "
@@ -300,16 +319,19 @@ def _show_failure(
         )
         out.print(smallest.failure.text)
     assert smallest.failure is not None
-    for decision in smallest.settings.decisions():
-        if decision.at_us <= smallest.virtual_us:
-            out.print(f"  {decision}")
+    faults = [str(it) for it in smallest.settings.decisions() if it.at_us <= smallest.virtual_us]
+    for fault in faults:
+        out.print(f"  {fault}")
     for line in smallest.failure.story:
         out.print(line if len(line) <= STORY_WIDTH else line[: STORY_WIDTH - 3] + "...")
     out.print("To reproduce it:", style="bold")
-    command = smallest.settings.command
-    out.print(command if scenario is None else f"{command} --machine {machine}", soft_wrap=True)
-
-
-@contextmanager
-def _nothing() -> Iterator[None]:
-    yield
+    command = smallest.settings.command + ("" if scenario is None else f" --machine {machine}")
+    out.print(command, soft_wrap=True)
+    return {
+        "seed": failed.settings.seed,
+        "invariant": smallest.failure.number,
+        "text": smallest.failure.text,
+        "faults": faults,
+        "story": smallest.failure.story,
+        "command": command,
+    }

@@ -20,7 +20,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringleader import kernels
-from ringleader.errors import NodeNotFound, NodeTypeError, PolicyTypeError, SpaceError
+from ringleader.errors import NodeNotFound, NodeTypeError, PolicyTypeError, SpaceError, nearest
 from ringleader.forks import cached_property
 from ringleader.keys import KeyColumn, as_column
 from ringleader.placement.locator import Locator
@@ -261,7 +261,7 @@ def diff(
         if name not in a:
             raise NodeNotFound(
                 f"down names {name!r}, which is not in the old locator; its {len(a)} names are "
-                "in .names"
+                f"in .names{nearest(name, a.names)}"
             )
     return Movement(a, b, old, new, checked, policy, names)
 

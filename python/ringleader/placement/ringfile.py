@@ -33,7 +33,7 @@ from pathlib import Path
 from typing import Any
 
 from ringleader._text import decoded
-from ringleader.errors import FormatError, RingleaderError, VersionError
+from ringleader.errors import FormatError, RingleaderError, VersionError, nearest
 from ringleader.placement.locator import Locator
 from ringleader.placement.node import Node
 from ringleader.placement.ring import HashRing
@@ -120,6 +120,7 @@ def _known(table: dict[str, Any], fields: set[str], where: str) -> None:
     if unknown:
         raise FormatError(
             f"{where} has an unknown field {unknown[0]!r}; allowed are {', '.join(sorted(fields))}"
+            f"{nearest(unknown[0], fields)}"
         )
 
 
@@ -132,6 +133,7 @@ def _from_toml(document: dict[str, Any]) -> Locator:
     if not isinstance(algorithm, str) or algorithm not in ALGORITHMS:
         raise FormatError(
             f"[ring] names an unknown algorithm {algorithm!r}; known are {', '.join(ALGORITHMS)}"
+            f"{nearest(algorithm, ALGORITHMS)}"
         )
     settings = {name: value for name, value in settings.items() if name != "algorithm"}
     maker = _class_of(algorithm)

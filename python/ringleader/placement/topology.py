@@ -27,7 +27,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringleader import kernels, limits
-from ringleader.errors import PolicyError, PolicyTypeError, _only_these
+from ringleader.errors import PolicyError, PolicyTypeError, _only_these, nearest
 from ringleader.placement.node import Node
 from ringleader.placement.values import read_only
 
@@ -69,7 +69,9 @@ class Replicas:
         if not isinstance(spread, str):
             raise PolicyTypeError(f"spread must be a str, not {type(spread).__name__}")
         if spread not in SPREADS:
-            raise PolicyError(f"spread={spread!r} is not one of {', '.join(SPREADS)}")
+            raise PolicyError(
+                f"spread={spread!r} is not one of {', '.join(SPREADS)}{nearest(spread, SPREADS)}"
+            )
         by_dc: Mapping[str, int] | None = None
         if isinstance(count, Mapping):
             if spread in ("dc", "even-dc"):
@@ -169,7 +171,9 @@ class Replicas:
         lacking = []
         for dc, count in self.by_dc.items():
             if dc not in counts:
-                lacking.append(f"{count} in {dc!r}, a datacenter without nodes")
+                lacking.append(
+                    f"{count} in {dc!r}, a datacenter without nodes{nearest(dc, counts)}"
+                )
             elif counts[dc] < count:
                 own = [node for node in nodes if node.dc == dc]
                 lacking.append(f"{count} in {dc!r}, where {_there(counts[dc], own)}")

@@ -12,7 +12,7 @@ from dataclasses import dataclass, fields, replace
 from functools import lru_cache
 from itertools import pairwise
 
-from ringleader.errors import SettingError
+from ringleader.errors import SettingError, nearest
 
 MS = 1_000
 SECOND = 1_000_000
@@ -157,7 +157,8 @@ def profile(name: str) -> Profile:
     try:
         return PROFILES[name]
     except KeyError:
-        raise SettingError(f"profile {name!r} is not one of {', '.join(PROFILES)}") from None
+        near = nearest(name, PROFILES)
+        raise SettingError(f"profile {name!r} is not one of {', '.join(PROFILES)}{near}") from None
 
 
 @dataclass(frozen=True)
@@ -374,6 +375,8 @@ def faults(names: str) -> Faults:
     for name in names.split(","):
         chosen = FAULTS.get(name.strip())
         if chosen is None:
-            raise SettingError(f"faults {name!r}: not one of {', '.join(FAULTS)}")
+            raise SettingError(
+                f"faults {name!r}: not one of {', '.join(FAULTS)}{nearest(name, FAULTS)}"
+            )
         union = replace(union, **{part: getattr(chosen, part) for part in chosen.parts})
     return union

@@ -8,7 +8,8 @@ segment that it deletes meanwhile is reported as missing.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -156,13 +157,38 @@ def head_of(disk: ExaminedDisk) -> SegmentRecord:
     raise StorageError(f"{disk.path / name}: the log is damaged at byte 0: no segment record")
 
 
-def verify(path: str | os.PathLike[str]) -> Summary:
+class _Followed(ExaminedDisk):
+    """Reports how many bytes are in the files that were opened before."""
+
+    def __init__(
+        self, path: str | os.PathLike[str], progress: Callable[[int, int], object]
+    ) -> None:
+        super().__init__(path)
+        self._progress = progress
+        self._left: dict[str, int] = {}
+        for name in filter(layout.parse_name, self.names()):
+            with suppress(OSError):  # a running node deletes files
+                self._left[name] = (self.path / name).stat().st_size
+        self._total = sum(self._left.values())
+
+    def open(self, name: str) -> FileReader:
+        self._progress(self._total - sum(self._left.values()), self._total)
+        self._left.pop(name, None)
+        return super().open(name)
+
+
+def verify(
+    path: str | os.PathLike[str], progress: Callable[[int, int], object] = lambda done, total: None
+) -> Summary:
     """Read a whole log and its snapshots, as a starting node would.
+
+    Args:
+        progress: called for each file, with the bytes read so far and all bytes.
 
     Raises:
         StorageError: a node would refuse to start. The message names the file and byte.
     """
-    disk = ExaminedDisk(path)
+    disk = _Followed(path, progress)
     head = head_of(disk)
     shared = head.version >= layout.VERSION_SHARED
     recovery = Recovery(disk, head.identity, shared=shared)

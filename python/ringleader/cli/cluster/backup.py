@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import os
 import time
 import tomllib
@@ -16,8 +15,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ringleader._text import decoded
+from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.extras import needed
 from ringleader.cli.files.atomic import replacing, signals_unwind
+from ringleader.cli.progress import working
 from ringleader.errors import OutputExists, SettingError
 from ringleader.limits import CELL_GROUP
 
@@ -33,7 +34,6 @@ PRICE = (
 
 _PATH = click.Path(path_type=Path)
 _file = click.argument("path", metavar="FILE", type=click.Path(dir_okay=False, path_type=Path))
-_json = click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 _no_locks = click.option("--no-locks", is_flag=True, help="Leave out the lock service.")
 
 
@@ -65,7 +65,7 @@ _no_locks = click.option("--no-locks", is_flag=True, help="Leave out the lock se
     "--fill-from", type=_PATH, metavar="FILE", help="Older backup, for shards that no DIR holds."
 )
 @click.option("--allow-empty", is_flag=True, help="Give up shards that no DIR holds.")
-@_json
+@json_option
 def backup(
     path: Path,
     file: str | None,
@@ -138,7 +138,7 @@ def backup(
                     raise SettingError(f"{_doubts(writer.doubtful)}  {advice}")
                 writer.finish(name, report)
     made = Backup(path)
-    click.echo(json.dumps(_facts(made)) if as_json else _in_words(made))
+    print_json(_facts(made)) if as_json else _in_words(made)
 
 
 @click.command()
@@ -148,7 +148,7 @@ def backup(
 @click.option("--dir", "directory", type=_PATH, metavar="DIR", help="Data directory, as for serve.")
 @click.option("--token", type=int, help="What the first node's restore printed.")
 @_no_locks
-@_json
+@json_option
 def restore(
     path: Path,
     file: str,
@@ -189,7 +189,7 @@ def restore(
         restoring.restore(saved, config, name, directory, token, report)
     if as_json:
         own = {"node": name, "directory": str(directory), "token": token}
-        click.echo(json.dumps(_facts(saved) | own))
+        print_json(_facts(saved) | own)
         return
     click.echo(f"{_in_words(saved)}\nRestored {name} in {directory}.")
     if len(config.nodes) > 1:
@@ -257,15 +257,8 @@ def _client_config(file: str) -> ClusterConfig:
 @contextlib.contextmanager
 def _working() -> Iterator[Report]:
     """Show progress on a terminal.  Signals raise, so that partial files are removed."""
-    from rich.console import Console
-    from rich.progress import BarColumn, MofNCompleteColumn, Progress, TimeElapsedColumn
-
-    console = Console(stderr=True)
-    columns = ("{task.description}", BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
-    bar = Progress(*columns, console=console, transient=True)
-    task = bar.add_task("", total=None)
-    with signals_unwind(), bar if console.is_terminal else contextlib.nullcontext():
-        yield lambda step, done, of: bar.update(task, description=step, completed=done, total=of)
+    with signals_unwind(), working("beginning") as bar:
+        yield lambda step, done, of: bar.update(done, of, f"{step}: {done} of {of}")
 
 
 def _facts(saved: Backup) -> dict[str, Any]:

@@ -9,7 +9,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict
 from queue import Empty, SimpleQueue
@@ -17,12 +17,14 @@ from typing import IO, TYPE_CHECKING, Any
 
 import click
 
+from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.extras import needed
-from ringleader.errors import RingleaderError
+from ringleader.cli.progress import working
+from ringleader.errors import RingleaderError, nearest
 from ringleader.node.cluster import child
 
 if TYPE_CHECKING:
-    from rich.console import Console, RenderableType
+    from rich.console import RenderableType
 
     from ringleader.cli.cluster.load import Plan, Result
 
@@ -53,7 +55,8 @@ class _Mix(click.ParamType[dict[str, float]]):
         for part in str(value).split(","):
             kind, equals, text = (each.strip() for each in part.partition("="))
             if kind not in KINDS:
-                self.fail(f"{kind!r} is not one of {', '.join(KINDS)}", param, ctx)
+                near = nearest(kind, KINDS)
+                self.fail(f"{kind!r} is not one of {', '.join(KINDS)}{near}", param, ctx)
             try:
                 weight = float(text) if equals else 1.0
             except ValueError:
@@ -138,7 +141,7 @@ class _Mix(click.ParamType[dict[str, float]]):
     "--insecure", is_flag=True,
     help="Use TLS without checking the server's certificate.  Any server then gets the password.",
 )  # fmt: skip
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object instead of tables.")
+@json_option
 def bench(
     addresses: tuple[str, ...],
     directory: str | None,
@@ -180,11 +183,11 @@ def bench(
         **given,
     )
     plan.tls()  # refuse an unusable file before anything is started
-    out = console(stderr=as_json)
-    result = loaded(plan, processes, out)
+    result = loaded(plan, processes)
     if as_json:
-        click.echo(json.dumps(summary(plan, processes, result), indent=1))
+        print_json(summary(plan, processes, result), indent=1)
     else:
+        out = console()
         out.print(table(result))
         for kind, count in result.errors.most_common():
             out.print(f"{count:,} x {result.examples.get(kind, kind)}", style="red")
@@ -245,8 +248,8 @@ def _parts(plan: Plan, processes: int) -> list[Plan]:
     ]
 
 
-def loaded(plan: Plan, processes: int, out: Console) -> Result:
-    """Run the load in `processes` processes, with a progress bar on `out`.
+def loaded(plan: Plan, processes: int) -> Result:
+    """Run the load in `processes` processes, with a progress bar.
 
     Raises:
         BenchError: a process could not connect, or ended early.
@@ -273,15 +276,16 @@ def loaded(plan: Plan, processes: int, out: Console) -> Result:
             threading.Thread(
                 target=_listen, args=(number, worker.stdout, queue), daemon=True
             ).start()
-        for _ in workers:
-            _, said = _said(queue, set())
-            if "ready" not in said:
-                raise BenchError(f"the benchmark cannot start: {said.get('failed', said)}")
+        with working("writing the keys" if plan.fill else "connecting"):
+            for _ in workers:
+                _, said = _said(queue, set())
+                if "ready" not in said:
+                    raise BenchError(f"the benchmark cannot start: {said.get('failed', said)}")
         for worker in workers:
             assert worker.stdin is not None
             worker.stdin.write("go\n")
             worker.stdin.flush()
-        with _progress(plan, out) as show:
+        with _progress(plan) as show:
             states: dict[int, dict[str, Any]] = {}
             finished: set[int] = set()
             while len(finished) < len(workers):
@@ -344,35 +348,14 @@ def _said(
 
 
 @contextmanager
-def _progress(plan: Plan, out: Console) -> Iterator[Any]:
-    """A progress bar, if `out` is a terminal."""
-    from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
-
-    if not out.is_terminal:
-        yield lambda done, errors: None
-        return
-    begun = time.monotonic()
-    length = plan.warmup + plan.seconds
-    columns = (
-        TextColumn("{task.fields[rate]:>12,.0f} /s"),
-        BarColumn(),
-        TimeRemainingColumn(),
-        TextColumn("{task.fields[errors]}"),
-    )
-    with Progress(*columns, console=out, transient=True) as progress:
-        task = progress.add_task("", total=plan.requests or length, rate=0.0, errors="")
-        last = [0, begun]
+def _progress(plan: Plan) -> Iterator[Callable[[int, int], None]]:
+    """A function that shows the numbers of commands and of errors so far."""
+    with working("measuring", seconds=None if plan.requests else plan.warmup + plan.seconds) as bar:
+        begun = time.monotonic()
 
         def show(done: int, errors: int) -> None:
-            now = time.monotonic()
-            rate = (done - last[0]) / max(1e-9, now - last[1])
-            last[:] = done, now
-            progress.update(
-                task,
-                completed=done if plan.requests else now - begun,
-                rate=rate,
-                errors=f"{errors:,} errors" if errors else "",
-            )
+            rate = f"{done / max(1e-9, time.monotonic() - begun):,.0f} commands/s"
+            bar.update(done, plan.requests, f"{rate}, {errors:,} errors" if errors else rate)
 
         yield show
 

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from ringleader.cli.as_json import json_option
 from ringleader.cli.cluster.options import EXIT_NOT_YET
 from ringleader.cli.cluster.upgrade import upgrade
 from ringleader.cli.extras import needed
@@ -42,7 +43,7 @@ def _errand(declared: Callable[[], None]) -> click.Command:
         help="Directory of any node, of a `ringleader up` cluster, or with a copy of admin.key.  "
         "Default: $RINGLEADER_DIR.",
     )
-    @click.option("--json", "as_json", is_flag=True, help="Print one JSON object at the end.")
+    @json_option
     @functools.wraps(declared)
     def command(**given: Any) -> None:
         with needed("node", "ringleader cluster"):

@@ -13,7 +13,7 @@ import sysconfig
 import time
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from statistics import median
 from typing import TYPE_CHECKING, Any
 
@@ -22,6 +22,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringleader import kernels
+from ringleader.cli.as_json import json_option, print_json
+from ringleader.cli.progress import working
 from ringleader.limits import BLOCK_KEYS
 from ringleader.placement import HashRing, Node
 
@@ -48,6 +50,7 @@ def demo_ring() -> HashRing:
     )
 
 
+@working("listing files")
 def file_paths() -> list[bytes]:
     """Every file path under the Python installation: its library and what is installed in it.
 
@@ -131,11 +134,13 @@ class Contender:
 def median_ns(contenders: Sequence[Contender], rounds: int) -> list[float]:
     """Each contender's nanoseconds per key: the median of alternating rounds."""
     seconds: list[list[float]] = [[] for _ in contenders]
-    for _ in range(rounds):
-        for number, contender in enumerate(contenders):
-            begun = time.perf_counter()
-            contender.run()
-            seconds[number].append(time.perf_counter() - begun)
+    with working("timing") as bar:
+        for done in range(rounds):
+            bar.update(done, rounds)
+            for number, contender in enumerate(contenders):
+                begun = time.perf_counter()
+                contender.run()
+                seconds[number].append(time.perf_counter() - begun)
     return [
         median(times) / contender.key_count * 1e9
         for times, contender in zip(seconds, contenders, strict=True)
@@ -151,6 +156,7 @@ class Moved:
     ideal: float
 
 
+@working("counting the keys that move")
 def movement(before: HashRing, after: HashRing, joined: str, keys: Any) -> Moved:
     """Count the keys whose node differs."""
     after_names = after.names
@@ -166,21 +172,23 @@ def movement(before: HashRing, after: HashRing, joined: str, keys: Any) -> Moved
     )
 
 
+@working("counting the keys that move")
 def modulo_movement(before: int, after: int, keys: NDArray[np.uint64]) -> int:
     """How many keys move when hash(key) % n gets another n."""
     hashes = splitmix64(keys)
     return int((hashes % np.uint64(before) != hashes % np.uint64(after)).sum())
 
 
-# --- the show ---------------------------------------------------------------------------------
+# --- the show: each part prints its table, and returns the figures for --json -----------------
 
 
-def _show_load(out: Console, ring: HashRing, columns: dict[str, Any]) -> None:
+def _show_load(out: Console, ring: HashRing, columns: dict[str, Any]) -> dict[str, Any]:
     from ringleader.cli.tables import ascii_only, load_table, loads_of
 
-    space = loads_of(ring)
+    space, figures = loads_of(ring), {}
     for title, keys in columns.items():
-        counts = np.bincount(ring.lookup(keys), minlength=len(ring))
+        with working("placing"):
+            counts = np.bincount(ring.lookup(keys), minlength=len(ring))
         loads = [
             replace(load, keys=int(count), share=count / len(keys))
             for load, count in zip(space, counts, strict=True)
@@ -189,11 +197,14 @@ def _show_load(out: Console, ring: HashRing, columns: dict[str, Any]) -> None:
         out.print(f"{len(keys):,} {title}")
         table = load_table(loads, ["keys", "share", "ideal", "load"], ascii_only=ascii_only(out))
         out.print(table)
+        fields = ("name", "dc", "keys", "share", "ideal", "load")
+        figures[title] = [{field: getattr(load, field) for field in fields} for load in loads]
+    return figures
 
 
 def _show_movement(
     out: Console, ring: HashRing, grown: HashRing, joined: str, columns: dict[str, Any]
-) -> None:
+) -> dict[str, Any]:
     from rich.box import SIMPLE_HEAD
     from rich.table import Table
 
@@ -201,8 +212,10 @@ def _show_movement(
     table.add_column("keys")
     for header in ("moved", "of all", "ideal", "moved/ideal", "between old nodes"):
         table.add_column(header, justify="right")
+    figures = {}
     for title, keys in columns.items():
         moved = movement(ring, grown, joined, keys)
+        figures[title] = {"keys": len(keys), **asdict(moved)}
         table.add_row(
             title,
             f"{moved.moved:,}",
@@ -219,9 +232,13 @@ def _show_movement(
         f"With hash(key) % n instead of a ring, {modulo / len(ints):.1%} of the integer keys "
         "would have moved."
     )
+    figures["integer keys"]["moved_by_modulo"] = modulo
+    return figures
 
 
-def _show_speed(out: Console, title: str, contenders: Sequence[Contender], rounds: int) -> None:
+def _show_speed(
+    out: Console, title: str, contenders: Sequence[Contender], rounds: int
+) -> list[dict[str, Any]]:
     from rich.box import SIMPLE_HEAD
     from rich.table import Table
 
@@ -234,6 +251,7 @@ def _show_speed(out: Console, title: str, contenders: Sequence[Contender], round
         table.add_row(contender.name, f"{ns:,.1f}", f"{1e3 / ns:,.2f}", f"{ns / times[0]:,.1f} x")
     out.print()
     out.print(table)
+    return [{"name": it.name, "ns_per_key": ns} for it, ns in zip(contenders, times, strict=True)]
 
 
 def _int_contenders(
@@ -268,8 +286,8 @@ def _path_contenders(ring: HashRing, python: PythonRing, paths: list[bytes]) -> 
     ]
 
 
-def run(out: Console, int_count: int, rounds: int, plot: str | None) -> None:
-    """The whole demo, printed to `out`."""
+def run(out: Console, int_count: int, rounds: int, plot: str | None) -> dict[str, Any]:
+    """The whole demo, printed to `out`.  Returns its figures."""
 
     def heading(text: str) -> None:
         out.print()
@@ -283,17 +301,23 @@ def run(out: Console, int_count: int, rounds: int, plot: str | None) -> None:
     ints = np.arange(int_count, dtype=np.uint64)
     columns = {"file paths": paths, "integer keys": ints}
     heading(f"1. Load: a ring of {len(ring)} nodes in 3 datacenters, {ring.point_count:,} points")
-    _show_load(out, ring, columns)
+    load = _show_load(out, ring, columns)
 
     heading("2. Movement: a 13th node, eu-5, joins")
     grown = ring.copy()
     grown.add_node(Node("eu-5", dc="eu", zone="eu-c"))
-    _show_movement(out, ring, grown, "eu-5", columns)
+    moved = _show_movement(out, ring, grown, "eu-5", columns)
 
     heading(f"3. Speed: this machine, this run, median of {rounds} rounds, each taking turns")
     python = PythonRing(ring.names, ring.vnodes)
-    _show_speed(out, f"{len(ints):,} integer keys", _int_contenders(ring, python, ints), rounds)
-    _show_speed(out, f"{len(paths):,} file paths", _path_contenders(ring, python, paths), rounds)
+    rivals = {
+        "integer keys": _int_contenders(ring, python, ints),
+        "file paths": _path_contenders(ring, python, paths),
+    }
+    speed = {
+        title: _show_speed(out, f"{len(columns[title]):,} {title}", contenders, rounds)
+        for title, contenders in rivals.items()
+    }
     out.print(
         f"Python {sys.version.split()[0]}, NumPy {np.__version__}, {os.cpu_count()} CPUs, "
         f"SIMD level {kernels.simd()}; {time.perf_counter() - begun:.0f} s in all."
@@ -303,6 +327,7 @@ def run(out: Console, int_count: int, rounds: int, plot: str | None) -> None:
 
         save_ring(ring, plot, force=True)
         out.print(f"The ring as a picture: {plot}")
+    return {"load": load, "movement": moved, "speed": speed}
 
 
 @click.command()
@@ -343,6 +368,7 @@ def run(out: Console, int_count: int, rounds: int, plot: str | None) -> None:
     help="Draw the store's latency over time to FILE, a .png or .svg file.  An existing file is "
     "replaced; -: no picture.",
 )
+@json_option
 def demo(
     int_count: int,
     rounds: int,
@@ -351,10 +377,11 @@ def demo(
     cluster: bool,
     nodes_per_dc: int,
     latency_plot: str,
+    as_json: bool,
 ) -> None:
     """Show load, movement, speed, and the loss of a datacenter, all on this machine.
 
-    This needs no input files and no network.
+    This needs no input files and no network.  With --json, the story goes to standard error.
     """
     from ringleader.cli.tables import console
 
@@ -366,9 +393,11 @@ def demo(
             check_output(plot, force)
         if picture is not None:
             check_output(picture, True)
-    out = console(width=PLAIN_WIDTH)
-    run(out, int_count, rounds, plot)
+    out = console(stderr=as_json, width=PLAIN_WIDTH)
+    figures = run(out, int_count, rounds, plot)
     if cluster:
         from ringleader.cli.cluster import demo_cluster
 
-        demo_cluster.run(out, file_paths(), picture, nodes_per_dc)
+        figures["cluster"] = demo_cluster.run(out, file_paths(), picture, nodes_per_dc)
+    if as_json:
+        print_json(figures, indent=2)

@@ -24,6 +24,7 @@ from statistics import median
 from typing import TYPE_CHECKING, Any
 
 from ringleader.cli.extras import needed
+from ringleader.cli.progress import working
 from ringleader.hashing import redis_slot
 
 if TYPE_CHECKING:
@@ -145,8 +146,10 @@ class Writers:
         client.close()
 
 
-def run(out: Console, paths: Sequence[bytes], picture: str | None, nodes_per_dc: int) -> None:
-    """Run the cluster demo, and print to `out`.
+def run(
+    out: Console, paths: Sequence[bytes], picture: str | None, nodes_per_dc: int
+) -> dict[str, Any]:
+    """Run the cluster demo, and print to `out`.  Returns its figures.
 
     Args:
         paths: the keys to load.
@@ -176,7 +179,7 @@ def run(out: Console, paths: Sequence[bytes], picture: str | None, nodes_per_dc:
             )
             _start(out, cluster)
             sizes = _load(out, cluster, paths)
-            _show_latencies(out, cluster)
+            latencies = _show_latencies(out, cluster)
             _heading(out, f"5. Availability: datacenter {HOME}, where all leaders are, dies")
             writers = _outage(out, cluster)
             _heal(out, cluster, writers, sizes)
@@ -186,7 +189,8 @@ def run(out: Console, paths: Sequence[bytes], picture: str | None, nodes_per_dc:
             writers.stop()
             _verify(out, cluster, HOME, writers.story, sizes, "after the move")
             _show_failures(out, writers.story)
-            slow = cluster.stop()
+            with working("stopping"):
+                slow = cluster.stop()
             out.print(
                 f"Stopped{f', by force: {slow}' if slow else ' cleanly'}; "
                 f"{time.perf_counter() - begun:.0f} s for the cluster in all."
@@ -196,6 +200,13 @@ def run(out: Console, paths: Sequence[bytes], picture: str | None, nodes_per_dc:
             out.print(f"Latency over time as a picture: {picture}")
     finally:
         shutil.rmtree(directory, ignore_errors=True)
+    story = writers.story
+    return {
+        "latency_ms": latencies,
+        "pauses_s": sorted(story.pauses(config.layout.shard_of_slot).values()),
+        "writes": len(story.writes),
+        "acknowledged": len(story.acknowledged()),
+    }
 
 
 def _heading(out: Console, text: str) -> None:
@@ -281,6 +292,7 @@ def _clients(cluster: LocalCluster) -> Iterator[dict[str, Any]]:
             client.close()
 
 
+@working("waiting for the cluster")
 def _wait_until(cluster: LocalCluster, is_so: Callable[[dict[str, Any]], bool]) -> float:
     """Wait until `is_so(status)`, and return the seconds waited.
 
@@ -334,9 +346,10 @@ def _load(out: Console, cluster: LocalCluster, paths: Sequence[bytes]) -> dict[s
         except (OSError, UnicodeDecodeError):
             continue
     begun = time.perf_counter()
-    with _clients(cluster) as clients:
+    with _clients(cluster) as clients, working("loading") as bar:
         items = list(sizes.items())
         for at in range(0, len(items), BATCH):
+            bar.update(at, len(items))
             some = items[at : at + BATCH]
             _piped(clients[HOME], [("SET", name, size) for name, size in some])
     took = time.perf_counter() - begun
@@ -347,7 +360,7 @@ def _load(out: Console, cluster: LocalCluster, paths: Sequence[bytes]) -> dict[s
     return sizes
 
 
-def _show_latencies(out: Console, cluster: LocalCluster) -> None:
+def _show_latencies(out: Console, cluster: LocalCluster) -> dict[str, dict[str, float]]:
     """Show the latency of single commands from each datacenter."""
     from rich.box import SIMPLE_HEAD
     from rich.table import Table
@@ -372,8 +385,9 @@ def _show_latencies(out: Console, cluster: LocalCluster) -> None:
     threads = [threading.Thread(target=measure, args=(dc,)) for dc in DCS]
     for thread in threads:
         thread.start()
-    for thread in threads:
-        thread.join()
+    with working("measuring latency"):
+        for thread in threads:
+            thread.join()
     table = Table(box=SIMPLE_HEAD, pad_edge=False, show_edge=False)
     table.add_column("a client in")
     for header in ("write, ms", "linearizable read, ms", "READONLY read, ms"):
@@ -383,6 +397,8 @@ def _show_latencies(out: Console, cluster: LocalCluster) -> None:
             table.add_row(dc, *(f"{ms:,.1f}" for ms in found[dc]))
     out.print()
     out.print(table)
+    kinds = ("write", "linearizable_read", "readonly_read")
+    return {dc: dict(zip(kinds, found[dc], strict=True)) for dc in DCS if dc in found}
 
 
 def _timed(call: Callable[[str], object], key: str) -> float:
@@ -410,12 +426,14 @@ def _outage(out: Console, cluster: LocalCluster) -> Writers:
     writers = Writers(lambda dc: _client(cluster, dc))
     story = writers.story
     writers.start()
-    time.sleep(BEFORE_SECONDS)
+    with working("clients write", seconds=BEFORE_SECONDS):
+        time.sleep(BEFORE_SECONDS)
     doomed = [node.name for node in cluster.config.nodes if node.dc == HOME]
     story.killed = writers.now()
     for name in doomed:
         cluster.signal(name, signal.SIGKILL)
-    time.sleep(AFTER_SECONDS)
+    with working(f"clients write, without {HOME}", seconds=AFTER_SECONDS):
+        time.sleep(AFTER_SECONDS)
     story.healed = writers.now()  # provisional: `_heal` sets the real time
     before = [w for w in story.acknowledged() if w.ended <= story.killed]
     after = [w for w in story.acknowledged() if w.begun > story.killed]
@@ -450,7 +468,8 @@ def _heal(out: Console, cluster: LocalCluster, writers: Writers, sizes: dict[str
     out.print(
         f"{HOME} is started again: {took:.1f} s later it has caught up, and leads all shards again."
     )
-    time.sleep(HEALED_SECONDS)
+    with working("clients write", seconds=HEALED_SECONDS):
+        time.sleep(HEALED_SECONDS)
     _verify(out, cluster, HOME, story, sizes, "in it after its return")
 
 
@@ -477,8 +496,9 @@ def _verify(
     wanted = {w.key: f"written in {w.dc}" for w in story.acknowledged()} | sizes
     missing = 0
     items = list(wanted.items())
-    with _clients(cluster) as clients:
+    with _clients(cluster) as clients, working("reading every write") as bar:
         for at in range(0, len(items), BATCH):
+            bar.update(at, len(items))
             some = items[at : at + BATCH]
             got = _piped(clients[dc], [("GET", key) for key, _ in some])
             missing += sum(
@@ -493,6 +513,7 @@ def _verify(
 # --- the picture --------------------------------------------------------------------------------
 
 
+@working("drawing")
 def draw(story: Story, path: str) -> None:
     """Latency over time, a dot for each write.
 

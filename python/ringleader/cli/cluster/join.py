@@ -11,6 +11,7 @@ import click
 
 from ringleader.cli.cluster.serve import Later, serve
 from ringleader.cli.extras import needed
+from ringleader.cli.progress import working
 from ringleader.errors import SettingError, UnreachableError
 
 if TYPE_CHECKING:
@@ -110,7 +111,8 @@ def _join(
     if host in ("0.0.0.0", "::"):
         raise SettingError(f"nobody can reach --host {host}: give it as --bind")
     newcomer = joining.Newcomer(address, key, tls)
-    terms = newcomer.terms()
+    with working("asking the cluster"):
+        terms = newcomer.terms()
     name, host, ports = terms.name, host or terms.host, joining.ports_for(terms, ports)
     tls = replace(tls, clients=terms.tls_clients)
     if tls.clients and not tls.cert:
@@ -122,7 +124,8 @@ def _join(
     alone = ClusterConfig(name="", shards=1, replicas=1, nodes=nodes, tls=tls)
     if faults := certificates.examined(alone, name).faults:
         raise SettingError("\n".join(faults))
-    welcome = newcomer.apply(folder, host, ports)
+    with working("joining"):
+        welcome = newcomer.apply(folder, host, ports)
     map = decode(welcome.map)
     home.settle(folder, name, key, map, welcome.settings, tls, bind)
     count = sum(name in shard.goal for shard in map.shards)

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
 import click
 
+from ringleader.cli.as_json import print_json
 from ringleader.errors import RingleaderError
 
 EXIT_NOT_YET: Final = 1
@@ -28,5 +28,5 @@ def refusals(*, as_json: bool) -> Iterator[None]:
         yield
     except (RingleaderError, OSError) as error:
         if as_json:
-            click.echo(json.dumps({"outcome": "refused", "message": str(error)}, indent=2))
+            print_json({"outcome": "refused", "message": str(error)}, indent=2)
         raise

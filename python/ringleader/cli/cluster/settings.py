@@ -8,8 +8,8 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from ringleader.cli.rings.amounts import parse_rate
-from ringleader.errors import SettingError
-from ringleader.node.cluster.tables import listed, nearest
+from ringleader.errors import SettingError, nearest
+from ringleader.node.cluster.tables import listed
 from ringleader.node.elastic.refusals import PORTS
 from ringleader.node.elastic.requests import SetNode, SetPolicy
 

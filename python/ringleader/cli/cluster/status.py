@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import json
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.cluster.options import EXIT_NOT_YET, config_option, dir_option
 from ringleader.cli.extras import needed
+from ringleader.cli.progress import working
 
 if TYPE_CHECKING:
     from rich.console import Console, RenderableType
@@ -21,7 +22,7 @@ ASK_AGAIN_S = 0.2
 @click.command()
 @dir_option
 @config_option
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object instead of tables.")
+@json_option
 @click.option(
     "--check",
     is_flag=True,
@@ -67,13 +68,14 @@ def status(
     config = cluster_of(directory, file)
     pids = {} if directory is None else local.running(Path(directory))
     end_s = time.monotonic() + (wait_s or 0)
-    while True:
-        seen = asyncio.run(watch(config, pids=pids, seconds=seconds))
-        if is_serving(seen) or time.monotonic() >= end_s:
-            break
-        time.sleep(ASK_AGAIN_S)
+    with working("waiting for the cluster", seconds=wait_s or seconds, at_most=True):
+        while True:
+            seen = asyncio.run(watch(config, pids=pids, seconds=seconds))
+            if is_serving(seen) or time.monotonic() >= end_s:
+                break
+            time.sleep(ASK_AGAIN_S)
     if as_json:
-        click.echo(json.dumps(seen, indent=1))
+        print_json(seen, indent=1)
     else:
         from ringleader.cli.tables import console
 

@@ -13,7 +13,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.extras import needed
+from ringleader.cli.progress import working
 from ringleader.errors import RefusedError
 
 if TYPE_CHECKING:
@@ -99,11 +101,14 @@ class _Names(click.ParamType[tuple[str, ...]]):
     help="Simulate these round trips between datacenters, in ms.  [without a value: "
     "eu-us=80,us-ap=150,eu-ap=180]",
 )
-def up(directory: str, **given: Any) -> None:
+@json_option
+def up(directory: str, as_json: bool, **given: Any) -> None:
     """Run a cluster on this machine, with one process per node.
 
     Ctrl-C or SIGTERM stops it cleanly.  Exit codes: 0 stopped on request; 1 a node failed during
     the start; 2 refused, with the reason on standard error and nothing started.
+
+    --json prints one line when the cluster is ready: what `ringleader status --json` would.
     """
     with needed("node", "ringleader up"):
         from ringleader.cli.cluster import resp  # noqa: F401  fail now if it is missing, not later
@@ -113,7 +118,7 @@ def up(directory: str, **given: Any) -> None:
 
     folder = Path(directory)
     config = local.prepared(folder, local.Options(**given))
-    out = console()
+    out = console(stderr=as_json)
     if not (names := home.residents(config)):
         raise RefusedError(f"{directory}: its nodes were removed: start others by `serve --dir`")
     cluster = local.LocalCluster(config, folder, names)
@@ -124,11 +129,13 @@ def up(directory: str, **given: Any) -> None:
             cluster.start()
             for words in local.tighten(folder):
                 out.print(f"warning: {words}")
-            code = asyncio.run(_run(out, cluster))
+            code = asyncio.run(_run(out, cluster, as_json))
         except KeyboardInterrupt:
             code = 0
         out.print("Stopping ...")
-        if slow := cluster.stop():
+        with working("stopping"):
+            slow = cluster.stop()
+        if slow:
             out.print(f"Killed, because they did not stop in time: {', '.join(slow)}")
         out.print(f"Stopped.  The data is in {directory}; the same command restarts the cluster.")
     sys.exit(code)
@@ -147,7 +154,7 @@ class _terminated(contextlib.ContextDecorator):
         signal.signal(signal.SIGTERM, self._before)
 
 
-async def _run(out: Console, cluster: LocalCluster) -> int:
+async def _run(out: Console, cluster: LocalCluster, as_json: bool) -> int:
     """Wait until the cluster is ready, then show its status until interrupted."""
     from ringleader.cli.cluster.finding import as_it_is
     from ringleader.node.monitor.watch import is_serving, watch
@@ -158,18 +165,20 @@ async def _run(out: Console, cluster: LocalCluster) -> int:
         f"Starting {len(cluster.names)} nodes in {', '.join(config.dcs)}: {config.shards} shards "
         f"by {config.consensus}, in {cluster.directory}"
     )
-    while True:
-        if ended := cluster.ended():
-            for name in ended:
-                _show_end(out, cluster, name, ended[name])
-            return 1
-        seen = await watch(config, pids=cluster.pids())
-        if is_serving(seen):
-            break
-        if time.monotonic() - begun > START_SECONDS:
-            out.print(f"Not all nodes are ready after {START_SECONDS:.0f} s; continuing.")
-            break
-        await asyncio.sleep(0.1)
+    with working("starting the nodes"):
+        while not (ended := cluster.ended()):
+            seen = await watch(config, pids=cluster.pids())
+            if is_serving(seen) or time.monotonic() - begun > START_SECONDS:
+                break
+            await asyncio.sleep(0.1)
+    for name in ended:
+        _show_end(out, cluster, name, ended[name])
+    if ended:
+        return 1
+    if not is_serving(seen):
+        out.print(f"Not all nodes are ready after {START_SECONDS:.0f} s; continuing.")
+    if as_json:
+        print_json(seen)
     out.print(f"Ready after {time.monotonic() - begun:.1f} s.")
     if seen["locks"]:
         # Not indented, and not in the live view, which would cut it: it has to survive pasting.

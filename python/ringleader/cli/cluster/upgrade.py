@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 import time
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.cluster.options import EXIT_NOT_YET, config_option, dir_option, refusals
 from ringleader.cli.extras import needed
+from ringleader.cli.progress import working
 from ringleader.errors import RingleaderError
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ SPREAD_SECONDS = 10.0
     "use the data.",
 )
 @click.option("--dry-run", is_flag=True, help="Change nothing, even with --finish.")
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
+@json_option
 def upgrade(
     directory: str | None, file: str | None, finish: bool, dry_run: bool, as_json: bool
 ) -> None:
@@ -51,7 +52,7 @@ def upgrade(
         from ringleader.cli.tables import console
         from ringleader.node.monitor.watch import watch
 
-    with refusals(as_json=as_json):
+    with refusals(as_json=as_json), working("asking the nodes"):
         config = cluster_of(directory, file, secrets=finish)
         seen = asyncio.run(watch(config))
         newest = max((node["knows"] or 0 for node in seen["nodes"]), default=0)
@@ -71,7 +72,7 @@ def upgrade(
         keys = ("name", "alive", "version", "level", "knows")
         nodes = [{key: node[key] for key in keys} for node in seen["nodes"]]
         result = {"outcome": "done" if is_done else "not yet", "message": words, "nodes": nodes}
-        click.echo(json.dumps(result | {"reasons": reasons, "next": due}, indent=2))
+        print_json(result | {"reasons": reasons, "next": due}, indent=2)
     else:
         advice = [f"{due} may restart next: all nodes serve."] if due else []
         console().print(nodes_table(seen), "", *reasons, *advice, words, sep="\n")

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-import json
+import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from ringleader.cli.as_json import json_option, json_text, print_json
+from ringleader.cli.progress import working
 from ringleader.errors import StorageError
 from ringleader.limits import WAL_GROUP_MAX
 
 if TYPE_CHECKING:
-    from ringleader.storage.examine import Summary
+    from ringleader.storage.examine import Summary, Told
 
 EXIT_DAMAGED = 1
 
@@ -43,24 +45,31 @@ def wal() -> None:
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
 def dump(directory: Path, group: int | None, as_json: bool) -> None:
     """Show each record of a log, with its position and content."""
-    from ringleader.storage import examine
+    from ringleader.storage import examine, layout
 
-    for told in examine.dump(directory, group):
-        if as_json:
-            row = {"file": told.file, "at": told.at, "kind": told.kind}
-            if told.kind != "end":
-                row |= {"sequence": told.sequence, "durable": told.durable, "group": told.group}
-            click.echo(json.dumps({**row, **told.fields}))
-            continue
-        where = f"{told.file}:{told.at:<9}"
-        if told.kind == "end":
-            behind = told.fields["bytes_behind"]
-            rest = f"; followed by {behind} bytes that are not records" if behind else ""
-            click.echo(f"{where} end{rest}")
-            continue
-        of = "" if told.group is None else f" group {told.group}"
-        said = ", ".join(f"{name} {_word(value)}" for name, value in told.fields.items())
-        click.echo(f"{where} {told.sequence}/{told.durable}{of} {told.kind}: {said}".rstrip(": "))
+    numbers = examine.segments_of(examine.ExaminedDisk(directory))
+    places = {layout.log_name(number): place for place, number in enumerate(numbers)}
+    # A pipe usually ends in a pager or in grep, which use the terminal.
+    with working("reading the log", shown=sys.stdout.seekable() and not sys.stdout.isatty()) as bar:
+        for told in examine.dump(directory, group):
+            bar.update(places.get(told.file, len(places)), len(places))
+            click.echo(_line(told, as_json))
+
+
+def _line(told: Told, as_json: bool) -> str:
+    if as_json:
+        row = {"file": told.file, "at": told.at, "kind": told.kind}
+        if told.kind != "end":
+            row |= {"sequence": told.sequence, "durable": told.durable, "group": told.group}
+        return json_text({**row, **told.fields})
+    where = f"{told.file}:{told.at:<9}"
+    if told.kind == "end":
+        behind = told.fields["bytes_behind"]
+        rest = f"; followed by {behind} bytes that are not records" if behind else ""
+        return f"{where} end{rest}"
+    of = "" if told.group is None else f" group {told.group}"
+    said = ", ".join(f"{name} {_word(value)}" for name, value in told.fields.items())
+    return f"{where} {told.sequence}/{told.durable}{of} {told.kind}: {said}".rstrip(": ")
 
 
 def _word(value: Any) -> str:
@@ -69,7 +78,7 @@ def _word(value: Any) -> str:
 
 @wal.command()
 @_DIRECTORY
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object instead of text.")
+@json_option
 @click.pass_context
 def verify(ctx: click.Context, directory: Path, as_json: bool) -> None:
     """Check a log and its snapshots as a node does at its start, and show a summary.
@@ -80,12 +89,13 @@ def verify(ctx: click.Context, directory: Path, as_json: bool) -> None:
 
     examine.head_of(examine.ExaminedDisk(directory))
     try:
-        found = examine.verify(directory)
+        with working("verifying") as bar:
+            found = examine.verify(directory, bar.update)
     except StorageError as error:
         click.echo(f"Error: {directory}: {error}", err=True)
         ctx.exit(EXIT_DAMAGED)
     if as_json:
-        click.echo(json.dumps(_object(found)))
+        print_json(_object(found))
     else:
         _show(found)
 

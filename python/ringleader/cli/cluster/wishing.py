@@ -10,10 +10,10 @@ from typing import Any, Final, TypeVar
 
 import click
 import msgspec
-from rich.live import Live
 from rich.text import Text
 
 from ringleader.cli.cluster import screens
+from ringleader.cli.progress import Bar, working
 from ringleader.cli.tables import console
 from ringleader.errors import RefusedError, SettingError, UnreachableError
 from ringleader.node.cluster import identity, level, local
@@ -27,7 +27,7 @@ POLL_S: Final = 0.25
 COORDINATOR_S: Final = 10.0
 #: How long the watching goes on without a coordinator's answer.
 SILENCE_S: Final = 60.0
-#: Without a terminal, progress is printed this often.
+#: Where there is no bar, progress is printed this often.
 PRINT_S: Final = 5.0
 
 _T = TypeVar("_T")
@@ -118,10 +118,11 @@ class Errand:
             NotYet: it is unknown whether the wish arrived.
         """
         until = time.monotonic() + COORDINATOR_S
-        while (reply := self._ask(Request(wish, self.dry_run), Reply)).outcome == "later":
-            if time.monotonic() > until:
-                raise NotYet(f"{reply.reason}.  It is safe to run the command again")
-            time.sleep(POLL_S)
+        with working("waiting for a coordinator", seconds=COORDINATOR_S, at_most=True):
+            while (reply := self._ask(Request(wish, self.dry_run), Reply)).outcome == "later":
+                if time.monotonic() > until:
+                    raise NotYet(f"{reply.reason}.  It is safe to run the command again")
+                time.sleep(POLL_S)
         if reply.outcome == "refused":
             raise RefusedError(reply.reason)
         plan, self._epoch = reply.plan, reply.epoch
@@ -145,36 +146,32 @@ class Errand:
         """
         if self.dry_run:
             return self.seen
-        out, began = self.out, time.monotonic()
-        heard = printed = began
-        live = Live(console=out, auto_refresh=False, transient=True)
         try:
-            if out.is_terminal and not out.quiet:
-                live.start()
-            while True:
-                if self._is_heard():
-                    heard, lines = time.monotonic(), pending(self.seen)
-                    if not lines:
-                        return self.seen
-                else:
-                    lines = [Text("waiting for a coordinator")]
-                now = time.monotonic()
-                if now - heard > SILENCE_S:
-                    raise NotYet("no coordinator answers: the work goes on when there is one")
-                if now - began >= self.wait_s:
-                    raise NotYet("the work goes on: see `ringleader cluster status`")
-                if live.is_started:
-                    live.update(Text("\n").join(lines), refresh=True)
-                elif now - printed >= PRINT_S:
-                    printed = now
-                    out.print(*lines, sep="\n")
-                time.sleep(POLL_S)
+            with working("asking the cluster") as bar:
+                return self._watch(pending, bar)
         except KeyboardInterrupt:
-            live.stop()
             click.echo("The work goes on: see `ringleader cluster status`.", err=True)
             raise
-        finally:
-            live.stop()
+
+    def _watch(self, pending: Pending, bar: Bar) -> Status:
+        heard = printed = began = time.monotonic()
+        while True:
+            if self._is_heard():
+                heard, lines = time.monotonic(), pending(self.seen)
+                if not lines:
+                    return self.seen
+            else:
+                lines = [Text("waiting for a coordinator")]
+            now = time.monotonic()
+            if now - heard > SILENCE_S:
+                raise NotYet("no coordinator answers: the work goes on when there is one")
+            if now - began >= self.wait_s:
+                raise NotYet("the work goes on: see `ringleader cluster status`")
+            bar.instead = Text("\n").join(lines)  # with the coordinator's estimate of the time left
+            if not bar.is_shown and now - printed >= PRINT_S:
+                printed = now
+                self.out.print(*lines, sep="\n")
+            time.sleep(POLL_S)
 
     def _is_heard(self) -> bool:
         try:

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, TypeAlias
 
-from ringleader.errors import ColumnNotFound, FormatError
+from ringleader.errors import ColumnNotFound, FormatError, nearest
 
 KEY_TYPES = ("text", "bytes", "int", "uint")
 NULLS = ("refuse", "skip", "keep", "empty")
@@ -81,6 +81,7 @@ def chosen(names: list[str], how: Reading, file: str, hint: str = "") -> int:
             f"{file}: choose one of the {len(names)} columns with --column: {listed(names)}{hint}"
         )
     if how.column not in names:
+        hint = nearest(how.column, names) + hint
         for name in names:
             if name.strip().casefold() == how.column.strip().casefold():
                 hint = f"; try --column {name!r}"

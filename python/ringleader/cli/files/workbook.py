@@ -20,7 +20,7 @@ from ringleader.cli.files.cells import text_of
 from ringleader.cli.files.reading import Piece, Reading, chosen, header_of, listed
 from ringleader.cli.files.records import Records, key_text, pieces_of
 from ringleader.cli.files.streams import Stream
-from ringleader.errors import FormatError, LimitError, SettingError
+from ringleader.errors import FormatError, LimitError, SettingError, nearest
 
 #: Excel keeps this many digits of a number.
 _DIGITS = 15
@@ -111,7 +111,8 @@ def _sheet(book: Any, how: Reading, file: str) -> Any:
             raise FormatError(f"{file}: the workbook is empty")
         if len(filled) == 1:
             return filled[0]
-    raise SettingError(f"{file}: choose one of its sheets with --sheet: {listed(names)}")
+    near = nearest(how.sheet, names) if how.sheet else ""
+    raise SettingError(f"{file}: choose one of its sheets with --sheet: {listed(names)}{near}")
 
 
 def _rows(sheet: Any, file: str) -> Iterator[list[Any]]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import sys
 from collections.abc import Sequence
@@ -12,14 +11,15 @@ from typing import Any
 
 import click
 
+from ringleader.cli.as_json import json_option, json_text, print_json
 from ringleader.cli.locks.options import Connect, finds_cell
+from ringleader.cli.progress import working
 from ringleader.errors import CellError, OutcomeUnknown, SequencerError, ZnodeNotFound
 from ringleader.limits import CELL_DATA_BYTES_MAX
 from ringleader.locks import Change, claims
 
 EXIT_NO, EXIT_UNKNOWN = 1, 3
 
-_json = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 _version = click.option("--version", type=int, help="Refuse unless the znode has this version.")
 
 
@@ -43,26 +43,26 @@ def cell() -> None:
 
 @cell.command()
 @click.argument("path", default="/")
-@_json
+@json_option
 @finds_cell
 def ls(connect: Connect, path: str, as_json: bool) -> None:
     """List the children of a znode."""
     with connect() as client:
         names = client.children(path)
-    for line in [json.dumps(names)] if as_json else names:
+    for line in [json_text(names)] if as_json else names:
         click.echo(line)
 
 
 @cell.command()
 @click.argument("path")
-@_json
+@json_option
 @finds_cell
 def get(connect: Connect, path: str, as_json: bool) -> None:
     """Print the data of a znode; with --json also its metadata."""
     with connect() as client:
         data, stat = client.read(path)
     if as_json:
-        click.echo(json.dumps({"data": _text(data), **stat._asdict(), "owner": hex(stat.owner)}))
+        print_json({"data": _text(data), **stat._asdict(), "owner": hex(stat.owner)})
     else:
         click.echo(data, nl=sys.stdout.isatty() and not data.endswith(b"\n"))
 
@@ -88,12 +88,13 @@ def rm(connect: Connect, path: str, recursive: bool, version: int | None) -> Non
     """Delete a znode."""
     if recursive and (path == "/" or version is not None):
         raise click.UsageError("--recursive takes neither / nor --version.")
-    with connect() as client:
+    with working("listing") as bar, connect() as client:
         paths = [path]
         for each in paths if recursive else ():
             with suppress(ZnodeNotFound):
                 paths += [f"{each}/{name}" for name in client.children(each)]
-        for each in reversed(paths[1:]):
+        for done, each in enumerate(reversed(paths[1:])):
+            bar.update(done, len(paths), "deleting")
             with suppress(ZnodeNotFound):
                 client.delete(each)
         client.delete(path, version=version)
@@ -102,7 +103,7 @@ def rm(connect: Connect, path: str, recursive: bool, version: int | None) -> Non
 @cell.command()
 @click.argument("path")
 @click.option("--count", type=click.IntRange(1), help="End after so many changes.")
-@_json
+@json_option
 @finds_cell
 def watch(connect: Connect, path: str, count: int | None, as_json: bool) -> None:
     """Print a line for each change at or below a path.
@@ -116,12 +117,12 @@ def watch(connect: Connect, path: str, count: int | None, as_json: bool) -> None
             change = changes.get()
             if client.state == "lost":
                 raise CellError("the session has expired")
-            click.echo(json.dumps(change._asdict()) if as_json else " ".join(change))
+            print_json(change._asdict()) if as_json else " ".join(change)
 
 
 @cell.command()
 @click.argument("path")
-@_json
+@json_option
 @finds_cell
 def holders(connect: Connect, path: str, as_json: bool) -> None:
     """Show who holds a lock, and who waits for it."""
@@ -132,7 +133,7 @@ def holders(connect: Connect, path: str, as_json: bool) -> None:
 
 
 @cell.command()
-@_json
+@json_option
 @finds_cell
 def sessions(connect: Connect, as_json: bool) -> None:
     """Show the sessions of all other clients."""
@@ -153,7 +154,7 @@ def sessions(connect: Connect, as_json: bool) -> None:
 @click.argument("sequencer")
 @click.argument("path", required=False)
 @click.option("--exclusive", is_flag=True, help="Refuse a shared holder.")
-@_json
+@json_option
 @finds_cell
 def check(
     connect: Connect, sequencer: str, path: str | None, exclusive: bool, as_json: bool
@@ -168,7 +169,7 @@ def check(
             client.check(sequencer, path, exclusive=exclusive)
         except SequencerError as error:
             holds, words = False, str(error)
-    click.echo(json.dumps({"holds": holds, "reason": words}) if as_json else words)
+    click.echo(json_text({"holds": holds, "reason": words}) if as_json else words)
     if not holds:
         sys.exit(EXIT_NO)
 
@@ -179,7 +180,7 @@ def _text(data: bytes) -> str:
 
 def _show(headers: Sequence[str], rows: Sequence[Sequence[object]], as_json: bool) -> None:
     if as_json:
-        click.echo(json.dumps([dict(zip(headers, row, strict=True)) for row in rows]))
+        print_json([dict(zip(headers, row, strict=True)) for row in rows])
         return
     # Other clients chose the data: it must not steer the terminal.
     lines = [[str(x) if str(x).isprintable() else repr(x) for x in row] for row in (headers, *rows)]

@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 import socket
 import sys
+from contextlib import ExitStack
 from typing import Any
 
 import click
 
 from ringleader.cli.locks.keeper import EXIT_SIGNAL, PASSED_ON, Keeper, on_signals
 from ringleader.cli.locks.options import Connect, duration, finds_cell
+from ringleader.cli.progress import working
 from ringleader.errors import LockTimeout
 from ringleader.locks.lock import NAMES
 
@@ -64,7 +66,9 @@ def lock(
     keeper = Keeper(command)
     on_signals(PASSED_ON, lambda number: sys.exit(EXIT_SIGNAL + number))  # withdraws the claim
     try:
-        with connect() as cell, cell.lock(path, data=label, timeout=wait, **options) as held:
+        with connect() as cell, ExitStack() as stack:
+            with working(f"waiting for {path}", seconds=wait, at_most=True):
+                held = stack.enter_context(cell.lock(path, data=label, timeout=wait, **options))
             sys.exit(keeper.run(held, cell.timeout))
     except LockTimeout as error:
         click.echo(error, err=True)

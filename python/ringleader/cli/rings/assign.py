@@ -12,17 +12,20 @@ from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from itertools import chain
-from typing import IO, Any, Protocol
+from typing import IO, Any
 
 import click
 import numpy as np
 from numpy.typing import NDArray
 
+from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.files.paths import Input, inputs_of
 from ringleader.cli.files.reading import KEY_TYPES, NULLS, Reading
 from ringleader.cli.files.sinks import Sink, Writing, check_output, open_sink
 from ringleader.cli.files.source import Batch, read_batches
 from ringleader.cli.files.streams import FORMATS
+from ringleader.cli.progress import Bar, working
+from ringleader.cli.words import PATH
 from ringleader.errors import SettingError, WeightError
 from ringleader.hashing import HASHES
 from ringleader.limits import THREADS_MAX
@@ -121,12 +124,6 @@ def ring_of(
     return load_locator(ring)
 
 
-class Progress(Protocol):
-    """Called after every batch of keys."""
-
-    def __call__(self, keys_done: int, fraction: float | None) -> None: ...
-
-
 def place(
     ring: Locator,
     batches: Iterable[Batch],
@@ -134,7 +131,7 @@ def place(
     *,
     replicas: int | None,
     threads: int,
-    progress: Progress,
+    bar: Bar,
 ) -> NDArray[np.int64]:
     """Write every row with its node(s) to `sink`.
 
@@ -144,7 +141,7 @@ def place(
     """
     width = replicas or 1
     counts = np.zeros((len(ring), width), np.int64)
-    done = 0
+    done, begun = 0, time.monotonic()
     for batch in batches:
         keys = batch.keys
         if replicas is None:
@@ -155,40 +152,10 @@ def place(
         for column in range(width):
             counts[:, column] += np.bincount(positions[:, column], minlength=len(ring))
         done += len(keys)
-        progress(done, batch.fraction)
+        rate = done / max(1e-9, time.monotonic() - begun) / 1e6
+        words = f"placing: {done:,} keys, {rate:.1f} M/s"
+        bar.update(batch.fraction or 0, batch.fraction is not None, words)
     return counts
-
-
-@contextmanager
-def progress_bar() -> Iterator[Progress]:
-    """A progress bar on stderr, if that is a terminal."""
-    from rich.progress import BarColumn, TaskProgressColumn, TextColumn, TimeRemainingColumn
-    from rich.progress import Progress as Bar
-
-    from ringleader.cli.tables import console
-
-    bar = Bar(
-        TextColumn("placing"),
-        BarColumn(bar_width=None),
-        TaskProgressColumn(),
-        TextColumn("{task.fields[keys]:,} keys"),
-        TextColumn("{task.fields[rate]:.1f} M/s"),
-        TimeRemainingColumn(),
-        console=console(stderr=True),
-        disable=not sys.stderr.isatty(),
-        expand=True,
-        transient=True,
-    )
-    with bar:
-        task = bar.add_task("placing", total=None, keys=0, rate=0.0)
-        begun = time.monotonic()
-
-        def progress(keys_done: int, fraction: float | None) -> None:
-            rate = keys_done / max(1e-9, time.monotonic() - begun) / 1e6
-            total, completed = (None, 0.0) if fraction is None else (1.0, fraction)
-            bar.update(task, total=total, completed=completed, keys=keys_done, rate=rate)
-
-        yield progress
 
 
 @contextmanager
@@ -206,7 +173,9 @@ def _warnings_as(notes: dict[str, str]) -> Iterator[None]:
             notes[str(warning.message)] = str(warning.message)
 
 
-def _report(ring: Locator, counts: NDArray[np.int64], seconds: float, *, stderr: bool) -> None:
+def _report(
+    ring: Locator, counts: NDArray[np.int64], seconds: float, *, stderr: bool, as_json: bool
+) -> None:
     from ringleader.cli.tables import ascii_only, console, dues_of, load_table
 
     total = int(counts[:, 0].sum())
@@ -220,6 +189,11 @@ def _report(ring: Locator, counts: NDArray[np.int64], seconds: float, *, stderr:
         )
         for position, load in enumerate(dues_of(ring.nodes))
     ]
+    if as_json:
+        fields = ("name", "dc", "zone", "weight", "keys", "copies", "share", "ideal", "load")
+        nodes = [{field: getattr(load, field) for field in fields} for load in loads]
+        print_json({"keys": total, "seconds": seconds, "nodes": nodes}, indent=2)
+        return
     columns = ["weight", "keys", "share", "ideal", "load"]
     if counts.shape[1] > 1:
         columns.insert(2, "copies")
@@ -230,7 +204,7 @@ def _report(ring: Locator, counts: NDArray[np.int64], seconds: float, *, stderr:
 
 
 @click.command()
-@click.argument("keys", nargs=-1, required=True)
+@click.argument("keys", nargs=-1, required=True, type=PATH)
 @click.option("--nodes", metavar="A,B=2,...", help="Names of the nodes, with optional weights.")
 @click.option("--ring", "ring_file", metavar="FILE", help="Ring file: TOML, or a saved ring.")
 @click.option(
@@ -316,6 +290,7 @@ def _report(ring: Locator, counts: NDArray[np.int64], seconds: float, *, stderr:
     show_default=True,
     help="Number of threads for lookups.",
 )
+@json_option
 def assign(
     keys: tuple[str, ...],
     nodes: str | None,
@@ -329,6 +304,7 @@ def assign(
     hash: str | None,
     seed: int | None,
     threads: int,
+    as_json: bool,
     **options: Any,
 ) -> None:
     """Write the node of every key in KEYS to OUT, and show the number of keys of each node.
@@ -348,6 +324,8 @@ def assign(
       ringleader assign logs/ --column user.id --keep-columns --nodes a,b -o all.csv
       cat keys.txt | ringleader assign - --ring ring.toml --replicas 3 -o - | head
     """
+    if as_json and output == "-":
+        raise click.UsageError("--json and -o - both need standard output: give -o a file.")
     ring = ring_of(nodes, ring_file, vnodes, hash, seed)
     # Check that there are enough nodes before anything is read.
     ring.lookup([]) if replicas is None else ring.lookup_replicas([], replicas)
@@ -366,16 +344,16 @@ def assign(
         _check_apart(inputs, output)
     begun = time.perf_counter()
     stdout = sys.stdout.buffer
-    with closing(read_batches(inputs, reading, sys.stdin.buffer)) as batches:
+    is_typed = any(each.path == "-" for each in inputs) and sys.stdin.isatty()
+    with (
+        working("placing", shown=not (is_typed or (output == "-" and stdout.isatty()))) as bar,
+        closing(read_batches(inputs, reading, sys.stdin.buffer)) as batches,
+    ):
         first = next(batches)
-        with (
-            open_sink(writing, first, stdout) as sink,
-            progress_bar() as progress,
-            _warnings_as(reading.notes),
-        ):
+        with open_sink(writing, first, stdout) as sink, _warnings_as(reading.notes):
             rows = chain([first], batches)
-            counts = place(ring, rows, sink, replicas=replicas, threads=threads, progress=progress)
+            counts = place(ring, rows, sink, replicas=replicas, threads=threads, bar=bar)
     stdout.flush()
-    _report(ring, counts, time.perf_counter() - begun, stderr=output == "-")
+    _report(ring, counts, time.perf_counter() - begun, stderr=output == "-", as_json=as_json)
     for note in reading.notes.values():
         click.echo(f"Note: {note}", err=True)

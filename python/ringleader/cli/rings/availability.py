@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -10,8 +9,11 @@ import click
 
 from ringleader.availability import Availability, Choice, Model, assess, avoids, better
 from ringleader.availability.compare import RANKINGS, By
-from ringleader.availability.model import checked_policy
+from ringleader.availability.model import Estimate, checked_policy
 from ringleader.availability.quorums import KINDS
+from ringleader.cli.as_json import json_option, print_json
+from ringleader.cli.progress import working
+from ringleader.cli.words import Offered
 from ringleader.limits import REPLICAS_MAX
 from ringleader.placement.topology import SPREADS, Replicas
 
@@ -19,6 +21,7 @@ if TYPE_CHECKING:
     from rich.console import Console
 
 SAMPLES_MAX = 10**8
+_QUORUM = Offered(kind for kind in KINDS if kind.isidentifier() and kind.islower())
 
 
 class _Each(click.ParamType[tuple[str, str]]):
@@ -114,6 +117,7 @@ def _zones(given: Any) -> Any:
     "--read",
     default="majority",
     show_default=True,
+    type=_QUORUM,
     metavar="QUORUM",
     help=f"Replicas that a read needs: {', '.join(KINDS)}.",
 )
@@ -121,6 +125,7 @@ def _zones(given: Any) -> Any:
     "--write",
     default="majority",
     show_default=True,
+    type=_QUORUM,
     metavar="QUORUM",
     help="Replicas that a write needs; values as for --read.",
 )
@@ -167,7 +172,7 @@ def _zones(given: Any) -> Any:
     default=0,
     help="Random seed for --sample.  [default: 0]",
 )
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object instead of tables.")
+@json_option
 def availability(
     policy: str,
     node: tuple[tuple[str, str], ...],
@@ -212,22 +217,34 @@ def availability(
     choice = assess(Model(replicas, **own), read, write, given=True)
     others: list[Choice] = []
     if top:
-        others = better(
-            replicas,
-            **settings,
-            read=read,
-            write=write,
-            datacenters=allowed,
-            replicas_max=up_to,
-            sizes=sizes,
-            by=by,
-        )
+        with working("comparing placements") as bar:
+            others = better(
+                replicas,
+                **settings,
+                read=read,
+                write=write,
+                datacenters=allowed,
+                replicas_max=up_to,
+                sizes=sizes,
+                by=by,
+                progress=bar.update,
+            )
     if as_json:
-        click.echo(json.dumps(describe(choice, others[:top], len(others), sample, seed), indent=2))
+        print_json(describe(choice, others[:top], len(others), sample, seed), indent=2)
         return
     from ringleader.cli.tables import console
 
     _show(console(), choice, others, top, sample, seed, by)
+
+
+def _sampled(choice: Choice, sample: int, seed: int) -> dict[str, tuple[Estimate, Availability]]:
+    """The estimate and the exact value, of writes and of reads."""
+    with working("sampling writes") as bar:
+        bar.update(0, 2)
+        write = choice.model.estimate(choice.write_quorum, sample, seed)
+        bar.update(1, 2, "sampling reads")
+        read = choice.model.estimate(choice.read_quorum, sample, seed)
+    return {"write": (write, choice.write), "read": (read, choice.read)}
 
 
 def _told(value: Availability) -> dict[str, Any]:
@@ -278,11 +295,7 @@ def describe(
                 "unavailable_high": estimate.high,
                 "agrees": estimate.agrees_with(exact),
             }
-            for name, quorum, exact in (
-                ("read", choice.read_quorum, choice.read),
-                ("write", choice.write_quorum, choice.write),
-            )
-            for estimate in (choice.model.estimate(quorum, sample, seed),)
+            for name, (estimate, exact) in _sampled(choice, sample, seed).items()
         }
     told["compared"] = compared
     told["placements"] = [_choice_told(other) for other in others]
@@ -342,11 +355,7 @@ def _show(
     if not choice.consistent:
         out.print("A read may miss the last write: these quorums need not overlap.", style="yellow")
     if sample is not None:
-        for name, quorum, value in (
-            ("write", choice.write_quorum, choice.write),
-            ("read", choice.read_quorum, choice.read),
-        ):
-            found = model.estimate(quorum, sample, seed)
+        for name, (found, value) in _sampled(choice, sample, seed).items():
             verdict = "agrees" if found.agrees_with(value) else "DISAGREES"
             out.print(
                 f"sampled {name}: {found.failures:,} failures in {found.samples:,} states, "

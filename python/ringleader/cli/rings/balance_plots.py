@@ -11,6 +11,7 @@ import numpy as np
 
 from ringleader.cli.files.atomic import replacing
 from ringleader.cli.plots import _ALERT, _FAINT, _HUES, _INK, _short
+from ringleader.cli.progress import working
 from ringleader.cli.rings.shared import bins_of, facts
 from ringleader.cli.tables import Load
 
@@ -27,6 +28,7 @@ DCS_MAX = len(_HUES)
 _BINS = 36
 
 
+@working("drawing")
 def save_balance(loads: Sequence[Load], path: str) -> None:
     """Draw loads, at least one of them finite, into a file that `plots.check_output` allowed.
 

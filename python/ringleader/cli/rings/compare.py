@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from dataclasses import asdict
 from typing import Any
@@ -10,9 +9,12 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
+from ringleader.cli.as_json import json_file_option, json_text, print_json
+from ringleader.cli.progress import working
 from ringleader.cli.rings.compare_consensus import consensus
 from ringleader.cli.rings.comparison import ALGORITHMS, Measured, measure
-from ringleader.errors import SettingError
+from ringleader.cli.words import Offered
+from ringleader.errors import SettingError, nearest
 
 #: With more nodes than this, some algorithms take too long.
 NODES_MAX = 100_000
@@ -38,6 +40,7 @@ def _chosen(text: str | None) -> list[str]:
         if name not in ALGORITHMS:
             raise SettingError(
                 f"--only {name!r} is not one of {', '.join(ALGORITHMS)}; separate them by commas"
+                f"{nearest(name, ALGORITHMS)}"
             )
     return names
 
@@ -46,10 +49,13 @@ def _chosen(text: str | None) -> list[str]:
 @click.option(
     "--nodes", default="10,100,1000", show_default=True, help="Numbers of nodes to compare with."
 )
-@click.option("--only", metavar="NAMES", help="Compare only these algorithms, separated by commas.")
 @click.option(
-    "--json", "json_path", metavar="FILE", help="Write the figures to FILE; -: standard output."
+    "--only",
+    type=Offered(ALGORITHMS),
+    metavar="NAMES",
+    help="Compare only these algorithms, separated by commas.",
 )
+@json_file_option
 @click.option(
     "--plot", "plot_path", metavar="OUT", help="Draw the figures to OUT, a .png or .svg file."
 )
@@ -75,11 +81,8 @@ def compare(
                 f"Put the options of {context.invoked_subcommand!r} after its name."
             )
         return
-    from rich.progress import Progress, TextColumn, TimeElapsedColumn
-
     from ringleader.cli.files.atomic import replacing
     from ringleader.cli.plots import check_output
-    from ringleader.cli.tables import console
 
     counts, names = _counts(nodes), _chosen(only)
     if plot_path is not None:
@@ -87,27 +90,25 @@ def compare(
     if json_path not in (None, "-"):
         _check_json(str(json_path), force)
     rows: list[Measured] = []
-    with Progress(
-        TextColumn("{task.description}"),
-        TimeElapsedColumn(),
-        console=console(stderr=True),
-        transient=True,
-    ) as progress:
-        task = progress.add_task("", total=None)
-        for count in counts:
-            for name in names:
+    with working("measuring") as bar:
+        # An algorithm at all sizes, then the next: so the pace so far is that of the rest.
+        for name in names:
+            for count in counts:
 
                 def tick(what: str, count: int = count, name: str = name) -> None:
-                    progress.update(task, description=f"{count:,} nodes: {name}, {what}")
+                    bar.update(
+                        len(rows), len(names) * len(counts), f"{count:,} nodes: {name}, {what}"
+                    )
 
                 rows.append(measure(ALGORITHMS[name], count, tick=tick))
+    rows.sort(key=lambda row: row.nodes)
     if json_path == "-":
-        click.echo(json.dumps([asdict(row) for row in rows], indent=2))
+        print_json([asdict(row) for row in rows], indent=2)
     else:
         _print(rows)
         if json_path is not None:
             with replacing(json_path) as file:
-                file.write(json.dumps([asdict(row) for row in rows], indent=2).encode() + b"\n")
+                file.write(json_text([asdict(row) for row in rows], indent=2).encode() + b"\n")
     if plot_path is not None:
         from ringleader.cli.rings.comparison_plots import save_comparison
 

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import click
 
+from ringleader.cli.as_json import json_file_option, json_text
+from ringleader.cli.progress import working
 from ringleader.errors import FormatError, OutputExists
 from ringleader.sim.comparison.algorithms import GEOMETRIES, MAJORITY, Geometry
 from ringleader.sim.comparison.measures import (
@@ -43,9 +45,7 @@ from ringleader.sim.comparison.verdicts import (
     metavar="FILE",
     help="Show the figures that --json wrote to FILE, and measure nothing.",
 )
-@click.option(
-    "--json", "json_path", metavar="FILE", help="Write the figures to FILE; -: standard output."
-)
+@json_file_option
 @click.option("--plot", "plot_path", metavar="DIR", help="Draw the figures as SVG files in DIR.")
 @click.option("--force", is_flag=True, help="Replace existing files.")
 def consensus(
@@ -68,7 +68,7 @@ def consensus(
     if json_path is not None and json_path != "-":
         _check_json(Path(json_path), force)
     found = load(from_path) if from_path is not None else _measured(quick, seed)
-    text = json.dumps(asdict(found), indent=1) + "\n"
+    text = json_text(asdict(found), indent=1) + "\n"
     if json_path == "-":
         click.echo(text, nl=False)
     else:
@@ -120,24 +120,8 @@ def load(path: str) -> Comparison:
 
 
 def _measured(quick: bool, seed: int) -> Comparison:
-    from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
-
-    from ringleader.cli.tables import console
-
-    with Progress(
-        BarColumn(20),
-        MofNCompleteColumn(),
-        TimeElapsedColumn(),
-        TextColumn("{task.description}"),
-        console=console(stderr=True),
-        transient=True,
-    ) as progress:
-        task = progress.add_task("", total=None)
-
-        def tell(done: int, total: int, words: str) -> None:
-            progress.update(task, completed=done, total=total, description=words)
-
-        return compare(QUICK if quick else Effort(), quick=quick, seed=seed, tell=tell)
+    with working("measuring") as bar:
+        return compare(QUICK if quick else Effort(), quick=quick, seed=seed, tell=bar.update)
 
 
 # --- tables -------------------------------------------------------------------------------------

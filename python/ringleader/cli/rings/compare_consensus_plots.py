@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ringleader.cli.files.atomic import replacing
+from ringleader.cli.progress import working
 from ringleader.sim.comparison.algorithms import GEOMETRIES, MAJORITY, geometry
 from ringleader.sim.comparison.measures import WORKLOADS, Comparison, Latency, percentile
 from ringleader.sim.comparison.verdicts import TITLES, number
@@ -26,6 +27,7 @@ _HUES = ("#0072B2", "#D55E00", "#009E73", "#CC79A7")
 LINEAR_UP_TO = 5
 
 
+@working("drawing")
 def save_all(found: Comparison, directory: str) -> list[str]:
     """Save all pictures as SVG files in `directory`, and create it if needed."""
     import matplotlib as mpl

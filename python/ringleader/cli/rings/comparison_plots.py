@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ringleader.cli.files.atomic import replacing
+from ringleader.cli.progress import working
 from ringleader.cli.rings.comparison import Measured
 
 if TYPE_CHECKING:
@@ -39,6 +40,7 @@ PANELS: tuple[tuple[str, Callable[[Measured], float], str], ...] = (
 )
 
 
+@working("drawing")
 def save_comparison(rows: Sequence[Measured], path: str) -> None:
     """Draw into a PNG or SVG file, whose name was checked."""
     figure = comparison_figure(rows)

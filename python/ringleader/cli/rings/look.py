@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import math
 from collections.abc import Sequence
 from typing import Any
@@ -10,8 +9,11 @@ from typing import Any
 import click
 import numpy as np
 
+from ringleader.cli.as_json import json_option, print_json
+from ringleader.cli.progress import working
 from ringleader.cli.rings.shared import bins_of, facts, parsed_policy, policy_options
 from ringleader.cli.tables import Load
+from ringleader.cli.words import PATH
 from ringleader.errors import EmptyRingError, SettingError
 from ringleader.placement import HashRing, Replicas, load_ring
 from ringleader.placement.movement import CIRCLE, due_shares, held_by
@@ -68,9 +70,9 @@ def sparkline(counts: Sequence[int], ascii_only: bool) -> str:
 
 
 @click.command()
-@click.argument("file")
+@click.argument("file", type=PATH)
 @policy_options
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object instead of tables.")
+@json_option
 @click.option(
     "--plot", "plot_path", metavar="OUT", help="Draw the loads to OUT, a .png or .svg file."
 )
@@ -93,10 +95,10 @@ def balance(
         from ringleader.cli.plots import check_output
 
         check_output(plot_path, force)
-    ring = load_ring(file)
-    loads = replica_loads(ring, replicas)
+    with working("computing the loads"):
+        loads = replica_loads(load_ring(file), replicas)
     if as_json:
-        click.echo(json.dumps(_described(loads), indent=2))
+        print_json(_described(loads), indent=2)
     else:
         _print(loads)
     if plot_path is not None:
@@ -128,7 +130,7 @@ def _described(loads: Sequence[Load]) -> dict[str, Any]:
                 "dc": load.dc,
                 "share": load.share,
                 "ideal": load.ideal,
-                "load": None if math.isnan(load.load) else load.load,
+                "load": load.load,
             }
             for load in loads
         ],
@@ -200,8 +202,8 @@ def _print(loads: Sequence[Load]) -> None:
 
 
 @click.command()
-@click.argument("file")
-@click.argument("new", required=False)
+@click.argument("file", type=PATH)
+@click.argument("new", required=False, type=PATH)
 @policy_options
 @click.option("-o", "--output", required=True, metavar="OUT", help="Output file: .png or .svg.")
 @click.option("--force", is_flag=True, help="Replace OUT if it exists.")
@@ -227,5 +229,7 @@ def plot(
         from ringleader.cli.rings.movement_plots import save_movement
 
         check_output(output, force)
-        save_movement(load_ring(file).diff(load_ring(new), replicas), output)
+        with working("comparing the rings"):
+            movement = load_ring(file).diff(load_ring(new), replicas)
+        save_movement(movement, output)
     click.echo(output)

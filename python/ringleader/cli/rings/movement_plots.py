@@ -28,6 +28,7 @@ from ringleader.cli.plots import (
     _short,
     _visible,
 )
+from ringleader.cli.progress import working
 from ringleader.cli.rings.shared import percent
 from ringleader.cli.tables import Load
 from ringleader.placement import Movement, Ranges
@@ -46,6 +47,7 @@ _OLD_BAND, _MOVED_BAND, _NEW_BAND = (0.60, 0.72), (0.745, 0.855), (0.88, 1.0)
 _OTHERS: Colour = (0.72, 0.74, 0.77)
 
 
+@working("drawing")
 def save_movement(movement: Movement, path: str) -> None:
     """Draw a movement into a PNG or SVG file that `plots.check_output` allowed.
 

@@ -9,8 +9,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from ringleader.cli.as_json import json_file_option
+from ringleader.cli.progress import working
 from ringleader.cli.rings.amounts import bytes_in_words, parse_bytes, parse_rate, seconds_in_words
 from ringleader.cli.rings.shared import parsed_policy, percent, policy_options
+from ringleader.cli.words import PATH
 from ringleader.errors import OutputExists, SettingError
 from ringleader.placement import Movement, Plan, load_locator
 from ringleader.placement.movement import CIRCLE
@@ -35,8 +38,8 @@ def _names(text: str | None) -> list[str]:
 
 
 @click.command()
-@click.argument("old")
-@click.argument("new")
+@click.argument("old", type=PATH)
+@click.argument("new", type=PATH)
 @policy_options
 @click.option(
     "--down", metavar="NAMES", help="Nodes in OLD that are down: nothing is copied from them."
@@ -64,12 +67,7 @@ def _names(text: str | None) -> list[str]:
     help="Simultaneous transfers to a node, and from a node.",
 )
 @click.option("--piece", metavar="SIZE", help="Maximum size of a transfer; larger ones are split.")
-@click.option(
-    "--json",
-    "json_path",
-    metavar="FILE",
-    help="Write the plan as JSON to FILE; -: standard output.",
-)
+@json_file_option
 @click.option(
     "--plot", "plot_path", metavar="OUT", help="Draw the movement to OUT, a .png or .svg file."
 )
@@ -111,10 +109,12 @@ def plan(
         check_output(plot_path, force)
     if json_path not in (None, "-") and not force and Path(str(json_path)).exists():
         raise OutputExists(f"{json_path} exists; use --force to replace it")
-    movement = load_locator(old).diff(load_locator(new), replicas, down=_names(down))
-    made = movement.plan(
-        max_concurrent_per_node=concurrent, link_bytes_per_s=given_links or None, **amounts
-    )
+    with working("comparing the rings") as bar:
+        movement = load_locator(old).diff(load_locator(new), replicas, down=_names(down))
+        bar.words = "planning the steps"
+        made = movement.plan(
+            max_concurrent_per_node=concurrent, link_bytes_per_s=given_links or None, **amounts
+        )
     if json_path == "-":
         click.echo(made.to_json(indent=2))
     else:

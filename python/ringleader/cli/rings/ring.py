@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-import json
 import math
 from typing import Any
 
 import click
 
+from ringleader.cli.as_json import json_option, print_json
+from ringleader.cli.progress import working
+from ringleader.cli.words import PATH
 from ringleader.placement import HashRing, load_ring
 
 
@@ -16,12 +18,8 @@ def ring() -> None:
     """Show or draw a ring."""
 
 
-def _finite(value: float) -> float | None:
-    return None if math.isnan(value) else float(value)
-
-
 def describe(ring: HashRing) -> dict[str, Any]:
-    """The content of `show` for JSON.  Undefined values, such as the load at weight 0, are None."""
+    """The content of `show` for JSON.  Undefined values, such as the load at weight 0, are NaN."""
     from ringleader.cli.tables import by_datacenter, loads_of
 
     stats = ring.stats()
@@ -34,9 +32,9 @@ def describe(ring: HashRing) -> dict[str, Any]:
         "placement": ring.placement,
         "replicas": None if ring.replicas is None else str(ring.replicas),
         "points": ring.point_count,
-        "peak_to_mean": _finite(stats.peak_to_mean),
-        "least_to_mean": _finite(stats.least_to_mean),
-        "deviation": _finite(stats.deviation),
+        "peak_to_mean": stats.peak_to_mean,
+        "least_to_mean": stats.least_to_mean,
+        "deviation": stats.deviation,
         "nodes": [
             {
                 "name": load.name,
@@ -46,7 +44,7 @@ def describe(ring: HashRing) -> dict[str, Any]:
                 "points": load.points,
                 "share": load.share,
                 "ideal": load.ideal,
-                "load": _finite(load.load),
+                "load": load.load,
             }
             for load in loads
         ],
@@ -57,7 +55,7 @@ def describe(ring: HashRing) -> dict[str, Any]:
                 "points": load.points,
                 "share": load.share,
                 "ideal": load.ideal,
-                "load": _finite(load.load),
+                "load": load.load,
             }
             for load in by_datacenter(loads)
         ],
@@ -65,15 +63,16 @@ def describe(ring: HashRing) -> dict[str, Any]:
 
 
 @ring.command()
-@click.argument("file")
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object instead of a table.")
+@click.argument("file", type=PATH)
+@json_option
 def show(file: str, as_json: bool) -> None:
     """Show the exact share of the key space of each node in FILE."""
     from ringleader.cli.tables import ascii_only, console, load_table, loads_of
 
-    loaded = load_ring(file)
+    with working("building the ring"):
+        loaded = load_ring(file)
     if as_json:
-        click.echo(json.dumps(describe(loaded), indent=2))
+        print_json(describe(loaded), indent=2)
         return
     loads = loads_of(loaded)
     columns = ["weight", "points", "share", "ideal", "load"]
@@ -99,7 +98,7 @@ def summary(ring: HashRing) -> str:
 
 
 @ring.command()
-@click.argument("file")
+@click.argument("file", type=PATH)
 @click.option("-o", "--output", required=True, metavar="OUT", help="Output file: .png or .svg.")
 @click.option("--force", is_flag=True, help="Replace OUT if it exists.")
 def plot(file: str, output: str, force: bool) -> None:

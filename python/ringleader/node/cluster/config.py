@@ -9,11 +9,11 @@ from functools import cached_property
 from pathlib import Path
 from types import MappingProxyType
 
-from ringleader.errors import ClusterFileError
+from ringleader.errors import ClusterFileError, nearest
 from ringleader.limits import CELL_GROUP
 from ringleader.node.cluster.identity import Identity
 from ringleader.node.cluster.layout import Layout, ShardLayout
-from ringleader.node.cluster.tables import listed, nearest
+from ringleader.node.cluster.tables import listed
 from ringleader.node.cluster.timing import (
     ELECTION_MS,
     ELECTION_ROUND_TRIPS,

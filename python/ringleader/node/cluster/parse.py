@@ -42,13 +42,13 @@ from typing import Any
 
 from ringleader import limits
 from ringleader._text import decoded
-from ringleader.errors import ClusterFileError, RingleaderError
+from ringleader.errors import ClusterFileError, RingleaderError, nearest
 from ringleader.node.cluster.config import LOCKS_PORT, ClusterConfig, Limits, Locks, NodeConfig, Tls
 from ringleader.node.cluster.layout import Layout
 from ringleader.node.cluster.names import DC, DC_RULE, HOST, NAME, NAME_RULE, WEIGHT_MAX, is_host
 from ringleader.node.cluster.password import plain_text
 from ringleader.node.cluster.slots import SLOTS
-from ringleader.node.cluster.tables import Faults, Table, kind_of, listed, nearest, toml
+from ringleader.node.cluster.tables import Faults, Table, kind_of, listed, toml
 from ringleader.node.cluster.timing import (
     FAR_ELECTION_MS,
     TICK_MS,

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import difflib
 import json
 import re
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
 from ringleader import limits
-from ringleader.errors import ClusterFileError
+from ringleader.errors import ClusterFileError, nearest
 
 _BARE = re.compile(r"[A-Za-z0-9_-]+")
 
@@ -141,11 +140,6 @@ def kind_of(value: object) -> str:
     kinds = {str: "a string", bool: "a boolean", int: "an integer", float: "a decimal number"}
     kinds |= {list: "a list", dict: "a table"}
     return kinds.get(type(value), type(value).__name__)
-
-
-def nearest(name: str, known: Iterable[str]) -> str:
-    near = difflib.get_close_matches(str(name), list(known), n=1, cutoff=0.6)
-    return f" (did you mean {near[0]!r}?)" if near else ""
 
 
 def listed(names: Iterable[str]) -> str:

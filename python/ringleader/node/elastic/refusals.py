@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from ringleader import limits
-from ringleader.errors import RingleaderError
+from ringleader.errors import RingleaderError, nearest
 from ringleader.limits import CELL_GROUP
 from ringleader.node.cluster import names
-from ringleader.node.cluster.tables import listed, nearest
+from ringleader.node.cluster.tables import listed
 from ringleader.node.elastic import goal
 from ringleader.node.elastic.balance import Sliced, breath, in_all
 from ringleader.node.elastic.goal import Facts
@@ -132,8 +132,8 @@ def check_policy(map: Map, wish: SetPolicy) -> None:
         raise Refused("rate: use 100kB/s to 1TB/s")
     within("moves", wish.moves, 1, 64)
     check_time("repair-after", wish.repair_after_s)
-    if wish.moved not in (None, "auto", "always", "never"):
-        raise Refused("moved: use auto, always or never")
+    if wish.moved not in (None, *(ways := ("auto", "always", "never"))):
+        raise Refused(f"moved: use auto, always or never{nearest(wish.moved, ways)}")
 
 
 def check_room(map: Map) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import os
 import sys
 from collections.abc import Mapping, MutableMapping
 from typing import Any, TextIO
@@ -54,7 +55,7 @@ def configure(
         render = [
             structlog.processors.format_exc_info,
             structlog.dev.ConsoleRenderer(
-                colors=out.isatty(),
+                colors=out.isatty() and not os.environ.get("NO_COLOR"),
                 timestamp_key="time",
                 exception_formatter=structlog.dev.plain_traceback,
             ),
