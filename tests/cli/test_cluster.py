@@ -197,6 +197,19 @@ def test_up_runs_shows_and_stops(
         os.kill(seen["nodes"][0]["pid"], 0)
 
 
+def test_up_prints_one_line_of_json(start: Callable[..., Any], base_port: int, fakes: None) -> None:
+    env = {**os.environ, "PYTHONPATH": f"{FAKE}:{Path(local.__file__).parents[3]}"}
+    args = ("up", "--json", "--dcs", "eu", "--replicas", "1", "--base-port", str(base_port))
+    process = start("-m", "ringleader", *args, env=env)
+    (node,) = json.loads(process.stdout.readline())["nodes"]
+    assert (node["port"], node["alive"]) == (base_port, True)
+    for line in process.stderr:
+        if b"ringleader status" in line:
+            break
+    process.terminate()
+    assert (process.communicate(timeout=60)[0], process.returncode) == (b"", 0)
+
+
 def greeting(process: subprocess.Popen[bytes]) -> list[str]:
     """What `up` prints at its start."""
     lines = map(bytes.decode, process.stdout or ())
