@@ -17,7 +17,7 @@ def nearest(name: object, known: Iterable[str]) -> str:
     import difflib
 
     words = {word.casefold(): word for word in known}
-    near = difflib.get_close_matches(str(name)[:200].casefold(), words, n=1, cutoff=0.6)
+    near = difflib.get_close_matches(str(name)[:200].casefold(), words, n=1, cutoff=0.65)
     return f" (did you mean {words[near[0]]!r}?)" if near else ""
 
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ringleader._text import decoded
-from ringleader.cli.as_json import json_option, print_json
+from ringleader.cli.as_json import json_option, json_text, print_json
 from ringleader.cli.extras import needed
 from ringleader.cli.files.atomic import replacing, signals_unwind
 from ringleader.cli.progress import working
@@ -138,7 +138,7 @@ def backup(
                     raise SettingError(f"{_doubts(writer.doubtful)}  {advice}")
                 writer.finish(name, report)
     made = Backup(path)
-    print_json(_facts(made)) if as_json else _in_words(made)
+    click.echo(json_text(_facts(made)) if as_json else _in_words(made))
 
 
 @click.command()

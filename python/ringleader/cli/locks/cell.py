@@ -117,7 +117,7 @@ def watch(connect: Connect, path: str, count: int | None, as_json: bool) -> None
             change = changes.get()
             if client.state == "lost":
                 raise CellError("the session has expired")
-            print_json(change._asdict()) if as_json else " ".join(change)
+            click.echo(json_text(change._asdict()) if as_json else " ".join(change))
 
 
 @cell.command()
