@@ -77,12 +77,10 @@ class App(click.Group):
             return super().resolve_command(ctx, args)
         except click.NoSuchCommand as error:  # click knows only commands that are loaded
             name = error.command_name
-            wrong = click.NoSuchCommand(name, possibilities=MODULES, ctx=ctx)
-            groups = [
-                g for g in MODULES if name in getattr(self.get_command(ctx, g), "commands", ())
-            ]
-            wrong.possibilities = [f"{group} {name}" for group in groups] or wrong.possibilities
-            raise wrong from None
+            below = {each: getattr(self.get_command(ctx, each), "commands", ()) for each in MODULES}
+            if meant := [f"'{group} {name}'" for group in below if name in below[group]]:
+                ctx.fail(f"{error.message} Did you mean {' or '.join(meant)}?")
+            raise click.NoSuchCommand(name, possibilities=MODULES, ctx=ctx) from None
 
     def invoke(self, ctx: click.Context) -> Any:
         try:

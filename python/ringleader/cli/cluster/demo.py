@@ -299,7 +299,7 @@ def run(out: Console, int_count: int, rounds: int, plot: str | None) -> dict[str
     begun = time.perf_counter()
     paths = file_paths()
     ints = np.arange(int_count, dtype=np.uint64)
-    columns = {"file paths": paths, "integer keys": ints}
+    columns: dict[str, Any] = {"file paths": paths, "integer keys": ints}
     heading(f"1. Load: a ring of {len(ring)} nodes in 3 datacenters, {ring.point_count:,} points")
     load = _show_load(out, ring, columns)
 
