@@ -104,6 +104,8 @@ def test_restored_nodes_mix_with_no_others(tmp_path: Path) -> None:
         cluster.start()
         call(cluster, "eu-1", "SET", "k", "saved")
         run("backup", file, "--config", cluster.config)
+        words = CliRunner().invoke(app, ["backup", str(file), "--verify"]).stdout
+        assert words.startswith(f"{file}: verified: ")
         call(cluster, "eu-1", "SET", "k", "later")
         cluster.kill("eu-1", "eu-2")
         token = int(time.time())
