@@ -29,8 +29,10 @@ class CoreConfig:
         lease: serve reads without a round of messages while a quorum answered recently (§6.4.1).
             Needs `clock_drift` to hold, and every tick to be reported before a read.
         clock_drift: how far a tick may differ from real time: with 0.1, it lasts T / 1.1 to 1.1 T.
-        max_block_bytes: entries in one message. One entry may be larger.
-        max_inflight_entries, max_inflight_bytes: sent to a follower and not acknowledged.
+        max_block_bytes: entries in one message. One entry may be larger. Lower it on slow links, so
+            that heartbeats do not wait behind large blocks.
+        max_inflight_entries, max_inflight_bytes: sent to a follower and not acknowledged. The bytes
+            should be at least bandwidth times round trip: 27.5 MB for 1 Gbit/s and 220 ms.
         max_uncommitted_bytes: proposals that are not committed, durable and applied. More are
             refused, but one is always accepted.
         max_apply_bytes: payloads given to the state machine at once. One entry may be larger.
@@ -39,7 +41,8 @@ class CoreConfig:
         max_pending_reads: reads that wait for a quorum. More are refused.
         eager_commit: tell followers of a commit at once, not with the next message.
         priorities, priority_ticks: a node of higher priority (default 0) takes over leadership
-            once it was up to date for this long.
+            once it was up to date for this long. Each time it soon loses leadership again, that
+            time doubles, up to 16-fold.
         quorum: makes the quorum system for a tuple of voters.
     """
 

@@ -31,6 +31,10 @@ with its instance, or use Multi-Paxos.
     for answer in step.saved():                 # messages exist only once it is durable
         send(answer)
 
+An acceptor must restart with its last `AcceptorState`, a proposer with its `ProposerState`; a lost
+disk is a lost acceptor. Call `tick()` regularly, and give every proposer its own `seed`: duels end
+because waiting times differ.
+
 The roles have no clock, thread or socket, and their randomness comes from a seed. The files are
 plain Python. The build adds the C types of their .pxd files; RINGLEADER_PURE=1 runs the source.
 """
