@@ -8,6 +8,7 @@ extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon"]
 html_theme = "furo"
 exclude_patterns = ["requirements.txt"]
 autodoc_member_order = "bysource"
+autodoc_mock_imports = ["pyspark", "dask"]
 autodoc_typehints = "none"
 myst_heading_anchors = 3
 suppress_warnings = ["ref.python"]  # the type `bytes` is also the name of attributes

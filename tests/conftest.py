@@ -51,7 +51,7 @@ SLOW: dict[str, set[str]] = {
     "storage": {"crashes", "wal"},
     "": {"availability", "bench", "docs"},
 }
-SLOW_FOLDERS = {"cellsim", "cli", "cluster", "elasticsim"}
+SLOW_FOLDERS = {"cellsim", "cli", "cluster", "elasticsim", "engines"}
 
 LEVELS = kernels.SIMD_LEVELS[: kernels.SIMD_LEVELS.index(kernels.simd_supported()) + 1]
 

@@ -54,6 +54,9 @@ MAY_IMPORT: dict[str, set[str]] = {
     "cellsim": {"errors", "limits", "consensus", "sim", "shardsim", "node", "cell", "locks"},
     "elasticsim": {"errors", "limits", "consensus", "storage", "sim", "shardsim", "node"},
     "availability": {"errors", "limits", "placement"},
+    "_engines": {"errors", "limits", "containers", "placement"},
+    "spark": {"errors", "placement", "_engines"},
+    "dask": {"errors", "placement", "_engines"},
     "cli": {
         "_text",
         "containers",
@@ -115,6 +118,8 @@ OUTSIDE: dict[str, set[str]] = {
     "_native": {"numpy", "typing_extensions"},  # stubs: no run-time import
     # typing_extensions for type checkers only, msgspec for what only a node uses.
     "_reference": {"numpy", "pyarrow", "typing_extensions", "msgspec"},
+    "spark": {"pyspark", "pyarrow"},
+    "dask": {"dask", "pandas"},
     "locks": set(),
     "cell": {"msgspec"},
     "elasticsim": {"msgspec"},
