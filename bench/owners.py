@@ -3,7 +3,8 @@
     .ci/engines && build/venv-engines/bin/python -m bench.owners [--keys N] [ENGINE ...]
 
 The keys are 64-bit integers in 8 parts, in memory.  The own hash gives a number modulo 8, the ring
-a name.  Both take turns; the time is the best of the rounds after the first.
+a name.  Both take turns; the time is the best of the rounds after the first.  It is the CPU time of
+all the engine's processes, which other load changes less than the clock's.
 """
 
 from __future__ import annotations
@@ -14,11 +15,12 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 import numpy as np
+import psutil
 import pyarrow as pa
 
 from ringleader import HashRing
@@ -116,16 +118,24 @@ ENGINES = {
 }
 
 
+def cpu_s() -> float:
+    total = time.process_time() + sum(os.times()[2:4])
+    for child in psutil.Process().children(recursive=True):
+        with suppress(psutil.NoSuchProcess):
+            total += sum(child.cpu_times()[:4])  # with its children that have ended
+    return total
+
+
 def measure(engine: str, keys: int, rounds: int) -> list[float]:
-    """Seconds with the ring, and with the engine's own hash."""
+    """CPU seconds with the ring, and with the engine's own hash."""
     expected = dict(zip(RING.names, np.bincount(RING.lookup(np.arange(keys))), strict=True))
     times: list[list[float]] = [[], []]
     with contextmanager(ENGINES[engine])(keys) as (ours, own, count):
         for _ in range(1 + rounds):
             for df, taken in zip((ours, own), times, strict=True):
-                began = time.perf_counter()
+                began = cpu_s()
                 counts = dict(count(df))
-                taken.append(time.perf_counter() - began)
+                taken.append(cpu_s() - began)
                 assert counts == expected if df is ours else sum(counts.values()) == keys, counts
     return [min(taken[1:]) for taken in times]
 
@@ -134,7 +144,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("engines", nargs="*", metavar="ENGINE", help=", ".join(ENGINES))
     parser.add_argument("--keys", type=int, default=10**7)
-    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--rounds", type=int, default=2)
     options = parser.parse_args()
     if unknown := set(options.engines) - set(ENGINES):
         parser.error(f"{', '.join(unknown)}: choose from {', '.join(ENGINES)}")
