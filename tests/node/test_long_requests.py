@@ -41,7 +41,8 @@ def cluster(level: int = 3) -> NodeGroup:
 class Client:
     def __init__(self, group: NodeGroup, name: str, **settings: Any) -> None:
         self.group = group
-        service = Service(group[name].router, SimpleNamespace(level=Level(3)), **settings)
+        node = SimpleNamespace(name=name, level=Level(3))
+        service = Service(group[name].router, node, **settings)
         self.session = Session(service, lambda session: None)
         self.writes: list[bytes] = []
 
