@@ -99,6 +99,10 @@ NODE_MAY_IMPORT: dict[str, set[str]] = {
     "locks": {"cluster", "shards", "peers", "monitor", "accept"},
     "backup": {"cluster", "shards", "store", "locks", "replies"},
     "redis": {"cluster", "shards", "store", "accept", "replies", "streams", "work"},
+    "console": {
+        *("cluster", "monitor", "peers", "shards", "store", "elastic", "locks", "redis"),
+        *("accept", "replies", "work"),
+    },
 }
 NODE_ASSEMBLY = {
     "__init__",
@@ -125,6 +129,7 @@ OUTSIDE: dict[str, set[str]] = {
     "elasticsim": {"msgspec"},
     "node.backup": {"msgspec"},
     "node.cluster": {"msgspec"},
+    "node.console": {"msgspec"},
     "node.elastic": {"msgspec"},
     "node.monitor": {"msgspec", "prometheus_client", "structlog"},
     "node.peers": {"cryptography", "msgspec", "structlog"},

@@ -16,6 +16,7 @@ from click.testing import Result
 from ringleader import HashRing
 from ringleader.cli.cluster import demo, demo_cluster
 from ringleader.errors import LocalClusterError
+from ringleader.node.cluster import local
 
 Run = Callable[..., Result]
 Refused = Callable[..., str]
@@ -74,6 +75,8 @@ def test_the_cluster_loses_a_datacenter_and_no_write(
     assert "eu-1 > eu-2" in text
     assert "eu-2 has its share of the shards" in text
     assert "Stopped cleanly" in text
+    assert text.endswith(" -m ringleader up")
+    assert f"open http://{local.HOST}:{local.BASE_PORT + 200}/ " in text
     assert os.listdir() == ["ringleader-demo.png"]
     assert Path("ringleader-demo.png").read_bytes().startswith(b"\x89PNG")
 

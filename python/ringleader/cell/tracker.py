@@ -47,6 +47,15 @@ class Tracker:
             self._until_s, self._doomed, self._proposed_s = {}, set(), {}
         return True
 
+    def left_s(self, attachment: int) -> float | None:
+        """Until a session expires without further news.  None: this replica cannot tell."""
+        if self.group.leadership() != (self.settings.name, self._term):
+            return None
+        if attachment in self._doomed:
+            return 0.0
+        until_s = self._until_s.get(attachment)
+        return None if until_s is None else max(0.0, until_s - self.group.now_s())
+
     def hear(self, node: str, news: c.News) -> None:
         if self._is_in_office():
             self.group.when_current(partial(self._confirm, node, news))

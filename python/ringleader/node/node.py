@@ -18,7 +18,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -40,13 +40,15 @@ from ringleader.node.backup.source import Source
 from ringleader.node.clock import NodeClock
 from ringleader.node.cluster import identity, level, outline
 from ringleader.node.cluster.config import ClusterConfig
+from ringleader.node.console import locks as console_locks
+from ringleader.node.console.site import Console
 from ringleader.node.elastic import agent, home
 from ringleader.node.elastic.door import Door
 from ringleader.node.elastic.map import Map
 from ringleader.node.elastic.valve import Valve
 from ringleader.node.groups import Groups
 from ringleader.node.locks import host
-from ringleader.node.monitor.health import HealthServer, NodeStatus
+from ringleader.node.monitor.health import HealthServer, NodeStatus, ShardStatus
 from ringleader.node.monitor.logs import Logger
 from ringleader.node.monitor.metrics import Metrics
 from ringleader.node.observer import Observer
@@ -221,6 +223,8 @@ class Node:
                 self.steward.enter,
             )
             self.valve = Valve(self.peers, self.metrics.write_counts)
+            self.console = Console(self)
+            self.health.console = self.console.route
             on_step("loading the data into memory")
             part.start(self.groups, self._on_storage_failure)
             self.steward.start()
@@ -338,6 +342,7 @@ class Node:
             timer.cancel()
         self.observer.stop()
         await self.health.stop()
+        self.console.close()
         self.pacer.close()
         self.loop.remove_reader(self.disk.fileno())
         self.disk.close()
@@ -352,6 +357,8 @@ class Node:
         if not self._turn_due:
             self._turn_due = True
             self.loop.call_soon(self._turn)
+
+    wake = _schedule_turn
 
     def _turn(self) -> None:
         """Propose, write and send everything that has queued up; see the module docstring."""
@@ -482,6 +489,8 @@ class Node:
             self._schedule_turn()
         elif data.startswith(steward.MARK):
             self.steward.receive(peer, data)
+        elif data.startswith(console_locks.MARK):
+            self.console.locks.receive(peer, data)
         else:
             with contextlib.suppress(msgspec.DecodeError):
                 self.router.learn_claims(peer, decode_claims(data))
@@ -588,6 +597,21 @@ class Node:
 
     def status(self) -> NodeStatus:
         """The node's status, as plain values."""
+        return self.own_status() | NodeStatus(shards=list(self.shard_statuses()))
+
+    def shard_statuses(self) -> Iterator[ShardStatus]:
+        """Of each replica.  Turns may pass between two of them."""
+        for shard in self.shards.copy():
+            if self.groups.running.get(shard.number) is shard:
+                yield views.shard_status(shard, self.name, self.groups.spec(shard.number).replicas)
+
+    def ask_coordinator(self, request: bytes, respond: Callable[[bytes], None]) -> None:
+        """As `Agent.admin`."""
+        self.steward.enter()
+        self.steward.agent.admin(request, respond)
+
+    def own_status(self) -> NodeStatus:
+        """`status` without the shards."""
         service, map = self.server.service, self.steward.agent.map
         return self.observer.status() | NodeStatus(
             name=self.name,
@@ -605,10 +629,6 @@ class Node:
             failed=self.failed,
             waiting=self.waiting,
             consensus=self.config.consensus,
-            shards=[
-                views.shard_status(it, self.name, self.groups.spec(it.number).replicas)
-                for it in self.shards
-            ],
             locks=self.locks.status(),
             peers={peer["name"]: peer for peer in self.peers.status()},
             clients=views.clients(service),

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import shlex
 import sys
 import sysconfig
 import time
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
 
 INT_KEYS = 10_000_000
 ROUNDS = 5
+#: The first node's console, with the defaults of `ringleader up`.
+PAGE = "http://127.0.0.1:7200/"
 #: Number of keys for the pure-Python ring, which takes about a microsecond per key.
 SAMPLE_KEYS = 50_000
 #: Keys that NumPy works on at a time, so that its temporaries stay in the cache.
@@ -399,5 +402,7 @@ def demo(
         from ringleader.cli.cluster import demo_cluster
 
         figures["cluster"] = demo_cluster.run(out, file_paths(), picture, nodes_per_dc)
+        out.print(f"\nTo look at a live cluster, run this, and open {PAGE}")
+        out.print(f"    {shlex.quote(sys.executable)} -m ringleader up", soft_wrap=True)
     if as_json:
         print_json(figures, indent=2)

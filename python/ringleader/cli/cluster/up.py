@@ -180,12 +180,19 @@ async def _run(out: Console, cluster: LocalCluster, as_json: bool) -> int:
     if as_json:
         print_json(seen)
     out.print(f"Ready after {time.monotonic() - begun:.1f} s.")
+    first = next((node for node in seen["nodes"] if node["alive"]), seen["nodes"][0])
+    out.print(f"In a browser: {page_address(first['host'], first['http_port'])}", soft_wrap=True)
     if seen["locks"]:
         # Not indented, and not in the live view, which would cut it: it has to survive pasting.
         out.print("\nTo take a lock, paste this into Python (pip install kazoo):")
         out.print(kazoo_line(config, seen["locks"]["hosts"]), end="\n\n", soft_wrap=True)
     await _watch(out, cluster, seen)
     return 0
+
+
+def page_address(host: str, http_port: int) -> str:
+    """Of a node's console."""
+    return f"http://[{host}]:{http_port}/" if ":" in host else f"http://{host}:{http_port}/"
 
 
 def kazoo_line(config: ClusterConfig, hosts: str) -> str:

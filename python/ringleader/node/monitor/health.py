@@ -1,5 +1,6 @@
 """A node's HTTP port for monitoring.
 
+    GET /           the console, a page for people (`node.console`)
     GET /live       200 while the node's event loop runs
     GET /ready      200 if the node works and reaches a leader, or 503 and the reasons, one per line
     GET /health     the same, if also its shards have leaders
@@ -17,9 +18,9 @@ Each connection has one request.  Its size, its time, and the number of connecti
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from http import HTTPStatus
-from typing import Any, TypedDict, cast
+from typing import Any, NamedTuple, TypeAlias, TypedDict, cast
 
 import msgspec
 
@@ -34,6 +35,29 @@ JSON = "application/json"
 PROMETHEUS = "text/plain; version=0.0.4; charset=utf-8"
 #: A certificate that expires within this many days gets a warning.
 SOON_DAYS = 30
+#: With each answer.  A browser loads nothing from elsewhere, and turns no text into markup.
+_HEADERS = {
+    "Cache-Control": "no-store",
+    "Connection": "close",
+    "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; "
+    "img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; "
+    "frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'",
+    "Cross-Origin-Resource-Policy": "same-origin",
+    "Referrer-Policy": "no-referrer",
+    "X-Content-Type-Options": "nosniff",
+}
+
+#: Status, content type and body.
+Answer: TypeAlias = tuple[HTTPStatus, str, bytes]
+
+
+class Request(NamedTuple):
+    """A GET or HEAD.  Headers are named in lower case; `peer` and `local` are socket addresses."""
+
+    target: str
+    headers: Mapping[str, str]
+    peer: object
+    local: object
 
 
 class ShardStatus(TypedDict, total=False):
@@ -241,6 +265,8 @@ class HealthServer:
         status: the node's.
         metrics: the page of metrics, as `metrics.Metrics.page` makes it.
         layout: the page of that name.
+
+    `console` is asked first.  It returns what makes the answer, or None for others' paths.
     """
 
     def __init__(
@@ -249,6 +275,7 @@ class HealthServer:
         metrics: Callable[[], bytes] | None = None,
         layout: Callable[[], bytes] | None = None,
     ) -> None:
+        self.console: Callable[[Request], Callable[[], Awaitable[Answer]] | None] | None = None
         self._layout = layout
         self._status = status
         self._metrics = metrics
@@ -291,7 +318,7 @@ class HealthServer:
     def _forget(self) -> None:
         self._now = None
 
-    def answer(self, method: str, path: str) -> tuple[HTTPStatus, str, bytes]:
+    def answer(self, method: str, path: str) -> Answer:
         """Status, content type and body of the answer to one request."""
         if method not in {"GET", "HEAD"}:
             return HTTPStatus.METHOD_NOT_ALLOWED, TEXT, b"only GET and HEAD\n"
@@ -315,6 +342,12 @@ class HealthServer:
                 return HTTPStatus.NOT_FOUND, TEXT, b"not found; the paths are:\n" + known
 
 
+def _failure(error: Exception) -> Answer:
+    """The client is told; the node continues."""
+    words = f"{type(error).__name__}: {error}\n".encode(errors="replace")
+    return HTTPStatus.INTERNAL_SERVER_ERROR, TEXT, words
+
+
 class _Connection(asyncio.Protocol):
     """One request, one answer."""
 
@@ -324,6 +357,7 @@ class _Connection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._answered = False
+        self._task: asyncio.Task[None] | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport = cast(asyncio.Transport, transport)
@@ -336,6 +370,11 @@ class _Connection(asyncio.Protocol):
         self._server._open.pop(self, None)
         if self._timer is not None:
             self._timer.cancel()
+        if self._task is not None:
+            self._task.cancel()
+
+    def eof_received(self) -> bool:
+        return self._task is not None  # the answer is still to come
 
     def abort(self) -> None:
         """Close at once, and discard unsent data."""
@@ -353,7 +392,7 @@ class _Connection(asyncio.Protocol):
         end = self._received.find(b"\r\n\r\n")
         if end < 0:
             return
-        line = bytes(self._received[: self._received.index(b"\r\n")])
+        line, *fields = bytes(self._received[:end]).split(b"\r\n")
         try:
             method, path, version = line.decode("ascii").split(" ")
         except ValueError:
@@ -361,21 +400,35 @@ class _Connection(asyncio.Protocol):
         if not version.startswith("HTTP/1."):
             self._send("GET", HTTPStatus.BAD_REQUEST, TEXT, b"not an HTTP/1 request\n")
             return
+        console = self._server.console if method in {"GET", "HEAD"} else None
         try:
-            self._send(method, *self._server.answer(method, path))
-        except Exception as error:  # report it to the client; the node continues
-            words = f"{type(error).__name__}: {error}\n".encode(errors="replace")
-            self._send(method, HTTPStatus.INTERNAL_SERVER_ERROR, TEXT, words)
+            if console and (make := console(self._request(path, fields))):
+                self._answered = True
+                self._task = asyncio.create_task(self._send_later(method, make))
+            else:
+                self._send(method, *self._server.answer(method, path))
+        except Exception as error:
+            self._send(method, *_failure(error))
+
+    def _request(self, target: str, fields: Sequence[bytes]) -> Request:
+        assert self._transport is not None
+        pairs = (field.decode("latin-1").partition(":") for field in fields)
+        headers = {name.lower(): value.strip(" \t") for name, _, value in pairs}
+        about = self._transport.get_extra_info
+        return Request(target, headers, about("peername"), about("sockname"))
+
+    async def _send_later(self, method: str, make: Callable[[], Awaitable[Answer]]) -> None:
+        try:
+            answer = await make()
+        except Exception as error:
+            answer = _failure(error)
+        if self._transport is not None and not self._transport.is_closing():
+            self._send(method, *answer)
 
     def _send(self, method: str, status: HTTPStatus, kind: str, body: bytes) -> None:
         assert self._transport is not None
         self._answered = True
-        headers: Mapping[str, Any] = {
-            "Content-Type": kind,
-            "Content-Length": len(body),
-            "Cache-Control": "no-store",
-            "Connection": "close",
-        }
+        headers = {"Content-Type": kind, "Content-Length": len(body), **_HEADERS}
         lines = [f"HTTP/1.1 {status.value} {status.phrase}"]
         lines += [f"{name}: {value}" for name, value in headers.items()]
         head = "\r\n".join([*lines, "", ""]).encode()

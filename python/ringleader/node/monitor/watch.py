@@ -23,7 +23,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import Mapping
+from collections.abc import Generator, Mapping
 from typing import Any
 
 import msgspec
@@ -79,16 +79,21 @@ async def fetch(
     return int(parts[1]), body
 
 
-async def ask(node: NodeConfig, *, seconds: float = ANSWER_SECONDS) -> NodeStatus | str:
-    """A node's status, or the reason why there is none."""
+async def page_of(node: NodeConfig, path: str, seconds: float = ANSWER_SECONDS) -> bytes | str:
+    """A page of a node, or the reason why there is none."""
     try:
-        code, body = await fetch(node.host, node.http_port, seconds=seconds)
+        code, body = await fetch(node.host, node.http_port, path, seconds=seconds)
     except (OSError, ValueError) as error:
         if (number := getattr(error, "errno", 0) or 0) > 0:  # asyncio's words hide the reason
             return f"{os.strerror(number).lower()} at {node.host}:{node.http_port}"
         return getattr(error, "strerror", None) or str(error) or type(error).__name__
-    if code != 200:
-        return body[:200].decode(errors="replace").strip()
+    return body if code == 200 else body[:200].decode(errors="replace").strip()
+
+
+async def ask(node: NodeConfig, *, seconds: float = ANSWER_SECONDS) -> NodeStatus | str:
+    """A node's status, or the reason why there is none."""
+    if isinstance(body := await page_of(node, "/status", seconds), str):
+        return body
     try:
         status = msgspec.json.decode(body, type=dict[str, Any])
     except msgspec.DecodeError:
@@ -136,6 +141,21 @@ def merged(
     pids: Mapping[str, int] | None = None,
 ) -> dict[str, Any]:
     """The result of `watch`, from each node's status, or the reason why there is none."""
+    steps = merging(config, answers, pids)
+    try:
+        while True:
+            next(steps)
+    except StopIteration as stop:
+        result: dict[str, Any] = stop.value
+        return result
+
+
+def merging(
+    config: ClusterConfig,
+    answers: Mapping[str, NodeStatus | str],
+    pids: Mapping[str, int] | None = None,
+) -> Generator[None, None, dict[str, Any]]:
+    """`merged` in short steps, for a node's event loop."""
     by_shard: dict[int, list[tuple[str, Mapping[str, Any]]]] = {}
     nodes: list[dict[str, Any]] = []
     for node in config.nodes:
@@ -143,6 +163,7 @@ def merged(
         status: NodeStatus = {} if isinstance(answer, str) else answer
         for shard in status.get("shards", []):
             by_shard.setdefault(shard.get("id", -1), []).append((node.name, shard))
+            yield
         nodes.append(
             {
                 "name": node.name,
@@ -177,6 +198,7 @@ def merged(
                 or status.get("timing_warning"),
             }
         )
+        yield
     shards = []
     for shard_layout in config.layout.shards:
         said = by_shard.get(shard_layout.number, [])
@@ -205,9 +227,11 @@ def merged(
                 "bytes": best.get("bytes"),
             }
         )
+        yield
     led = {layout.number for layout in config.layout.shards if shards[layout.number]["leader"]}
     for node, entry in zip(config.nodes, nodes, strict=True):
         entry["problems"] = _problems(config, node.name, answers, led)
+        yield
     return {"nodes": nodes, "shards": shards, "locks": _locks(config, answers)}
 
 

@@ -1,0 +1,72 @@
+"""Where a key is, and what it holds: read as a client of this node would."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Any, Final
+
+from ringleader.cell.survey import text
+from ringleader.node.cluster.slots import slot_of
+from ringleader.node.console.host import Host
+from ringleader.node.console.pace import Unavailable
+from ringleader.node.replies import ReplyError
+from ringleader.node.shards.routing import PENDING, Origin
+from ringleader.node.store.commands import COMMANDS
+
+VALUE_BYTES_SHOWN: Final = 1024
+READ_S: Final = 3.0
+
+
+class _Waiter:
+    def __init__(self) -> None:
+        self.reply: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+
+    def resolve(self, reply: Any) -> None:
+        if not self.reply.done():
+            self.reply.set_result(reply)
+
+
+async def _read(host: Host, origin: Origin, *args: bytes) -> Any:
+    command, router, waiter = COMMANDS[args[0]], host.router, _Waiter()
+    assert not command.is_write
+    number = router.shard_of_slot[slot_of(args[1])]
+    reply = router.execute(origin, command, list(args), number, waiter)
+    if reply is PENDING:
+        host.wake()
+        reply = await waiter.reply
+    if isinstance(reply, ReplyError):
+        raise Unavailable(reply.text)
+    return reply
+
+
+async def find(host: Host, key: bytes) -> dict[str, Any]:
+    """Its place is told even if it cannot be read.  `took_ms` is of one linearizable read."""
+    found: dict[str, Any] = {}
+    origin, begun_s = Origin(0.0), time.perf_counter()
+    try:
+        async with asyncio.timeout(READ_S):
+            kind = await _read(host, origin, b"TYPE", key)
+            found = {"type": kind, "took_ms": (time.perf_counter() - begun_s) * 1000}
+            if kind != "none":
+                found["ttl_ms"] = await _read(host, origin, b"PTTL", key)
+            if kind == "string":
+                found["bytes"] = await _read(host, origin, b"STRLEN", key)
+                start = await _read(host, origin, b"GETRANGE", key, b"0", b"%d" % VALUE_BYTES_SHOWN)
+                found["value"] = text(start, VALUE_BYTES_SHOWN)
+            elif kind == "hash":
+                found["fields"] = await _read(host, origin, b"HLEN", key)
+    except TimeoutError:
+        found = {"trouble": f"no leader has answered within {READ_S:g} s"}
+    except Unavailable as error:
+        found = {"trouble": str(error)}
+    finally:
+        origin.is_closed = True
+    slot, router = slot_of(key), host.router
+    number = router.shard_of_slot[slot]
+    return found | {
+        "slot": slot,
+        "shard": number,
+        "replicas": router.replicas[number],
+        "leader": router.known_leader(number),
+    }

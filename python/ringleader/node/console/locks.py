@@ -1,0 +1,102 @@
+"""Gets a `Survey` of the locks from a node of the cell.
+
+That goes over the nodes' own connections, which TLS may protect, and never to an HTTP port.  The
+node that a browser asks has checked the password.  Older releases drop these messages.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import secrets
+from typing import Annotated, Final
+
+import msgspec
+
+from ringleader.cell.survey import Survey, survey
+from ringleader.node.console.host import Host
+from ringleader.node.console.pace import Pace, Shared, Unavailable
+
+#: Begins the node data of consoles.
+MARK: Final = b"c"
+PART_BYTES_MAX: Final = 1024
+ANSWER_S: Final = 3.5
+KEEP_S: Final = 0.25
+#: Questions of other nodes that wait here.  Further ones are dropped.
+WAITING_MAX: Final = 16
+
+
+class Ask(msgspec.Struct, frozen=True, tag=0, array_like=True):
+    """For the locks whose paths contain `part`."""
+
+    id: int
+    part: Annotated[bytes, msgspec.Meta(max_length=PART_BYTES_MAX)]
+
+
+class Tell(msgspec.Struct, frozen=True, tag=1, array_like=True):
+    """The answer, or why there is none."""
+
+    id: int
+    survey: Survey | str
+
+
+_MESSAGE: msgspec.msgpack.Decoder[Ask | Tell] = msgspec.msgpack.Decoder(Ask | Tell)
+
+
+class Locks:
+    """Both ends of an `Ask`."""
+
+    def __init__(self, host: Host, pace: Pace) -> None:
+        self._host = host
+        self._pace = pace
+        self._own = Shared(pace, self._survey, KEEP_S)
+        self._asked: dict[tuple[str, int], asyncio.Future[Survey | str]] = {}
+        self._answering: set[asyncio.Task[None]] = set()
+
+    async def ask(self, node: str, part: bytes) -> Survey:
+        """What this node of the cell sees.  Raises `Unavailable`."""
+        id, part = secrets.randbits(63), part[:PART_BYTES_MAX]
+        answer = self._asked[node, id] = asyncio.get_running_loop().create_future()
+        try:
+            async with asyncio.timeout(ANSWER_S):
+                if node == self._host.name:
+                    found = await self._own.get(part)
+                else:
+                    self._send(node, Ask(id, part))
+                    found = await answer
+        except TimeoutError:
+            found = f"{node} does not list the locks: it is busy, or runs an older release."
+        finally:
+            del self._asked[node, id]
+        if isinstance(found, str):
+            raise Unavailable(found)
+        return found
+
+    def receive(self, peer: str, data: bytes) -> None:
+        """Node data that begins with `MARK`."""
+        try:
+            message = _MESSAGE.decode(data[len(MARK) :])
+        except (msgspec.DecodeError, UnicodeError, RecursionError):
+            self._host.peers.refused["format"] += 1
+            return
+        if isinstance(message, Tell):
+            if (answer := self._asked.get((peer, message.id))) and not answer.done():
+                answer.set_result(message.survey)
+        elif len(self._answering) < WAITING_MAX:
+            self._answering.add(task := self._pace.spawn(self._answer(peer, message)))
+            task.add_done_callback(self._answering.discard)
+
+    async def _answer(self, peer: str, ask: Ask) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(ANSWER_S):
+                self._send(peer, Tell(ask.id, await self._own.get(ask.part)))
+
+    def _send(self, peer: str, message: Ask | Tell) -> None:
+        if self._host.peers.connected(peer):
+            self._host.peers.send_data(peer, MARK + msgspec.msgpack.encode(message))
+            self._host.wake()
+
+    async def _survey(self, part: bytes) -> Survey | str:
+        if (cell := self._host.locks.cell) is None:
+            return f"{self._host.name} has no replica of the lock service now."
+        return await self._pace.run(survey(cell.machine, cell.tracker, part))

@@ -1,0 +1,76 @@
+"""Asks the coordinator what moves, and what would.  These are the console's only two requests."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections import Counter
+from itertools import count
+from typing import Any, Final
+
+import msgspec
+
+from ringleader.node.cluster import names
+from ringleader.node.console.host import Host
+from ringleader.node.console.pace import Unavailable
+from ringleader.node.elastic.map import title
+from ringleader.node.elastic.report import Status
+from ringleader.node.elastic.requests import Add, Reply, Request
+
+MOVES_SHOWN: Final = 100
+JOBS_SHOWN: Final = 10
+NO_MAP: Final = "This cluster has no map yet. It gets one by `ringleader cluster upgrade --finish`."
+
+
+async def _ask(host: Host, request: Request) -> bytes:
+    answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+
+    def respond(reply: bytes) -> None:
+        if not answer.done():
+            answer.set_result(reply)
+
+    host.ask_coordinator(msgspec.msgpack.encode(request), respond)
+    return await answer
+
+
+async def status(host: Host) -> Status:
+    return msgspec.msgpack.decode(await _ask(host, Request()), type=Status)
+
+
+def shown(status: Status) -> dict[str, Any]:
+    """Running jobs first, then the newest; and moves under way before those that wait."""
+    jobs = sorted(status.jobs, key=lambda job: (job.state != "running", -job.id))
+    return {
+        "coordinator": status.coordinator,
+        "is_paused": status.policy.paused,
+        "jobs": jobs[:JOBS_SHOWN],
+        "moves": [_titled(move) for move in status.moves[:MOVES_SHOWN]],
+    }
+
+
+def _titled(move: Any) -> dict[str, Any]:
+    return msgspec.structs.asdict(move) | {"title": title(move.group)}
+
+
+async def plan(host: Host, dc: str, zone: str) -> dict[str, Any]:
+    """What a new node would get.  A dry run: the map stays as it is, and nobody is invited."""
+    if not host.config.epoch:
+        raise Unavailable(NO_MAP)
+    if dc and not names.DC.fullmatch(dc):
+        raise Unavailable(f"That is no name for a datacenter: use {names.DC_RULE}.")
+    if zone and not names.NAME.fullmatch(zone):
+        raise Unavailable(f"That is no name for a zone: use {names.NAME_RULE}.")
+    taken = {node.name.casefold() for node in host.config.nodes}
+    free = (f"{dc[:32] or 'node'}-{number}" for number in count(1))
+    name = next(it for it in free if it.casefold() not in taken)
+    request = Request(Add(name, secrets.token_bytes(32), dc, zone), dry_run=True)
+    reply = msgspec.msgpack.decode(await _ask(host, request), type=Reply)
+    if reply.outcome != "done":
+        raise Unavailable(f"There is no plan: {reply.reason}.")
+    moves = reply.plan.moves
+    return msgspec.structs.asdict(reply.plan) | {
+        "name": name,
+        "count": len(moves),
+        "moves": [_titled(move) for move in moves[:MOVES_SHOWN]],
+        "sources": Counter(move.source for move in moves if move.source),
+    }

@@ -1,0 +1,178 @@
+"""The cluster now, as the page shows it.  It has no secrets, and its size is bounded."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from functools import partial
+from itertools import zip_longest
+from typing import Any, Final
+
+from ringleader.node.cluster.config import ClusterConfig
+from ringleader.node.console import moves
+from ringleader.node.console.gather import LATE, Gatherer, Source, Traffic
+from ringleader.node.console.host import Host
+from ringleader.node.console.pace import Pace, Steps
+from ringleader.node.elastic.report import Status
+from ringleader.node.monitor import watch
+from ringleader.node.monitor.health import NodeStatus, listed
+
+#: Those in trouble come first.
+SHARDS_SHOWN: Final = 64
+PROBLEMS_SHOWN: Final = 20
+
+
+def quantile_ms(counts: Sequence[int], share: float) -> float | None:
+    """Of a histogram as in `metrics.Latencies`; linear within a bucket, as in Prometheus."""
+    rank = share * sum(counts)
+    for at, count in enumerate(counts):
+        if count and rank <= count:
+            low = 2**at // 2
+            return float(low + (2**at - low) * rank / count) / 1000
+        rank -= count
+    return None
+
+
+def _figures(traffics: Sequence[Traffic]) -> dict[str, float | None]:
+    rates = [it.rate for it in traffics if it.rate is not None]
+    counts = [*map(sum, zip_longest(*(it.write_counts for it in traffics), fillvalue=0))]
+    return {
+        "rate": sum(rates) if rates else None,
+        "p50_ms": quantile_ms(counts, 0.5),
+        "p99_ms": quantile_ms(counts, 0.99),
+    }
+
+
+def _absence(name: str, why: str, is_heard: bool) -> tuple[str, str]:
+    """The state of a node without a status, and a sentence."""
+    if why == LATE:
+        return "silent", f"{name} has not answered yet"
+    if is_heard:
+        return "unseen", f"{name} runs, but this node cannot read its http_port: {why}"
+    if why.startswith("no answer"):
+        return "silent", f"{name} hangs or is cut off: {why}"
+    return "down", f"{name} is down: {why}"
+
+
+def _shards(seen: Mapping[str, Any]) -> Steps[tuple[dict[str, Any], Counter[str], list[str]]]:
+    """The shards' part of the overview, each node's worst lag, and the problems."""
+    alive = {node["name"] for node in seen["nodes"] if node["alive"]}
+    by_state: dict[str, list[dict[str, Any]]] = {"leaderless": [], "short": [], "whole": []}
+    lag: Counter[str] = Counter()
+    keys = size = 0
+    for shard in seen["shards"]:
+        is_whole = alive.issuperset(shard["replicas"])
+        shard["state"] = "leaderless" if not shard["leader"] else "whole" if is_whole else "short"
+        by_state[shard["state"]].append(shard)
+        for name, entries in shard["lag"].items():
+            lag[name] = max(lag[name], entries)
+        keys, size = keys + (shard["keys"] or 0), size + (shard["bytes"] or 0)
+        yield
+    problems = []
+    if without := [shard["id"] for shard in by_state["leaderless"]]:
+        problems.append(f"No leader for shard {listed(without)}: these keys cannot be written")
+    if short := len(by_state["short"]):
+        problems.append(f"{short:,} of {len(seen['shards']):,} shards serve with a replica missing")
+    shown = [shard for shards in by_state.values() for shard in shards[:SHARDS_SHOWN]]
+    return (
+        {state: len(shards) for state, shards in by_state.items()}
+        | {
+            "count": len(seen["shards"]),
+            "keys": keys,
+            "bytes": size,
+            "shown": shown[:SHARDS_SHOWN],
+        },
+        lag,
+        problems,
+    )
+
+
+def summary(
+    config: ClusterConfig,
+    answers: Mapping[str, NodeStatus | str],
+    traffics: Mapping[str, Traffic],
+    heard: set[str],
+    changes: Status | None,
+) -> Steps[dict[str, Any]]:
+    """The overview.
+
+    Args:
+        traffics: of the nodes that have answered.
+        heard: the nodes that this one hears at their `peer_port`.
+        changes: the coordinator's status, if there is one.
+    """
+    seen = yield from watch.merging(config, answers)
+    shards, lag, of_shards = yield from _shards(seen)
+    roles = {node.name: node.state for node in changes.nodes} if changes else {}
+    locks, nodes, absent, others, warnings = seen["locks"], [], [], [], []
+    for node in seen["nodes"]:
+        name, answer = node["name"], answers[node["name"]]
+        status: NodeStatus = {} if isinstance(answer, str) else answer
+        own = node["problems"]
+        if not own and locks and name in locks["troubles"]:
+            own = [f"lock service: {locks['troubles'][name]}"]
+        if isinstance(answer, str):
+            state, words = _absence(name, answer, name in heard)
+            absent.append(words)
+        else:
+            role = roles.get(name)
+            state = "trouble" if own else role if role and role != "down" else "up"
+            others += [f"{name}: {words}" for words in own]
+        warnings += [f"{name}: {words}" for words in node["warnings"]]
+        kept = ("name", "dc", "zone", "host", "http_port", "alive", "version", "shards", "leads")
+        nodes.append(
+            {key: node[key] for key in kept}
+            | {key: status.get(key) for key in ("disk_free_bytes", "disk_size_bytes", "disk_low")}
+            | _figures([traffics.get(name, Traffic())])
+            | {"state": state, "lag": lag[name], "clients": node["clients"].get("connected")}
+        )
+        yield
+    is_lockless = bool(locks) and locks["leader"] is None
+    problems = [*absent, *of_shards, *["No leader for the lock service"] * is_lockless, *others]
+    for words in changes.problems if changes else ():
+        if not (words.startswith("no leader") or words.endswith("is down")):  # said above
+            problems.append(words)
+    while seen["shards"]:  # or all would be freed in one step
+        del seen["shards"][-256:]
+        yield
+    return {
+        "cluster": config.name,
+        "consensus": config.consensus,
+        "has_map": bool(config.epoch),
+        "problems": problems[:PROBLEMS_SHOWN],
+        "problem_count": len(problems),
+        "warnings": warnings[:PROBLEMS_SHOWN],
+        "nodes": nodes,
+        "shards": shards,
+        "locks": locks,
+        "changes": moves.shown(changes) if changes else None,
+        "lag": max((lag[node["name"]] for node in seen["nodes"] if node["alive"]), default=0),
+        **_figures(list(traffics.values())),
+    }
+
+
+class Overview:
+    """Asks all nodes and the coordinator, and sums up."""
+
+    def __init__(self, host: Host, pace: Pace) -> None:
+        self.gatherer = Gatherer(host, pace)
+        self._host = host
+        self._pace = pace
+        self._changes: Source[Status] = Source(pace)
+
+    async def make(self) -> dict[str, Any]:
+        host, config, peers = self._host, self._host.config, self._host.peers
+        question = partial(moves.status, host)
+        asked = self._pace.spawn(self._changes.answer(question)) if config.epoch else None
+        answers = await self.gatherer.answers(config.nodes)
+        changes = await asked if asked else ""
+        traffics = {
+            name: self.gatherer.meters[name].traffic()
+            for name, answer in answers.items()
+            if not isinstance(answer, str)
+        }
+        heard = {name for name in peers.names if peers.connected(name) and not peers.silent(name)}
+        steps = summary(
+            config, answers, traffics, heard, None if isinstance(changes, str) else changes
+        )
+        return await self._pace.run(steps) | {"node": host.name}

@@ -1,0 +1,127 @@
+"""The console's paths.  All but its files give JSON; `{"error": words}` if there is no answer.
+
+    /, /console/FILE    the page
+    /console/now        the overview
+    /console/plan       what a node in `dc` and `zone` would get
+    /console/access     whether this request may see the next two
+    /console/key        where `key` is
+    /console/locks      the locks whose paths contain `part`
+
+Arguments come in the header `QUERY`, encoded as in a URL.  So no proxy logs a key, and no foreign
+page can make a browser ask.  These paths are for the page of the same release alone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+from http import HTTPStatus
+from importlib import resources
+from typing import Final
+from urllib.parse import unquote_to_bytes
+
+import msgspec
+
+from ringleader.limits import HTTP_SECONDS_MAX
+from ringleader.node.console import gather, keys, moves
+from ringleader.node.console.access import Access
+from ringleader.node.console.host import Host
+from ringleader.node.console.locks import Locks
+from ringleader.node.console.overview import Overview
+from ringleader.node.console.pace import Pace, Shared, Unavailable
+from ringleader.node.monitor.health import JSON, Answer, Request
+
+QUERY: Final = "ringleader-query"
+KEEP_S: Final = 0.5
+_TYPES: Final = {
+    "html": "text/html; charset=utf-8",
+    "css": "text/css; charset=utf-8",
+    "js": "text/javascript; charset=utf-8",
+    "svg": "image/svg+xml",
+}
+
+
+def files() -> dict[str, Answer]:
+    """By path.  Read at the start: later, the disk may hang, or hold another release."""
+    found = {
+        f"/console/{file.name}": (HTTPStatus.OK, _TYPES[kind], file.read_bytes())
+        for file in (resources.files(__package__) / "static").iterdir()
+        if (kind := file.name.rpartition(".")[2]) in _TYPES
+    }
+    found["/"] = found.pop("/console/index.html")
+    return found
+
+
+def _argument(request: Request, name: str) -> bytes:
+    pairs = (each.partition("=") for each in request.headers[QUERY].split("&"))
+    return next((unquote_to_bytes(value) for key, _, value in pairs if key == name), b"")
+
+
+def _json(value: object, status: HTTPStatus = HTTPStatus.OK) -> Answer:
+    return status, JSON, msgspec.json.encode(value)
+
+
+class Console:
+    """See the module docstring."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._files = files()
+        self._access = Access(host)
+        self._pace = pace = Pace(host.peers.work)
+        self._locks_pace = Pace(host.peers.work)  # a long survey must not make the overview rest
+        self.locks = Locks(host, self._locks_pace)
+        overview = Overview(host, pace)
+        self._lines = overview.gatherer.own
+        self._now = Shared(pace, overview.make, KEEP_S)
+        self._plans = Shared(pace, partial(moves.plan, host), KEEP_S)
+        self._views: dict[str, Callable[[Request], Awaitable[object]]] = {
+            "/console/now": lambda request: self._now.get(),
+            "/console/plan": self._plan,
+            "/console/access": self._verdict,
+            "/console/key": lambda request: keys.find(host, _argument(request, "key")),
+            "/console/locks": self._locks,
+        }
+
+    def close(self) -> None:
+        self._pace.close()
+        self._locks_pace.close()
+
+    def route(self, request: Request) -> Callable[[], Awaitable[Answer]] | None:
+        """As `HealthServer.console`."""
+        path = request.target.partition("?")[0]
+        is_own = path in self._files or path in self._views or request.target == gather.PATH
+        return partial(self._answer, path, request) if is_own else None
+
+    async def _answer(self, path: str, request: Request) -> Answer:
+        if path in self._files:
+            return self._files[path]
+        if request.target == gather.PATH:
+            return HTTPStatus.OK, "application/jsonl", await self._lines.get()
+        if QUERY not in request.headers:
+            return _json({"error": f"The header {QUERY} is missing."}, HTTPStatus.BAD_REQUEST)
+        is_open = path in ("/console/now", "/console/plan", "/console/access")
+        if not is_open and (verdict := self._access.judge(request)).state != "open":
+            return _json({"access": verdict._asdict()}, HTTPStatus.FORBIDDEN)
+        try:
+            async with asyncio.timeout(HTTP_SECONDS_MAX - 0.5):
+                return _json(await self._views[path](request))
+        except Unavailable as error:
+            return _json({"error": str(error)})
+        except TimeoutError:
+            return _json({"error": "The cluster has not answered in time. Try again."})
+
+    async def _verdict(self, request: Request) -> object:
+        return {"access": self._access.judge(request)._asdict()}
+
+    async def _plan(self, request: Request) -> object:
+        place = (_argument(request, name).decode(errors="replace") for name in ("dc", "zone"))
+        return await self._plans.get(*place)
+
+    async def _locks(self, request: Request) -> object:
+        if (cell := (await self._now.get())["locks"]) is None:
+            raise Unavailable("This cluster has no lock service.")
+        if cell["leader"] is None:
+            raise Unavailable("The lock service has no leader, so nobody knows who holds a lock.")
+        return await self.locks.ask(cell["leader"], _argument(request, "part"))

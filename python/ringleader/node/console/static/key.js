@@ -1,0 +1,35 @@
+// The view "Where is my key?".
+
+import { askProtected } from "./api.js";
+import { byId, h, show } from "./dom.js";
+import { bytes, duration, ms, plural } from "./format.js";
+import { note, replicas, tile, userText } from "./parts.js";
+
+let asked = 0;
+
+function content(key, found) {
+  if (found.trouble) return note("bad", [userText(key), ` cannot be read now: ${found.trouble}`]);
+  if (found.type === "none") return h("p", userText(key), " does not exist. This is where it would be.");
+  const size = found.type === "hash" ? plural(found.fields, "field") : bytes(found.bytes);
+  const end = found.ttl_ms >= 0 ? `expires in ${duration(found.ttl_ms / 1000)}` : "does not expire";
+  return [
+    h("p", userText(key), ` is a ${found.type} of ${size}, and ${end}.`),
+    found.value && h("pre.user", found.value),
+  ];
+}
+
+export async function findKey(now) {
+  const [key, number] = [byId("key-name").value, ++asked];
+  const found = await askProtected("key", { key });
+  if (number !== asked) return;
+  if (found.access || found.error) return show(byId("key-result"), found.error && note("bad", found.error));
+  const nodes = now?.nodes ?? [];
+  const dc = nodes.find((node) => node.name === found.leader)?.dc;
+  show(byId("key-result"), h("div.stack",
+    h("dl.row.tiles",
+      tile("Slot", found.slot, "", "of 0–16383"),
+      tile("Shard", found.shard, "", replicas(found.replicas, found.leader, nodes)),
+      tile("Leader", found.leader ?? "none", "", dc && `in ${dc}`, found.leader ? "" : "bad"),
+      tile("Time", ms(found.took_ms), "", `one linearizable read${now ? ` from ${now.node}` : ""}`)),
+    content(key, found)));
+}

@@ -1,0 +1,60 @@
+// The view "Locks": sessions in doubt, then each lock with its queue.
+
+import { askProtected } from "./api.js";
+import { byId, h, show } from "./dom.js";
+import { count, duration, plural } from "./format.js";
+import { badge, card, empty, note, table, userText } from "./parts.js";
+
+const STATES = { holds: ["good", "holds"], waits: ["plain", "waits"], delays: ["warn", "lock-delay"] };
+let part = "";
+
+function doubts({ doubts: items, doubt_count: all }) {
+  return all > 0 && card(`${plural(all, "session")} in doubt`,
+    "Silent for two thirds of the timeout. A session that expires loses its locks.",
+    table("Sessions in doubt", [
+      ["Session", (it) => h("code", it.session)],
+      ["Last heard at", (it) => it.node],
+      ["Expires in", (it) => badge("warn", duration(it.left_s))],
+      [">Timeout", (it) => duration(it.timeout_s)],
+      [">Ephemeral znodes", (it) => count(it.ephemerals)],
+    ], [{ items }], (it) => it.session));
+}
+
+function queues(locks) {
+  const groups = locks.map(({ path, count: all, claims }) => {
+    const remark = plural(all, "claim") + (all > claims.length ? `; the oldest ${claims.length}` : "");
+    return { key: path, title: [userText(path), " ", h("small", remark)], items: claims };
+  });
+  return table("Locks", [
+    ["State", (it) => [badge(...STATES[it.state]), " ", it.is_in_doubt && badge("warn", "in doubt")]],
+    ["Who", (it) => (it.who ? userText(it.who) : "–")],
+    ["Mode", (it) => (it.is_shared ? "shared" : "exclusive")],
+    [">Asked", (it) => `${duration(it.since_s)} ago`],
+    [">Generation", (it) => it.generation],
+    ["Session", (it) => h("code", it.session || "–")],
+    ["Node", (it) => it.node || "–"],
+  ], groups, (it) => it.generation);
+}
+
+export async function showLocks() {
+  const wanted = part;
+  const seen = await askProtected("locks", { part });
+  if (wanted !== part) return;
+  show(byId("doubts"), seen.locks && doubts(seen));
+  if (!seen.locks) return show(byId("locks-result"), seen.error && empty(seen.error));
+  const remarks = [
+    seen.count > seen.locks.length && `${seen.locks.length} of ${plural(seen.count, "lock")} are listed.`,
+    seen.hidden > 0 && `ACLs hide ${plural(seen.hidden, "lock")}.`,
+    seen.knows_doubts && !seen.doubt_count && "No session is in doubt.",
+    `As of ${new Date(seen.at_ms).toLocaleTimeString()}.`,
+  ].filter(Boolean);
+  show(byId("locks-result"), h("div.stack",
+    !seen.knows_doubts && note("warn", "The leader is changing: sessions in doubt are not known."),
+    seen.locks.length > 0 ? queues(seen.locks) : empty(part ? "No such lock is held." : "No lock is held."),
+    h("p.soft", remarks.join(" "))));
+}
+
+export function searchLocks() {
+  part = byId("locks-part").value;
+  return showLocks();
+}

@@ -1,0 +1,105 @@
+// Switches between the views, asks for the password, and updates the page while somebody looks.
+
+import { ask, askProtected, unlock } from "./api.js";
+import { byId, show } from "./dom.js";
+import { findKey } from "./key.js";
+import { searchLocks, showLocks } from "./locks.js";
+import { makePlan, showMoves } from "./moves.js";
+import { remember, showNow } from "./now.js";
+import { showSilence, showVerdict } from "./verdict.js";
+
+const PERIOD_MS = 1000;
+const VIEWS = ["now", "key", "moves", "locks"];
+
+let view = "now";
+let access = null;
+let isPaused = false;
+/** The last overview, and its time. */
+let now = null;
+let nowAt = null;
+
+const isProtected = () => view === "key" || view === "locks";
+const isOpen = () => access?.state === "open";
+
+function draw() {
+  const isShut = isProtected() && !isOpen();
+  for (const name of VIEWS) byId(`view-${name}`).hidden = name !== view || isShut;
+  for (const link of document.querySelectorAll("nav a")) link.ariaCurrent = link.hash === `#${view}` ? "page" : null;
+  byId("gate").hidden = !isShut || access === null;
+  byId("gate-form").hidden = access?.state !== "password";
+  show(byId("gate-why"), access?.why);
+  if (now === null) return;
+  show(byId("cluster"), now.cluster);
+  show(byId("source"), isPaused ? `Paused at ${nowAt.toLocaleTimeString()}` : `Seen from ${now.node}`);
+  if (view === "now") showNow(now);
+  if (view === "moves") showMoves(now);
+}
+
+async function updateOverview() {
+  const answer = await ask("now");
+  if (isPaused && now !== null) return;
+  document.body.classList.toggle("is-stale", Boolean(answer.error));
+  if (answer.error) return showSilence(answer, now, nowAt);
+  if (now === null) performance.mark("shown");
+  [now, nowAt] = [answer, new Date()];
+  remember(now);
+  showVerdict(now);
+  draw();
+}
+
+async function updateProtected() {
+  if (isProtected() && access === null) await askProtected("access");
+  if (view === "locks" && isOpen()) await showLocks();
+}
+
+/** One request at a time, and none from a hidden tab. */
+async function repeat(update) {
+  try {
+    if (!document.hidden && !isPaused) await update();
+  } finally {
+    setTimeout(repeat, PERIOD_MS, update);
+  }
+}
+
+function followAddress() {
+  view = VIEWS.find((name) => location.hash === `#${name}`) ?? "now";
+  draw();
+}
+
+function onSubmit(id, act) {
+  byId(id).addEventListener("submit", (event) => {
+    event.preventDefault();
+    act();
+  });
+}
+
+onSubmit("key-form", () => findKey(now));
+onSubmit("plan-form", makePlan);
+onSubmit("locks-form", searchLocks);
+onSubmit("gate-form", async () => {
+  const given = byId("password").value;
+  byId("password").value = "";
+  show(byId("gate-why"));
+  const { error } = await unlock(given);
+  if (error) show(byId("gate-why"), error);
+  if (!isOpen()) return;
+  byId(`view-${view}`).querySelector("input")?.focus(); // the form that had the focus is gone
+  updateProtected();
+});
+byId("pause").addEventListener("click", () => {
+  isPaused = !isPaused;
+  show(byId("pause"), isPaused ? "Resume" : "Pause");
+  draw();
+});
+document.addEventListener("access", (event) => {
+  access = event.detail;
+  draw();
+});
+addEventListener("hashchange", () => {
+  followAddress();
+  updateProtected();
+});
+
+followAddress();
+repeat(updateOverview);
+repeat(updateProtected);

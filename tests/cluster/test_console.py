@@ -1,0 +1,380 @@
+"""The console in a real browser, on one cluster of three datacenters.
+
+RINGLEADER_PICTURES=1 also makes the manual's pictures, and more of them in build/pictures.
+"""
+
+from __future__ import annotations
+
+import http.client
+import json
+import os
+import socket
+import statistics
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+import pytest
+from cluster.browser import Browser, chromium
+from cluster.cells import CellCluster, Client, rest
+from cluster.processes import ROOT, Cluster, Connection, wait_until
+from kazoo.security import make_digest_acl
+
+from ringleader.node.cluster.slots import slot_of
+from ringleader.node.console.access import GUESSES
+
+PASSWORD = "sésame 100%"
+MARKUP = "<img src=x onerror=alert(1)><b>&amp;"
+WANTS_PICTURES = "RINGLEADER_PICTURES" in os.environ
+MANUAL, MORE = ROOT / "docs" / "howto", ROOT / "build" / "pictures"
+WELL = "Every node answers"
+
+
+def get(
+    cluster: Cluster, name: str, view: str, query: str = "-", **headers: str
+) -> tuple[int, Any]:
+    """From another address than the browser's, whose guesses are counted apart."""
+    port = cluster.nodes[name].http_port
+    connection = http.client.HTTPConnection("127.0.0.1", port, 30, ("127.0.0.2", 0))
+    try:
+        connection.request("GET", f"/console/{view}", None, {"Ringleader-Query": query, **headers})
+        response = connection.getresponse()
+        return response.status, json.loads(response.read())
+    finally:
+        connection.close()
+
+
+def heal(cluster: Cluster) -> None:
+    for node in cluster.nodes.values():
+        if not node.is_running:
+            cluster.launch(node.name)
+
+    def is_well() -> bool:
+        now = get(cluster, "eu-1", "now")[1]
+        return bool(now.get("changes")) and not now["problems"]
+
+    wait_until(is_well, "all is well", step=0.2)
+
+
+def connect(cluster: Cluster, name: str = "eu-1") -> Connection:
+    connection = cluster.connect(name)
+    assert connection.call("AUTH", PASSWORD) == b"OK"
+    return connection
+
+
+def write(connection: Connection, *command: object) -> None:
+    wait_until(lambda: not isinstance(connection.call(*command), Exception), "it is written")
+
+
+@contextmanager
+def writing(cluster: Cluster, name: str) -> Iterator[None]:
+    stop = threading.Event()
+
+    def run() -> None:
+        with connect(cluster, name) as connection:
+            count = time.time_ns()
+            while not stop.wait(0.02):
+                connection.send(*(("SET", f"user:{count + at}", "x" * 100) for at in range(20)))
+                count += len([connection.reply() for _ in range(20)])
+
+    thread = threading.Thread(target=run)
+    thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        thread.join()
+
+
+def picture(page: Browser, path: Path, after_s: float = 0, **screen: Any) -> None:
+    if WANTS_PICTURES:
+        time.sleep(after_s)
+        page.picture(path, **screen)
+        assert path.stat().st_size < 150_000
+
+
+@pytest.fixture(scope="module")
+def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
+    with chromium(tmp_path_factory.mktemp("profile")) as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def shared() -> Iterator[list[CellCluster]]:
+    clusters: list[CellCluster] = []
+    yield clusters
+    for cluster in clusters:
+        cluster.close()
+
+
+@pytest.fixture
+def orders(
+    shared: list[CellCluster], tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[CellCluster]:
+    """The same for all tests, until one lets it grow."""
+    if not shared:
+        settings = {"name": "orders", "shards": 6, "password_env": "PASSWORD", "locks": {}}
+        settings["timing"] = {"election_ms": 500}
+        folder, dcs = tmp_path_factory.mktemp("console"), {"eu": 1, "us": 1, "ap": 1}
+        shared.append(CellCluster(folder, dcs, settings, environment={"PASSWORD": PASSWORD}))
+    heal(cluster := shared[0])
+    yield cluster
+    cluster.end_clients()
+    if len(cluster.nodes) > 3:
+        shared.pop().close()
+
+
+@pytest.fixture
+def page(browser: Browser, orders: CellCluster) -> Iterator[Browser]:
+    """Whatever a test does: no error in the browser's console, and no request to anywhere else."""
+    yield browser
+    errors, asked = browser.errors(), browser.requests()
+    browser.leave()
+    assert not errors
+    assert all(url.startswith(browser.origin) and "?" not in url for url in asked), asked
+
+
+def test_it_loads_and_shows_traffic(page: Browser, orders: CellCluster) -> None:
+    port, took_s = orders.nodes["eu-1"].http_port, []
+    for _ in range(9 if WANTS_PICTURES else 1):
+        page.leave()
+        time.sleep(WANTS_PICTURES)  # the node forgets its last overview
+        took_s.append(page.open(port))
+    print(f"shown after {statistics.median(took_s):.2f} s (median), {max(took_s):.2f} s at most")
+    assert f"{page.origin}console/now" in page.requests()
+
+    page.sees(WELL, "#headline")
+    page.sees("Datacenter ap 1 of 1 up")
+    assert len(page.rows("Shards")) == 6
+    with writing(orders, "eu-1"):
+
+        def has_traffic() -> bool:
+            rows = [row for row in page.rows("Nodes") if len(row) > 1]
+            return rows[0][5] not in "0\N{EN DASH}" and any(row[7].endswith("s") for row in rows)
+
+        wait_until(has_traffic, "requests and latency are shown")
+        picture(page, MORE / "light.png", 12)
+        picture(page, MORE / "dark.png", scheme="dark")
+        picture(page, MORE / "narrow.png", width=375)
+
+    background = "return getComputedStyle(document.body).backgroundColor"
+    light = page.run(background)
+    page.screen(320, scheme="dark")
+    assert page.run(background) != light
+    assert page.run("return document.documentElement.scrollWidth") == 320
+    page.screen()
+
+
+def test_updates_leave_focus_and_selection(page: Browser, orders: CellCluster) -> None:
+    page.open(orders.nodes["eu-1"].http_port)
+    with writing(orders, "eu-1"):
+        selected = page.run("""
+            document.querySelector('.scroll').focus();
+            const keys = document.querySelectorAll('.tile .big')[2].firstChild;
+            getSelection().setBaseAndExtent(keys, 0, keys, keys.length);
+            return keys.data""")
+        for _ in range(2):
+            before = page.rows("Shards")
+            wait_until(lambda before=before: page.rows("Shards") != before, "the page is updated")
+    assert page.run("return getSelection().toString()") == selected
+    assert page.run("return document.activeElement.ariaLabel") == "Nodes"
+
+
+def test_a_key_needs_the_password_and_stays_text(page: Browser, orders: CellCluster) -> None:
+    key = f"{MARKUP} ü=%41"
+    with connect(orders) as connection:
+        write(connection, "SET", key, MARKUP.encode() + b"\xff" + b"x" * 2000, "EX", 864_000)
+        write(connection, "HSET", "cart", "a", 1, "b", 2)
+    page.open(orders.nodes["us-1"].http_port)
+    page.go("Where is my key?")
+    page.enter("password", "wrong")
+    page.sees("That is not the cluster's password")
+    picture(page, MORE / "password.png")
+    assert not page.text("#view-key")
+    page.enter("password", PASSWORD)
+    page.enter("key-name", key)
+    page.sees(f"{key} is a string of 2 kB, and expires in 10 days. {MARKUP}\\xffxxx", "#key-result")
+    slot = slot_of(key.encode())
+    shard = next(it for it in range(6) if slot < 16384 * (it + 1) // 6)
+    page.sees(f"Slot {slot} of 0\N{EN DASH}16383 Shard {shard} ", "#key-result")
+    page.sees("(leader)", "#key-result")
+    assert page.text("#key-result pre").endswith("x…")
+    assert not page.run("return document.querySelector('main img, main b')")
+    picture(page, MORE / "key.png")
+    page.enter("key-name", "cart")
+    page.sees("cart is a hash of 2 fields, and does not expire")
+    page.enter("key-name", "nothing")
+    page.sees("nothing does not exist")
+    assert page.run("return localStorage.length + sessionStorage.length + document.cookie") == "0"
+    assert "sésame" not in orders.logs()
+
+
+def claim(client: Client, lock: str, who: str, marker: str = "__lock__") -> str:
+    path = f"{lock}/{os.urandom(4).hex()}{marker}"
+    return str(client.create(path, who.encode(), ephemeral=True, sequence=True, makepath=True))
+
+
+def test_locks_with_waiters_and_a_session_in_doubt(page: Browser, orders: CellCluster) -> None:
+    leader, follower, other = orders.whole()
+    auth = [("digest", f"default:{PASSWORD}")]
+    first, second = (orders.client(name, auth_data=auth) for name in (follower, other))
+    held = claim(first, "/jobs/backup", "worker-7")
+    claim(second, "/jobs/backup", "worker-2")
+    claim(second, "/jobs/backup", "cron@db-1")
+    claim(first, "/config/schema", "api-1", "__rlock__")
+    claim(second, "/config/schema", "api-2", "__rlock__")
+    claim(first, "/config/schema", "migrate")
+    claim(first, "/secret/plans", "spy")
+    first.set_acls("/secret", [make_digest_acl("owner", "key", all=True)])
+
+    page.open(orders.nodes[follower].http_port, "locks")  # it has to ask the leader
+    page.enter("password", PASSWORD)
+    page.sees("ACLs hide 1 lock. No session is in doubt.")
+    assert [row[:3] for row in page.rows("Locks")] == [
+        ["/config/schema 3 claims"],
+        ["holds", "api-1", "shared"],
+        ["holds", "api-2", "shared"],
+        ["waits", "migrate", "exclusive"],
+        ["/jobs/backup 3 claims"],
+        ["holds", "worker-7", "exclusive"],
+        ["waits", "worker-2", "exclusive"],
+        ["waits", "cron@db-1", "exclusive"],
+    ]
+
+    def is_seen_in_doubt() -> bool:
+        """A client stands still.  On a busy machine, its session may expire between two looks."""
+        stalled = orders.client(leader, timeout=9 if WANTS_PICTURES else 6, auth_data=auth)
+        own, goes_on = claim(stalled, "/leader/billing", "billing-3"), threading.Event()
+        waiter = claim(first, "/leader/billing", "billing-1")
+        stalled._connection._send_ping = lambda timeout: goes_on.wait(60)
+        try:
+            while first.retry(first.exists, own):
+                text = page.text("#view-locks")
+                if " in doubt Silent for" in text and "holds in doubt billing-3" in text:
+                    picture(page, MANUAL / "console-locks.png", scheme="dark")
+                    return True
+                time.sleep(0.1)
+            first.delete(waiter)
+            return False
+        finally:
+            goes_on.set()
+
+    wait_until(is_seen_in_doubt, "a session is shown in doubt")
+
+    first.delete(held)
+    claim(first, f"/{MARKUP}", MARKUP)
+    page.sees("holds worker-2")
+    page.enter("locks-part", "<img")
+    wait_until(lambda: len(page.rows("Locks")) == 2, "one lock is left")
+    assert [row[:2] for row in page.rows("Locks")] == [[f"/{MARKUP} 1 claim"], ["holds", MARKUP]]
+    assert not page.run("return document.querySelector('main img, main b')")
+
+
+def test_it_follows_a_leaders_death_and_a_node_that_hangs(
+    page: Browser, orders: CellCluster
+) -> None:
+    def leaders() -> set[str]:
+        return {row[2].partition("★ ")[2].partition(" ")[0] for row in page.rows("Shards")}
+
+    page.open(orders.nodes["eu-1"].http_port)
+    wait_until(lambda: "us-1" in leaders(), "us-1 leads a shard")
+    with writing(orders, "eu-1"):
+        time.sleep(12 * WANTS_PICTURES)
+        orders.kill("us-1")
+        page.sees("us-1 is down; all shards have a leader", "#headline")
+        page.sees("us-1 is down: connection refused", "#problems li")
+        page.sees("6 of 6 shards serve with a replica missing")
+        assert "us-1" not in leaders()
+        picture(page, MANUAL / "console-now.png", 7)
+    heal(orders)
+    page.sees(WELL, "#headline")
+
+    orders.pause("ap-1")
+    try:
+        page.sees("ap-1 does not answer", "#headline")
+        page.sees("ap-1 hangs or is cut off", "#problems li")
+        print(f"with a node that hangs: {page.open(orders.nodes['us-1'].http_port):.2f} s")
+        page.sees("ap-1 does not answer", "#headline")
+    finally:
+        orders.resume("ap-1")
+
+
+def test_secrets_stay_shut(orders: CellCluster) -> None:
+    right, wrong = ({"Authorization": f"Bearer {quote(it)}"} for it in (PASSWORD, "guess"))
+    assert get(orders, "ap-1", "key", "key=k", **right)[1]["slot"] == slot_of(b"k")
+    for view in ("key", "locks"):
+        for headers in ({}, wrong, {**right, "Host": "rebound.example"}):
+            code, answer = get(orders, "ap-1", view, "key=k", **headers)
+            assert (code, list(answer)) == (403, ["access"])
+
+    def is_throttled() -> bool:
+        for _ in range(GUESSES):
+            get(orders, "ap-1", "access", **wrong)
+        return get(orders, "ap-1", "key", "key=k", **right)[0] == 403
+
+    wait_until(is_throttled, "even the right password has to wait", 10)
+    assert "ringleader-query is missing" in orders.page("ap-1", "/console/plan")
+    with orders.dial("ap-1", "http_port") as sock:
+        sock.sendall(b"POST /console/plan HTTP/1.1\r\nRingleader-Query: dc=ap\r\n\r\n")
+        assert sock.recv(12, socket.MSG_WAITALL) == b"HTTP/1.1 405"
+    with orders.dial("ap-1", "http_port") as sock:
+        sock.sendall(b"GET / HTTP/1.1\r\n\r\n")
+        sock.shutdown(socket.SHUT_WR)
+        assert b"\r\nContent-Security-Policy: default-src 'none'; script-src 'self';" in rest(sock)
+
+
+def test_a_plan_changes_nothing_and_moves_show_progress(page: Browser, orders: CellCluster) -> None:
+    with connect(orders) as connection:
+        for number in range(30):
+            write(connection, "SET", f"blob:{number}", os.urandom(200_000))
+    orders.admin("eu-1", "set", "rate", "500kB/s", "moves", "1")
+    before = orders.admin("eu-1", "status")
+    page.open(orders.nodes["eu-1"].http_port, "moves")
+    page.sees("Nothing moves.")
+    page.enter("plan-dc", MARKUP)
+    page.sees("That is no name for a datacenter")
+    page.enter("plan-dc", "ap")
+    page.sees("With a node ap-2 in ap, 3 moves would take about", "#plan-summary")
+    planned = page.rows("Planned moves")
+    assert [row[1:3] for row in planned] == [["ap-1", "ap-2"]] * 3
+    after = orders.admin("eu-1", "status")
+    assert (after["epoch"], after["invited"]) == (before["epoch"], [])
+    picture(page, MORE / "plan.png")
+
+    orders.join("ap-2", "ap-1")
+    page.sees("add ap-2 running", "#changes")
+    wait_until(lambda: not page.text("#plan-summary"), "the plan for fewer nodes is gone")
+    assert {row[0] for row in page.rows("Moves")} <= {row[0] for row in planned}
+    copied = "return [...document.querySelectorAll('#changes progress')].some((it) => it.value > 0)"
+    wait_until(lambda: page.run(copied), "a copy is under way")
+    picture(page, MORE / "moves.png", 1)
+    page.go("Now")
+    page.sees("Datacenter ap 2 of 2 up")
+
+
+def test_without_map_locks_and_password_and_then_without_its_node(
+    browser: Browser, tmp_path: Path
+) -> None:
+    with Cluster(tmp_path, {"eu": 1}, has_map=False) as cluster:
+        cluster.start()
+        browser.open(cluster.nodes["eu-1"].http_port)
+        browser.sees("1 of 1 up")
+        browser.go("What moves?")
+        browser.sees("this cluster has no map yet")
+        assert "no map" in get(cluster, "eu-1", "plan", "dc=eu")[1]["error"]
+        browser.go("Locks")
+        browser.sees("This cluster has no lock service.")
+        browser.go("Where is my key?")
+        browser.enter("key-name", "k")
+        browser.sees("k does not exist")
+        assert get(cluster, "eu-1", "key", "key=k", Host="rebound.example")[0] == 403
+        assert not browser.errors()
+        browser.go("Now")
+        cluster.kill()
+        browser.sees("eu-1, which served this page, does not answer", "#headline")
+        picture(browser, MORE / "lost.png")
+    browser.leave()

@@ -1,0 +1,187 @@
+"""The console without a browser or sockets.  tests/cluster/test_console.py has both."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections import Counter
+from functools import partial
+from types import SimpleNamespace
+from typing import Any
+
+import msgspec
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from ringleader.cell.survey import Survey
+from ringleader.node.cluster.config import Tls
+from ringleader.node.cluster.parse import parse_config
+from ringleader.node.console import access, gather, locks, overview, site
+from ringleader.node.console.pace import Pace, Shared
+from ringleader.node.elastic.goal import finish
+from ringleader.node.monitor.health import Request
+from ringleader.node.redis.server import Server
+from ringleader.node.work import Work
+
+NODES = [{"name": name, "host": f"{name}.example"} for name in "abc"]
+CONFIG = parse_config({"name": "t", "shards": 512, "replicas": 3, "nodes": NODES})
+HERE, OWN, AWAY = "127.0.0.1", "192.0.2.1", "192.0.2.9"
+RIGHT = {"authorization": "Bearer a%20b"}
+
+
+def test_the_files_are_small_and_all_load_at_once() -> None:
+    files = {path: body.decode() for path, (_, _, body) in site.files().items()}
+    assert sum(map(len, files.values())) < 150_000
+    named = {f"/{path}" for path in re.findall(r'"(console/[\w.]+)"', files["/"])}
+    assert named == files.keys() - {"/"}
+
+
+@pytest.mark.parametrize(
+    ("settings", "peer", "headers", "state"),
+    [
+        ("password", AWAY, {}, "password"),
+        ("password", HERE, {"authorization": "Bearer a"}, "password"),
+        ("password", AWAY, RIGHT, "open"),
+        ("password", AWAY, RIGHT | {"host": "A.example:80"}, "open"),
+        ("password", AWAY, RIGHT | {"host": "rebound.example"}, "closed"),
+        ("password tls", AWAY, {}, "closed"),
+        ("password tls", AWAY, RIGHT, "closed"),
+        ("password tls", OWN, RIGHT, "open"),
+        ("tls", AWAY, {}, "closed"),
+        ("protected", AWAY, RIGHT, "closed"),
+        ("protected", HERE, {"host": "[::1]:80"}, "open"),
+        ("protected", HERE, {"host": "localhost.rebound.example"}, "closed"),
+        ("protected", HERE, {"x-forwarded-for": AWAY}, "closed"),
+        ("", AWAY, {}, "open"),
+    ],
+)
+def test_who_sees_secrets(settings: str, peer: str, headers: dict[str, str], state: str) -> None:
+    service = SimpleNamespace(
+        has_password="password" in settings, is_password=b"a b".__eq__, failed_authentications=0
+    )
+    mode = SimpleNamespace(is_protected=lambda: "protected" in settings)
+    server: Any = SimpleNamespace(service=service, settings=mode)
+    server.denies = partial(Server.denies, server)
+    config = SimpleNamespace(node=CONFIG.node, tls=Tls(clients="tls" in settings))
+    host: Any = SimpleNamespace(name="a", server=server, config=config)
+    request = Request("/", {"host": OWN} | headers, (peer, 1), (OWN, 2))
+    assert access.Access(host).judge(request).state == state
+
+
+def test_guessing_is_slow_also_from_many_addresses() -> None:
+    now_s = 100.0
+    guesses = access.Guesses(lambda: now_s)
+
+    def tries(addresses: list[str]) -> int:
+        return len([guesses.note_wrong(it) for it in addresses if not guesses.wait_s(it)])
+
+    assert tries(["a"] * 100) == access.GUESSES
+    now_s += access.GUESS_S
+    assert tries(["a"] * 100) == 1
+    assert tries([str(it) for it in range(1000)]) == access.ADDRESSES_MAX - 1 + access.GUESSES
+    now_s += 100
+    assert tries(["a"] * 100) == access.GUESSES
+
+
+def status(name: str) -> Any:
+    role = "leader" if name == "a" else "follower"
+    shards = [{"id": it, "leader": "a", "role": role, "keys": 2} for it in range(512)]
+    return {"name": name, "ready": True, "shards": shards}
+
+
+def test_a_status_comes_in_lines_or_from_an_older_release() -> None:
+    whole = status("b")
+    host: Any = SimpleNamespace(
+        metrics=SimpleNamespace(write_counts=[1]),
+        own_status=lambda: {"name": "b", "ready": True},
+        shard_statuses=lambda: iter(whole["shards"]),
+    )
+    page = finish(gather.lines(host))
+    assert page.count(b"\n") == 1 + 512 // gather.SHARDS_PER_LINE
+    assert finish(gather.parsed(page, "b")).items() >= whole.items()
+    assert finish(gather.parsed(msgspec.json.encode(whole) + b"\n", "b")) == whole
+    assert finish(gather.parsed(page, "c")) == "'b' is at its address"
+    assert finish(gather.parsed(page[:-9], "b")) == "its answer is damaged"
+
+
+@given(st.binary(max_size=60), st.sampled_from([b"", b'{"name":"a"}\n', b"\x93\x00", b"\x93\x01"]))
+def test_bad_bytes_of_a_node_do_no_harm(data: bytes, start: bytes) -> None:
+    assert isinstance(finish(gather.parsed(start + data, "a")), str | dict)
+    host: Any = SimpleNamespace(peers=SimpleNamespace(refused=Counter()))
+    pace: Any = SimpleNamespace(spawn=lambda work: work.close() or Task())
+
+    class Task:
+        def add_done_callback(self, _: object) -> None: ...
+
+    locks.Locks(host, pace).receive("b", locks.MARK + start + data)
+
+
+def test_messages_keep_their_bytes() -> None:
+    assert msgspec.msgpack.encode(locks.Ask(7, b"/a")).hex() == "930007c4022f61"
+    assert msgspec.msgpack.encode(locks.Tell(7, Survey([], 0, 0, [], 0, True, 5))) == (
+        b"\x93\x01\x07\x87\xa5locks\x90\xa5count\x00\xa6hidden\x00\xa6doubts\x90"
+        b"\xabdoubt_count\x00\xacknows_doubts\xc3\xa5at_ms\x05"
+    )
+
+
+@pytest.mark.parametrize(
+    ("why", "heard", "words"),
+    [
+        ("connection refused", set(), "c is down: connection refused"),
+        ("no answer within 2 s", set(), "c hangs or is cut off"),
+        ("no answer within 2 s", {"c"}, "c runs, but this node cannot read its http_port"),
+        (gather.LATE, {"c"}, "c has not answered yet"),
+    ],
+)
+def test_absent_nodes_and_troubled_shards_come_first(why: str, heard: set[str], words: str) -> None:
+    answers = {"a": status("a") | {"disk_short": True}, "b": status("b"), "c": why}
+    answers["a"]["shards"][500]["role"] = "candidate"
+    now = finish(overview.summary(CONFIG, answers, {}, heard, None))
+    assert now["problems"][0].startswith(words)
+    assert now["problems"][1].startswith("No leader for shard 500:")
+    assert now["problems"][3].startswith("a: the disk is nearly full")
+    shards = now["shards"]
+    assert (shards["short"], shards["keys"], shards["shown"][0]["id"]) == (511, 1024, 500)
+    assert len(shards["shown"]) == overview.SHARDS_SHOWN
+
+
+def test_rates_and_latencies() -> None:
+    meter = gather.Meter()
+
+    def add(at_s: float, commands: int, counts: list[int], started: float = 1.0) -> gather.Traffic:
+        clients = {"commands": commands}
+        meter.add({"at_s": at_s, "clients": clients, "write_counts": counts, "started": started})
+        return meter.traffic()
+
+    assert add(0, 50, [5, 0]) == gather.Traffic()
+    assert add(2, 250, [6, 9]) == add(2, 250, [6, 9]) == (100, [1, 9])
+    assert add(11, 250, [6, 10]) == (0, [0, 1])
+    assert add(12, 900, [0, 0], started=2.0) == add(60, 999, [0, 0], 2.0) == gather.Traffic()
+    counts = [0] * 10 + [98, 0, 2]
+    assert overview.quantile_ms(counts, 0.49) == pytest.approx(0.768)
+    assert overview.quantile_ms(counts, 0.99) == pytest.approx(3.072)
+    assert overview.quantile_ms([0, 0], 0.5) is None
+
+
+def test_viewers_share_one_result_and_one_question_to_a_node_that_hangs() -> None:
+    asked: list[str] = []
+
+    async def run() -> None:
+        pace = Pace(Work(asyncio.get_running_loop().call_soon))
+        answer: asyncio.Future[int] = asyncio.Future()
+
+        async def question(what: str) -> int:
+            asked.append(what)
+            return await answer
+
+        shared, source = Shared(pace, question, 600), gather.Source[int](pace)
+        viewers = [asyncio.create_task(shared.get("all")) for _ in range(5)]
+        for _ in range(2):
+            assert await source.answer(partial(question, "one")) == gather.LATE
+        viewers.pop().cancel()
+        answer.set_result(7)
+        assert [*await asyncio.gather(*viewers), await shared.get("all")] == [7] * 5
+
+    asyncio.run(run())
+    assert sorted(asked) == ["all", "one"]
