@@ -7,6 +7,7 @@
 # RINGLEADER_BUILD selects what `make build` compiles:
 #
 #   release     the default
+#   unoptimized the same, compiled in half the time
 #   debug       bounds checks and C assertions
 #   trace       line coverage of .pyx files (.ci/coverage)
 #   sanitize    address and undefined-behavior sanitizers (.ci/sanitize)
@@ -36,7 +37,7 @@ BENCH_READY := $(BENCH)/.ready
 .PHONY: help build demo test quick kazoo bench compared docs lint clean
 
 help:
-	@sed -n '1,12s/^# \{0,1\}//p' Makefile
+	@sed -n '1,13s/^# \{0,1\}//p' Makefile
 
 build: $(BUILT)
 

@@ -1,9 +1,10 @@
 """How to compile the kernels (pyx/ over csrc/) and the consensus cores, which are plain Python.
 
-Everything static lives in pyproject.toml.  Two switches are read from the environment:
+Everything static lives in pyproject.toml.  Three switches are read from the environment:
 
-    RINGLEADER_BUILD    release (default) | debug | trace | sanitize
+    RINGLEADER_BUILD    release (default) | unoptimized | debug | trace | sanitize
     RINGLEADER_PURE=1   compile nothing: the plain-Python twins need no compiler
+    RINGLEADER_CACHE    a folder in which builds of the same sources share generated C and objects
 
 `python setup.py build_ext --inplace` compiles what changed, and only that.
 """
@@ -11,23 +12,29 @@ Everything static lives in pyproject.toml.  Two switches are read from the envir
 from __future__ import annotations
 
 import ast
+import hashlib
 import os
 import re
+import shutil
 import sys
 import zlib
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
 from typing import Any
 
+import Cython
 import numpy
 from Cython.Build import cythonize
 from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
 
 BUILD = os.environ.get("RINGLEADER_BUILD", "release")
-if BUILD not in {"release", "debug", "trace", "sanitize"}:
-    sys.exit(f"setup.py: RINGLEADER_BUILD={BUILD!r} is not release, debug, trace or sanitize")
+VARIANTS = ("release", "unoptimized", "debug", "trace", "sanitize")
+if BUILD not in VARIANTS:
+    sys.exit(f"setup.py: RINGLEADER_BUILD={BUILD!r} is not one of {', '.join(VARIANTS)}")
 
 JOBS = os.cpu_count() or 1
 #: Compiled once; each kernel takes out of it what it needs.
@@ -47,7 +54,7 @@ def compiled_modules() -> list[str]:
 
 # --- flags ---------------------------------------------------------------------------------------
 
-is_checked = BUILD != "release"
+is_checked = BUILD not in {"release", "unoptimized"}
 # Files are compared by their times, not by the flags that they were made with.  So each variant,
 # Python, NumPy (whose declarations end up in the generated C) and edition of this file has a tree.
 edition = zlib.crc32(Path("setup.py").read_bytes())
@@ -87,10 +94,14 @@ if sys.platform == "win32":
 else:
     c_args += ["-std=c11", "-Wall", "-Wextra", "-Wno-unused-function"]
     c_args += ["-Wno-unused-parameter", "-fvisibility=hidden"]
+    c_args += ["-ffp-contract=off"]  # a fused multiply-add rounds differently, and keys would move
     c_args += ["-O3", "-g0"] if not is_checked else ["-O0", "-g3", "-UNDEBUG"]
     if not is_checked:
         # Looking for warnings in generated C is slow.  The other variants still do it.
         glue_args += ["-O1", "-Wno-all", "-Wno-extra"]
+    if BUILD == "unoptimized":
+        c_args += ["-O0"]
+        glue_args += ["-O0"]
 if BUILD == "sanitize":
     c_args += ["-O1", "-g1", "-fsanitize=address,undefined"]
     glue_args += ["-O0"]
@@ -121,6 +132,33 @@ def changed_at(path: str) -> float:
     return max([os.path.getmtime(path), *headers])
 
 
+@contextmanager
+def shared(folder: str, *tools: object) -> Iterator[None]:
+    """What the block makes in `folder` is made once for the same sources and `tools`.
+
+    pip builds in a new folder each time, with new paths of Cython's and NumPy's headers.  The
+    caches of Cython and of ccache take those for changes, so this one looks at contents alone.
+    """
+    if not os.environ.get("RINGLEADER_CACHE") or BUILD == "trace":
+        yield
+        return
+    sources = ["setup.py", *C_SOURCES, *C_HEADERS]
+    sources += [f"python/{name.replace('.', '/')}.py" for name in compiled_modules()]
+    for pattern in ("pyx/*.pyx", "pyx/**/*.pxd", "python/**/*.pxd"):
+        sources += sorted(path.as_posix() for path in Path().glob(pattern))
+    inputs = [Cython.__version__, tools, [(name, Path(name).read_bytes()) for name in sources]]
+    kept = Path(os.environ["RINGLEADER_CACHE"], hashlib.sha256(repr(inputs).encode()).hexdigest())
+    if kept.exists() and not os.path.exists(folder):
+        shutil.copytree(kept, folder, copy_function=shutil.copy)  # newer than their sources
+    yield
+    if not kept.exists() and os.path.exists(folder):
+        draft = shutil.copytree(folder, kept.with_suffix(f".{os.getpid()}"))
+        try:
+            os.rename(draft, kept)
+        except OSError:  # another build was first
+            shutil.rmtree(draft)
+
+
 class BuildExt(build_ext):
     """Compiles csrc/ first, and only files that changed."""
 
@@ -133,10 +171,12 @@ class BuildExt(build_ext):
                     compile_one(output, source, *rest)
 
             self.compiler._compile = compile_changed
-        with ThreadPoolExecutor(JOBS) as pool:
-            objects = list(pool.map(self.compile_c, C_SOURCES))
-        self.compiler.create_static_lib(objects, "csrc", output_dir=self.build_temp)
-        super().build_extensions()
+        command = getattr(self.compiler, "compiler_so", None)
+        with shared(self.build_temp, build_base, command, sys.version, self.plat_name):
+            with ThreadPoolExecutor(JOBS) as pool:
+                objects = list(pool.map(self.compile_c, C_SOURCES))
+            self.compiler.create_static_lib(objects, "csrc", output_dir=self.build_temp)
+            super().build_extensions()
 
     def compile_c(self, source: str) -> str:
         args = {"include_dirs": ["csrc"], "extra_postargs": c_args}
@@ -171,18 +211,21 @@ def extensions() -> list[Extension]:
     # Run from source under the sanitizers, which are for memory that we manage.
     names = compiled_modules() if BUILD != "sanitize" else []
     modules = [extension(name, f"python/{name.replace('.', '/')}.py", []) for name in names]
-    shared: dict[str, Any] = {
+    generated = f"{build_base}/cython"
+    both: dict[str, Any] = {
         "shared_utility_qualified_name": HELPERS,
         # Cython.Coverage only finds C that lies beside its source.
-        "build_dir": None if BUILD == "trace" else f"{build_base}/cython",
+        "build_dir": None if BUILD == "trace" else generated,
     }
+    of_numpy = Path(numpy.__file__).with_name("__init__.cython-30.pxd").read_bytes()
     # One process: what Cython has read for one module serves the next.
-    return [
-        *cythonize(
-            [*kernels, helpers], include_path=["pyx"], compiler_directives=as_kernel, **shared
-        ),
-        *cythonize(modules, include_path=["python"], compiler_directives=as_python, **shared),
-    ]
+    with shared(f"{generated}/pyx", as_kernel, of_numpy):
+        kernels = cythonize(
+            [*kernels, helpers], include_path=["pyx"], compiler_directives=as_kernel, **both
+        )
+    with shared(f"{generated}/python", as_python, names):
+        modules = cythonize(modules, include_path=["python"], compiler_directives=as_python, **both)
+    return [*kernels, *modules]
 
 
 setup(
