@@ -2,10 +2,19 @@
 
 #include "simd.h"
 
+/* ARM's CRC instructions are optional before ARMv8.1.  Where the compiler may not assume them,
+ * Linux says whether the CPU has them. */
 #if RL_X86_64
 #include <immintrin.h>
 #elif defined(__aarch64__) && defined(__ARM_FEATURE_CRC32)
 #include <arm_acle.h>
+#define ARM_CRC_TARGET
+#define ARM_HAS_CRC() 1
+#elif defined(__aarch64__) && defined(__linux__) && (!defined(__clang__) || __clang_major__ >= 16)
+#include <arm_acle.h>
+#include <sys/auxv.h>
+#define ARM_CRC_TARGET __attribute__((target("+crc")))
+#define ARM_HAS_CRC() (getauxval(AT_HWCAP) & HWCAP_CRC32)
 #endif
 
 /* Slicing by 8: row k of a table holds the remainder of each byte followed by k zero bytes, so
@@ -380,9 +389,9 @@ RL_TARGET_VPCLMUL static void crc32c_fold(uint32_t crc, const uint8_t *p, size_t
     _mm_storeu_si128((__m128i *)(void *)out, all);
 }
 
-#elif defined(__aarch64__) && defined(__ARM_FEATURE_CRC32)
+#elif defined(ARM_HAS_CRC)
 
-static uint32_t crc32c_hardware(uint32_t r, const uint8_t *p, size_t size) {
+ARM_CRC_TARGET static uint32_t crc32c_hardware(uint32_t r, const uint8_t *p, size_t size) {
     for (; size >= 8; size -= 8, p += 8) r = __crc32cd(r, rl_load64(p));
     for (; size > 0; size--, p++) r = __crc32cb(r, *p);
     return r;
@@ -400,8 +409,8 @@ uint32_t rl_crc32c(uint32_t crc, const void *data, size_t size) {
         return ~crc32c_hardware(crc32c_hardware(0, remainder, 16), p + head, size - head);
     }
     if (rl_simd() > RL_SIMD_SCALAR) return ~crc32c_hardware(~crc, p, size);
-#elif defined(__aarch64__) && defined(__ARM_FEATURE_CRC32)
-    return ~crc32c_hardware(~crc, (const uint8_t *)data, size);
+#elif defined(ARM_HAS_CRC)
+    if (ARM_HAS_CRC()) return ~crc32c_hardware(~crc, (const uint8_t *)data, size);
 #endif
     return ~sliced(crc32c_table, ~crc, (const uint8_t *)data, size);
 }

@@ -23,7 +23,8 @@ uint32_t rl_redis_slot(const void *data, size_t size);
 /* out[i] = the slot of spans[i], in the top 14 bits. */
 void rl_redis_slots(const rl_span *spans, size_t count, uint64_t *out);
 
-/* With the CPU's own instruction where it has one (x86-64: where rl_simd() is over scalar). */
+/* With the CPU's own instruction where it has one: on ARM, and on x86-64 where rl_simd() is over
+ * scalar. */
 uint32_t rl_crc32c(uint32_t crc, const void *data, size_t size);
 
 #endif
