@@ -148,6 +148,25 @@ def test_what_up_refuses_leaves_nothing(refused: Refused, args: list[str], words
 # --- processes ----------------------------------------------------------------------------------
 
 
+def test_sigterm_breaks_into_no_task_of_up() -> None:
+    from ringleader.cli.cluster.up import _terminated
+
+    went_on = []
+
+    async def task() -> None:
+        signal.raise_signal(signal.SIGTERM)
+        went_on.append(True)
+        await asyncio.sleep(60)
+
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job ignores it
+    try:
+        with _terminated(), pytest.raises(KeyboardInterrupt):
+            asyncio.run(task())
+    finally:
+        signal.signal(signal.SIGINT, before)
+    assert went_on
+
+
 def test_up_runs_shows_and_stops(
     start: Callable[..., Any], base_port: int, tmp_path: Path, run: Run, fakes: None
 ) -> None:

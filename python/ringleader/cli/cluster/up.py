@@ -146,7 +146,9 @@ class _terminated(contextlib.ContextDecorator):
 
     def __enter__(self) -> None:
         def interrupt(number: int, frame: Any) -> None:
-            raise KeyboardInterrupt
+            # That of `asyncio.run` cancels its task.  To raise would break into any of them.
+            handler = signal.getsignal(signal.SIGINT)
+            (handler if callable(handler) else signal.default_int_handler)(number, frame)
 
         self._before = signal.signal(signal.SIGTERM, interrupt)
 
