@@ -5,10 +5,8 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-import resource
 import select
 import signal
-import sys
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -23,7 +21,7 @@ from ringleader._native import writer as native
 from ringleader._reference import writer as reference
 from ringleader.errors import MisuseError
 
-pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="the reference is used there")
+resource = pytest.importorskip("resource", reason="Windows uses the reference")
 
 
 @pytest.fixture(params=[native, reference], ids=["native", "reference"])
