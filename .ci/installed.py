@@ -1,0 +1,80 @@
+"""Try an installed ringleader as its user would.  Usage: python installed.py library|commands"""
+
+from __future__ import annotations
+
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import numpy as np
+
+import ringleader
+
+COMMAND = Path(sys.executable).with_name("ringleader")
+
+
+def library() -> None:
+    """NumPy is all that is installed: the core works, and a missing extra says which one it is."""
+    from ringleader.consensus.raft import Raft
+    from ringleader.sim.runner import Settings, run
+
+    ring = ringleader.HashRing(["a", "b", "c"])
+    assert ring["user:1"] == ring["user:42"] == "a"  # tests/vectors/ring.json
+    assert ring.names[ring.lookup(np.array([42]))[0]] == "c"
+    alone = Raft(1, [1])
+    alone.campaign()
+    while alone.has_ready:
+        alone.advance(alone.ready())
+    alone.propose([b"x"])
+    while alone.has_ready:
+        alone.advance(alone.ready())
+    assert (alone.role, alone.last_applied) == ("leader", 2), alone
+    assert run(Settings(1, "lan-3", "network")).failure is None
+    done = subprocess.run([COMMAND, "demo"], capture_output=True, text=True)
+    assert done.returncode == 2, done
+    assert 'pip install "ringleader[cli]"' in done.stderr, done
+
+
+def free_base_port() -> int:
+    """Below the ports that the system gives out, and those that tests beside this one take."""
+    for base in range(11_000, 15_000, 500):
+        try:
+            for port in range(base, base + 500, 100):
+                socket.create_server(("127.0.0.1", port)).close()
+        except OSError:
+            continue
+        return base
+    sys.exit("no free ports")
+
+
+def commands() -> None:
+    """`assign` gives the known owners.  `up` starts a node that stores a value, and stops."""
+    assign = [COMMAND, "assign", "-", "--nodes", "a,b,c", "-o", "-"]
+    done = subprocess.run(assign, input="user:1\nuser:42\n", capture_output=True, text=True)
+    assert (done.returncode, done.stdout) == (0, "key,node\nuser:1,a\nuser:42,a\n"), done
+
+    port = free_base_port()
+    up = [COMMAND, "up", "--dcs", "eu", "--replicas", "1", "--base-port", str(port)]
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        subprocess.Popen(up, cwd=folder, stdout=subprocess.PIPE, text=True) as process,
+    ):
+        try:
+            assert process.stdout is not None
+            assert any("Ready after" in line for line in process.stdout), "it never got ready"
+            with socket.create_connection(("127.0.0.1", port), timeout=60) as client:
+                client.sendall(b"SET k v\r\nGET k\r\n")
+                replies = client.makefile("rb")
+                assert [replies.readline() for _ in range(3)] == [b"+OK\r\n", b"$1\r\n", b"v\r\n"]
+        finally:
+            process.send_signal(signal.SIGTERM)
+            process.communicate(timeout=60)
+    assert process.returncode == 0, process.returncode
+
+
+if __name__ == "__main__":
+    assert Path(ringleader.__file__).is_relative_to(sys.prefix), ringleader.__file__
+    {"library": library, "commands": commands}[sys.argv[1]]()
