@@ -26,7 +26,6 @@ does not have. To keep such a locator, save it with `to_bytes`.
 from __future__ import annotations
 
 import inspect
-import tomllib
 from importlib import import_module
 from os import PathLike
 from pathlib import Path
@@ -83,6 +82,8 @@ def load_locator(path: str | PathLike[str]) -> Locator:
         FormatError: the file is not a locator. The message says what is wrong and where.
         VersionError: a newer version saved the file.
     """
+    import tomllib  # here, to keep `import ringleader` short
+
     data = Path(path).read_bytes()
     try:
         if data.startswith(MAGIC):
