@@ -148,7 +148,8 @@ def test_what_up_refuses_leaves_nothing(refused: Refused, args: list[str], words
 # --- processes ----------------------------------------------------------------------------------
 
 
-def test_sigterm_breaks_into_no_task_of_up() -> None:
+@pytest.mark.parametrize("on_sigint", [signal.default_int_handler, signal.SIG_IGN])  # as after `&`
+def test_sigterm_breaks_into_no_task_of_up(on_sigint: Any) -> None:
     from ringleader.cli.cluster.up import _terminated
 
     went_on = []
@@ -158,7 +159,7 @@ def test_sigterm_breaks_into_no_task_of_up() -> None:
         went_on.append(True)
         await asyncio.sleep(60)
 
-    before = signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job ignores it
+    before = signal.signal(signal.SIGINT, on_sigint)
     try:
         with _terminated(), pytest.raises(KeyboardInterrupt):
             asyncio.run(task())

@@ -146,9 +146,12 @@ class _terminated(contextlib.ContextDecorator):
 
     def __enter__(self) -> None:
         def interrupt(number: int, frame: Any) -> None:
-            # That of `asyncio.run` cancels its task.  To raise would break into any of them.
-            handler = signal.getsignal(signal.SIGINT)
-            (handler if callable(handler) else signal.default_int_handler)(number, frame)
+            try:
+                loop = asyncio.get_running_loop()
+            except RuntimeError:
+                raise KeyboardInterrupt from None
+            # To raise now would break into whichever task runs.
+            loop.call_soon_threadsafe(signal.default_int_handler, number, None)
 
         self._before = signal.signal(signal.SIGTERM, interrupt)
 
