@@ -348,7 +348,8 @@ def test_a_plan_changes_nothing_and_moves_show_progress(page: Browser, orders: C
     orders.join("ap-2", "ap-1")
     page.sees("add ap-2 running", "#changes")
     wait_until(lambda: not page.text("#plan-summary"), "the plan for fewer nodes is gone")
-    assert {row[0] for row in page.rows("Moves")} <= {row[0] for row in planned}
+    moving = wait_until(lambda: page.rows("Moves"), "moves are shown")
+    assert {row[0] for row in moving} <= {row[0] for row in planned}
     copied = "return [...document.querySelectorAll('#changes progress')].some((it) => it.value > 0)"
     wait_until(lambda: page.run(copied), "a copy is under way")
     picture(page, MORE / "moves.png", 1)

@@ -21,7 +21,6 @@ from ringleader.node.console import access, gather, locks, overview, site
 from ringleader.node.console.pace import Pace, Shared
 from ringleader.node.elastic.goal import finish
 from ringleader.node.monitor.health import Request
-from ringleader.node.redis.server import Server
 from ringleader.node.work import Work
 
 NODES = [{"name": name, "host": f"{name}.example"} for name in "abc"]
@@ -49,20 +48,19 @@ def test_the_files_are_small_and_all_load_at_once() -> None:
         ("password tls", AWAY, RIGHT, "closed"),
         ("password tls", OWN, RIGHT, "open"),
         ("tls", AWAY, {}, "closed"),
-        ("protected", AWAY, RIGHT, "closed"),
-        ("protected", HERE, {"host": "[::1]:80"}, "open"),
-        ("protected", HERE, {"host": "localhost.rebound.example"}, "closed"),
-        ("protected", HERE, {"x-forwarded-for": AWAY}, "closed"),
-        ("", AWAY, {}, "open"),
+        ("password tls", HERE, RIGHT | {"x-forwarded-for": AWAY}, "closed"),
+        ("", AWAY, {}, "closed"),
+        ("", AWAY, RIGHT, "closed"),
+        ("", HERE, {"host": "[::1]:80"}, "open"),
+        ("", HERE, {"host": "localhost.rebound.example"}, "closed"),
+        ("", HERE, {"x-forwarded-for": AWAY}, "closed"),
     ],
 )
 def test_who_sees_secrets(settings: str, peer: str, headers: dict[str, str], state: str) -> None:
     service = SimpleNamespace(
         has_password="password" in settings, is_password=b"a b".__eq__, failed_authentications=0
     )
-    mode = SimpleNamespace(is_protected=lambda: "protected" in settings)
-    server: Any = SimpleNamespace(service=service, settings=mode)
-    server.denies = partial(Server.denies, server)
+    server = SimpleNamespace(service=service)
     config = SimpleNamespace(node=CONFIG.node, tls=Tls(clients="tls" in settings))
     host: Any = SimpleNamespace(name="a", server=server, config=config)
     request = Request("/", {"host": OWN} | headers, (peer, 1), (OWN, 2))

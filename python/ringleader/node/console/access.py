@@ -1,4 +1,4 @@
-"""Who may see keys, values and locks: whoever could read them as a client, and nobody else."""
+"""Who may see keys, values and locks: who has the password, or else is on this machine."""
 
 from __future__ import annotations
 
@@ -79,16 +79,17 @@ class Access:
         tunnel = f"ssh -L {own.http_port}:{own.host}:{own.http_port} {own.host}"
         if not is_own_name(request.headers.get("host", ""), own.host):
             return Verdict("closed", f"Open this page at the node's own address, {own.host}.")
-        if config.tls.clients and not is_from_here(request.peer, request.local):
-            why = "Clients use TLS, and this port has none: it takes no password over the network."
-            return Verdict("closed", f"{why} Use a tunnel: {tunnel}")
         # A proxy on this machine must not make everybody local.
         is_relayed = not {"forwarded", "x-forwarded-for"}.isdisjoint(request.headers)
-        if server.denies(None if is_relayed else request.peer, request.local):
-            why = "Without a password, this cluster serves only its own machines (protected mode)."
-            return Verdict("closed", f"{why} Set password_file, or use a tunnel: {tunnel}")
+        is_local = is_from_here(request.peer, request.local) and not is_relayed
+        if config.tls.clients and not is_local:
+            why = "Clients use TLS, and this port has none: it takes no password over the network."
+            return Verdict("closed", f"{why} Use a tunnel: {tunnel}")
         if not server.service.has_password:
-            return Verdict("open")
+            # Whatever `protected_mode` says: a firewall may guard only the clients' ports.
+            why = "Without a password, only the node's own machine sees this."
+            closed = Verdict("closed", f"{why} Set password_file, or use a tunnel: {tunnel}")
+            return Verdict("open") if is_local else closed
         if (given := password_of(request)) is None:
             return Verdict("password")
         address = host_of(request.peer)

@@ -64,11 +64,20 @@ class Pace:
 
 
 class Shared(Generic[T]):
-    """Makes one result at a time, and gives it to all who ask the same for `keep_s` or longer."""
+    """Makes one result at a time, and gives it to all who ask the same for `keep_s` or longer.
+
+    `is_remote`: another node does the work, so all the time that it takes counts as its cost.
+    """
 
     def __init__(
-        self, pace: Pace, make: Callable[..., Coroutine[Any, Any, T]], keep_s: float
+        self,
+        pace: Pace,
+        make: Callable[..., Coroutine[Any, Any, T]],
+        keep_s: float,
+        *,
+        is_remote: bool = False,
     ) -> None:
+        self._is_remote = is_remote
         self._pace = pace
         self._make = make
         self._keep_s = keep_s
@@ -91,10 +100,11 @@ class Shared(Generic[T]):
         return await asyncio.shield(self._task)
 
     async def _made(self, args: tuple[object, ...]) -> T:
-        spent_s = self._pace.spent_s
+        spent_s, began_s = self._pace.spent_s, time.monotonic()
         try:
             return await self._make(*args)
         finally:
             now_s, cost_s = time.monotonic(), self._pace.spent_s - spent_s
-            self._free_s = now_s + max(self._keep_s, REST_FACTOR / 4 * cost_s)
+            busy_s = now_s - began_s if self._is_remote else cost_s
+            self._free_s = now_s + max(self._keep_s, REST_FACTOR / 4 * busy_s)
             self._until_s = now_s + max(self._keep_s, REST_FACTOR * cost_s)

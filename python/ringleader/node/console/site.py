@@ -75,7 +75,7 @@ class Console:
         overview = Overview(host, pace)
         self._lines = overview.gatherer.own
         self._now = Shared(pace, overview.make, KEEP_S)
-        self._plans = Shared(pace, partial(moves.plan, host), KEEP_S)
+        self._plans = Shared(pace, partial(moves.plan, host), KEEP_S, is_remote=True)
         self._views: dict[str, Callable[[Request], Awaitable[object]]] = {
             "/console/now": lambda request: self._now.get(),
             "/console/plan": self._plan,
