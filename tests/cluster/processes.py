@@ -289,6 +289,15 @@ class Cluster:
         wait_until((directory / "admin.key").exists, f"{name} has a map")
         return json.loads(_run("cluster", *words, "--dir", directory, "--json", codes=codes))
 
+    def healthy(self, name: str) -> Any:
+        """The JSON of `cluster status`, as soon as it lists no problems."""
+
+        def without_problems() -> Any:
+            status = self.admin(name, "status", codes=(0, 1))
+            return status if status.get("problems") == [] else None
+
+        return wait_until(without_problems, "the cluster is healthy")
+
     def join(self, name: str, through: str) -> None:
         """Invite a node into the datacenter of `through`, and launch it.  Only on 127.0.0.1."""
         dc, directory = self.nodes[through].dc, self.directory / name

@@ -332,7 +332,7 @@ def test_a_plan_changes_nothing_and_moves_show_progress(page: Browser, orders: C
         for number in range(30):
             write(connection, "SET", f"blob:{number}", os.urandom(200_000))
     orders.admin("eu-1", "set", "rate", "500kB/s", "moves", "1")
-    before = orders.admin("eu-1", "status")
+    before = orders.healthy("eu-1")
     page.open(orders.nodes["eu-1"].http_port, "moves")
     page.sees("Nothing moves.")
     page.enter("plan-dc", MARKUP)
@@ -341,7 +341,7 @@ def test_a_plan_changes_nothing_and_moves_show_progress(page: Browser, orders: C
     page.sees("With a node ap-2 in ap, 3 moves would take about", "#plan-summary")
     planned = page.rows("Planned moves")
     assert [row[1:3] for row in planned] == [["ap-1", "ap-2"]] * 3
-    after = orders.admin("eu-1", "status")
+    after = orders.healthy("eu-1")
     assert (after["epoch"], after["invited"]) == (before["epoch"], [])
     picture(page, MORE / "plan.png")
 

@@ -154,7 +154,7 @@ def test_the_only_replica(tmp_path: Path, count: int) -> None:
         a, b, *_ = cluster.nodes
         cluster.start()
         write(cluster, a, KEYS)
-        wait_until(lambda: not cluster.admin(a, "status")["problems"], "all have the map")
+        cluster.healthy(a)
         if count > 2:  # then its shards begin with other slots than they were founded with
             cluster.admin(a, "split", "--shards", "12")
         cluster.kill(b)

@@ -23,7 +23,7 @@ def grow(cluster: Cluster) -> None:
     while len(cluster.nodes) < 3:
         cluster.join(f"eu-{len(cluster.nodes) + 1}", FOUNDER)
     cluster.wait_ready()
-    wait_until(lambda: not cluster.admin(FOUNDER, "status")["problems"], "all are up")
+    cluster.healthy(FOUNDER)
     cluster.admin(FOUNDER, "set", "replicas", "3")
 
 
@@ -88,7 +88,7 @@ def test_a_founder_that_was_removed_and_erased_stays_out(tmp_path: Path) -> None
     with Cluster(tmp_path / "c", {"eu": 2}, SETTINGS) as cluster:
         cluster.start()
         write(cluster, FOUNDER, KEYS)
-        wait_until(lambda: not cluster.admin("eu-2", "status")["problems"], "all are up")
+        cluster.healthy("eu-2")
         cluster.admin("eu-2", "remove", FOUNDER)
         wait_until(lambda: not cluster.nodes[FOUNDER].is_running, "it has left")
         assert (cluster.directory / f"{FOUNDER}.grown").exists()
