@@ -9,6 +9,7 @@ import gc
 import re
 import struct
 import sys
+import sysconfig
 import weakref
 from collections.abc import Callable
 from types import ModuleType
@@ -600,6 +601,12 @@ def test_ranges_outside_are_refused(keys: ModuleType) -> None:
 # --- lists that change ------------------------------------------------------------------------
 
 
+keeps_the_list = pytest.mark.skipif(
+    bool(sysconfig.get_config_var("Py_GIL_DISABLED")), reason="without the GIL, a column copies it"
+)
+
+
+@keeps_the_list
 def test_a_list_that_changed_its_size_is_refused(keys: ModuleType) -> None:
     for change in (list.clear, lambda names: names.append("x"), lambda names: names.pop()):
         names = ["a", "b", "c"]
@@ -609,6 +616,7 @@ def test_a_list_that_changed_its_size_is_refused(keys: ModuleType) -> None:
             column.tolist()
 
 
+@keeps_the_list
 def test_keys_that_change_their_list_while_it_is_read(keys: ModuleType) -> None:
     names: list[Any] = []
 
@@ -703,6 +711,7 @@ def test_overlaps(keys: ModuleType) -> None:
     assert column.overlaps(offsets.ctypes.data + 40, 4)
 
 
+@keeps_the_list
 def test_the_capsule_keeps_its_column_and_the_column_its_keys() -> None:
     texts = ["".join(["a", "b"])]
     before = sys.getrefcount(texts)
