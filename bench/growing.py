@@ -14,14 +14,12 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from click.testing import CliRunner
 from cluster.processes import Cluster, free_ports, wait_until
 
 from bench import yardstick
 from bench.raft_peers import BENCH, _compiled
 from bench.services import Etcd, Members, _needs, load_program
 from bench.stalls import connect
-from ringleader.cli.app import app
 
 KEY_BYTES = len("key:00000000")
 OLD, NEW = range(3), range(3, 6)
@@ -140,10 +138,7 @@ class Ours(Growing):
 
     def _admin(self, *words: str) -> Any:
         """Exit code 1 is no failure here: it means "not yet"."""
-        directory = str(self.cluster.nodes["eu-1"].directory)
-        result = CliRunner().invoke(app, ["cluster", *words, "--json", "--dir", directory])
-        assert result.exit_code in (0, 1), result.output
-        return json.loads(result.stdout)
+        return self.cluster.admin("eu-1", *words, codes=(0, 1))
 
     def prepare(self) -> None:
         cluster = self.cluster
