@@ -10,7 +10,7 @@ from unittest import mock
 
 import msgspec
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 from store_parts import Shard
@@ -21,7 +21,7 @@ from ringleader.errors import FormatError, VersionError
 from ringleader.kernels import hashing
 from ringleader.limits import BATCH_COMMANDS_MAX, EXPIRED_KEYS_MAX, WATCH_MS
 from ringleader.node.replies import NULL_ARRAY, ReplyError, pack
-from ringleader.node.store import internal
+from ringleader.node.store import halves, internal
 from ringleader.node.store import store as store_module
 from ringleader.node.store.commands import COMMANDS, INTERNAL
 from ringleader.node.store.store import (
@@ -321,13 +321,18 @@ def refuse_or_apply(payload: bytes) -> None:
     """Bytes are a batch or none; the store says the same, and stays whole."""
     store = Store()
     store.apply([(1, encode_batch(9, [[b"SET", b"k", b"v"]]))])
+    before, head = store.data.copy(), halves.head(halves.BATCH, 0)
     try:
-        decoded = decode_batch(payload)
+        decoded = decode_batch(payload.removeprefix(head))
     except FormatError:
-        before = store.data.copy()
-        assert [type(reply) for reply in store.apply([(2, payload)])[0] or ()] == [ReplyError]
-        assert store.faults == 1
-        assert store.data == before
+        (replies,) = store.apply([(2, payload)])
+        if payload.startswith(halves.MARK) and not payload.startswith(head):
+            assert replies is None, "no client waits for an entry of a split"
+        else:
+            assert [type(reply) for reply in replies] == [ReplyError]
+            assert store.faults == 1
+        other_half = store.seed.data if store.seed else {}
+        assert dict(store.data.items()) | dict(other_half.items()) == dict(before.items())
     else:
         replies = store.apply([(2, payload)])[0]
         assert replies is not None
@@ -336,8 +341,25 @@ def refuse_or_apply(payload: bytes) -> None:
 
 
 @given(st.binary(max_size=60))
+@example(halves.MARK)
 def test_any_bytes_as_a_batch(payload: bytes) -> None:
     refuse_or_apply(payload)
+
+
+@given(st.sampled_from([b"", b"B", b"S", b"R", b"B\0", b"S\0", b"R\0"]), st.binary(max_size=12))
+@example(b"B\0", encode_batch(10, [[b"GET", b"k"]]))
+@example(b"S\0", struct.pack("<3H", 0, 1, 16384))
+def test_any_bytes_after_the_mark_of_a_split(kind: bytes, rest: bytes) -> None:
+    refuse_or_apply(halves.MARK + kind + rest)
+
+
+@pytest.mark.parametrize(
+    "entry", [b"\xc1", b"\xc1B", b"\xc1S\0", b"\xc1S\0" + bytes(6), b"\xc1X\0"]
+)
+def test_a_damaged_entry_of_a_split_counts_as_a_fault(entry: bytes) -> None:
+    store = Store()
+    assert store.apply([(1, entry)]) == [None]
+    assert (store.faults, store.generation) == (1, 0)
 
 
 @given(batch=batches, data=st.data())
