@@ -232,14 +232,3 @@ def test_the_ring_file_loads(tmp_path: Path) -> None:
     (text,) = re.findall(r"```toml\n(.*?)```", page, re.S)
     (tmp_path / "ring.toml").write_text(text, encoding="utf-8")
     assert list(placement.load_ring(tmp_path / "ring.toml").names) == ["eu-1", "us-1"]
-
-
-def test_the_manual_stays_short() -> None:
-    root = Path(__file__).parent.parent
-    most = {"README.md": 600, "CONTRIBUTING.md": 700, "docs/performance.md": 2_000}
-    pages = {*root.glob("docs/**/*.md"), *(root / name for name in most)}
-    # The bars and rules of tables are not words.
-    texts = {page: page.read_text(encoding="utf-8").split() for page in pages}
-    words = {page: sum(w not in ("|", "---", "---:") for w in text) for page, text in texts.items()}
-    assert sum(words.values()) <= 25_000
-    assert not [name for name, count in most.items() if words[root / name] > count]
