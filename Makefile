@@ -1,8 +1,14 @@
-# make demo · make test · make quick · make build · make bench · make docs: each sets up what it needs,
-# in the folder itself.  CONTRIBUTING.md says when to take which.
+# Each target sets up what it needs, inside this folder. CONTRIBUTING.md describes them.
 #
-#   PYTHON=python3.12 make test     another interpreter (3.11 or newer)
-#   ARGS="-k ring" make test        arguments for pytest, or for the demo
+#   make demo     place keys, kill a datacenter, and check that nothing was lost
+#   make test     run the tests
+#   make soak     run the tests with many more seeds, random examples and long runs
+#   make quick · make build · make lint · make bench · make docs · make clean
+#
+#   PYTHON=python3.12   selects another interpreter (3.11 or newer)
+#   ARGS="-k ring"      passes arguments to pytest, or to the demo
+#   WORKERS=0           runs the tests in one process instead of four
+#   SCALE=10 SEED=7     makes a soak ten times as long, and repeats the soak of that seed
 #
 # RINGLEADER_BUILD selects what `make build` compiles:
 #
@@ -12,9 +18,13 @@
 #   trace       line coverage of .pyx files (.ci/coverage)
 #   sanitize    address and undefined-behavior sanitizers (.ci/sanitize)
 
-PYTHON ?= python3
-VENV   ?= .venv
-ARGS   ?=
+PYTHON  ?= python3
+VENV    ?= .venv
+ARGS    ?=
+# Tests that start servers mostly wait, so four workers keep two cores busy.
+WORKERS ?= 4
+SCALE   ?= 1
+SEED    ?= $(shell date +%s)
 
 # Many containers set it. Then each process that a test starts compiles all its imports again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -29,62 +39,82 @@ KERNELS := python/ringleader/kernels.py
 CORES   := $(subst .,/,$(shell sed -n '/^COMPILED = /,/^$$/s/.*"\(.*\)",.*/\1/p' $(KERNELS)))
 SOURCES := setup.py $(KERNELS) $(CORES:%=python/%.py) \
 	$(wildcard csrc/*.[ch] pyx/*.pyx pyx/*.h) $(shell find pyx python -name '*.pxd')
-READY   := $(VENV)/.ready
+TOOLS   := $(VENV)/.tools
 BUILT   := $(VENV)/.built
 BENCH   := .venv-bench
 BENCH_READY := $(BENCH)/.ready
 
-.PHONY: help build demo test quick kazoo bench compared docs lint clean
+# Python compiles the modules that it imports, which are a small part of those installed.
+INSTALL := $(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile
+# An editable install that compiles nothing: pip would compile from scratch each time.
+EDITABLE := RINGLEADER_PURE=1 $(INSTALL) --no-build-isolation --editable
+PYTEST  := $(VENV)/bin/python -m pytest -q -n $(WORKERS) --dist loadfile --no-loadscope-reorder
+# Packages are downloaded while the extensions compile.
+SET_UP  := $(MAKE) --no-print-directory --silent -j2 $(BUILT)
+
+.PHONY: help build demo test soak quick kazoo bench compared docs lint clean
 
 help:
-	@sed -n '1,13s/^# \{0,1\}//p' Makefile
+	@sed -n '/^$$/q; s/^# \{0,1\}//p' Makefile
 
-build: $(BUILT)
+build: $(TOOLS)
+	@+$(SET_UP) $(VENV)/.test
 
-demo: $(BUILT)
-	$(VENV)/bin/python -m ringleader demo $(ARGS)
+demo: $(TOOLS)
+	@+$(SET_UP) $(VENV)/.demo
+	@$(VENV)/bin/python -m ringleader demo $(ARGS)
 
-test: $(BUILT)
-	$(VENV)/bin/python -m pytest $(ARGS)
+test: build
+	PYTHONHASHSEED=0 $(PYTEST) $(ARGS)
 
-quick: $(BUILT)
-	RINGLEADER_QUICK=1 $(VENV)/bin/python -m pytest -q -n auto --dist worksteal -m "not slow" $(ARGS)
+soak: build
+	RINGLEADER_SOAK=$(SCALE) RINGLEADER_SEED=$(SEED) $(PYTEST) $(ARGS)
 
-kazoo: $(BUILT)
-	$(VENV)/bin/python -m pip install --quiet --group kazoo
+quick: build
+	RINGLEADER_QUICK=1 $(PYTEST) -m "not slow" $(ARGS)
+
+kazoo: build
+	$(INSTALL) --group kazoo
 	$(VENV)/bin/python tests/kazoo_suite.py $(ARGS)
 
 bench: $(BENCH_READY)
 	$(BENCH)/bin/python -m bench $(ARGS)
 
-compared: $(BUILT)
+compared: build
 	mkdir -p build
 	$(VENV)/bin/python -m ringleader compare consensus --json build/consensus.json --force $(ARGS)
 	$(VENV)/bin/python docs/generate.py --compared build/consensus.json
 
-docs: $(BUILT)
-	$(VENV)/bin/python -m pip install --quiet --group docs
+docs: build
+	$(INSTALL) --group docs
 	$(VENV)/bin/python -m sphinx -W --keep-going -q -b html docs build/docs
 	@echo "open build/docs/index.html"
 
-lint: $(BUILT)
-	$(VENV)/bin/python -m pip install --quiet --group lint
+lint: build
+	$(INSTALL) --group lint
 	.ci/lint $(VENV)/bin
 
-# What changed since it was compiled last, and only that.
-$(BUILT): $(READY) $(SOURCES)
-	$(VENV)/bin/python setup.py --quiet build_ext --inplace
+$(TOOLS): pyproject.toml
+	$(eval MISSING := $(shell .ci/prerequisites $(PYTHON)))$(if $(MISSING),$(error $(MISSING)))
+	@echo "Setting up $(VENV)."
+	@test -x $(VENV)/bin/pip || $(PYTHON) -m venv $(VENV)
+	@$(INSTALL) --upgrade "pip>=25.1"
+	@$(INSTALL) --group build
 	@touch $@
 
-# An editable install.  It compiles nothing: pip would do it in a folder of its own, from nothing each time.
-$(READY): pyproject.toml
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
-		{ echo "ringleader needs Python 3.11 or newer; try PYTHON=python3.12 make $(MAKECMDGOALS)"; exit 1; }
-	@test -x $(VENV)/bin/python || $(PYTHON) -m venv $(VENV) || \
-		{ echo "no venv module here: apt-get install python3-venv python3-dev"; rm -rf $(VENV); exit 1; }
-	$(VENV)/bin/python -m pip install --quiet --upgrade "pip>=25.1"
-	$(VENV)/bin/python -m pip install --quiet --group build --group test
-	RINGLEADER_PURE=1 $(VENV)/bin/python -m pip install --quiet --no-build-isolation --editable ".[all]"
+$(BUILT): $(TOOLS) $(SOURCES)
+	@echo "Compiling the extensions. The first time, this takes about two minutes."
+	@$(VENV)/bin/python setup.py --quiet build_ext --inplace
+	@touch $@
+
+$(VENV)/.demo: $(TOOLS)
+	@echo "Installing the packages that the demo needs."
+	@$(EDITABLE) ".[demo]"
+	@touch $@
+
+$(VENV)/.test: $(TOOLS)
+	@echo "Installing the packages that the tests need."
+	@$(EDITABLE) ".[all]" --group test
 	@touch $@
 
 $(BENCH_READY): $(SOURCES) $(shell find python -name '*.py') pyproject.toml bench/requirements.txt

@@ -46,7 +46,7 @@ HELPERS = "ringleader._native._cyutility"
 
 def compiled_modules() -> list[str]:
     """The Python modules that are compiled as they stand: `COMPILED` in kernels.py."""
-    for node in ast.parse(Path("python/ringleader/kernels.py").read_text()).body:
+    for node in ast.parse(Path("python/ringleader/kernels.py").read_text("utf-8")).body:
         if isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == "COMPILED":
             return list(ast.literal_eval(node.value))
     sys.exit("setup.py: kernels.py does not say what is COMPILED")
@@ -126,7 +126,7 @@ if sys.platform == "linux" and not is_checked:
 @cache
 def changed_at(path: str) -> float:
     """When a C file, or a header of ours that it includes, was last changed."""
-    own = re.findall(r'^\s*#\s*include "([\w/]+\.h)"', Path(path).read_text(), re.MULTILINE)
+    own = re.findall(r'^\s*#\s*include "([\w/]+\.h)"', Path(path).read_text("utf-8"), re.MULTILINE)
     found = [f"{at}/{name}" for name in own for at in ("csrc", "pyx")]
     headers = [changed_at(header) for header in found if header in C_HEADERS]
     return max([os.path.getmtime(path), *headers])
@@ -214,6 +214,7 @@ def extensions() -> list[Extension]:
     generated = f"{build_base}/cython"
     both: dict[str, Any] = {
         "shared_utility_qualified_name": HELPERS,
+        "quiet": "--quiet" in sys.argv,
         # Cython.Coverage only finds C that lies beside its source.
         "build_dir": None if BUILD == "trace" else generated,
     }
