@@ -14,7 +14,8 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from cluster.processes import Cluster, free_ports, wait_until
+from cluster.processes import Cluster, wait_until
+from ports import free_ports
 
 from bench import yardstick
 from bench.raft_peers import BENCH, _compiled

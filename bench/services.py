@@ -26,8 +26,9 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any, Literal
 
-from cluster.processes import Cluster, free_ports, inside, socket_in, wait_until
+from cluster.processes import Cluster, inside, socket_in, wait_until
 from cluster.wan import Wan
+from ports import free_ports
 
 from bench import yardstick
 from bench.cases import SMALL, scaled

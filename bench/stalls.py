@@ -31,7 +31,8 @@ import hiredis
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests"))
 
-from cluster.processes import Cluster, Connection, free_ports, wait_until
+from cluster.processes import Cluster, Connection, wait_until
+from ports import free_ports
 
 VALUE = b"v" * 100
 

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-import pytest
+from needs import needs
 
 _CONFIG = """
 [ca]
@@ -27,8 +26,7 @@ _NEW = ("-newkey", "ed25519", "-nodes")
 
 def openssl(folder: Path, *args: str) -> None:
     """Run the command there; a test that has none is skipped."""
-    if shutil.which("openssl") is None:
-        pytest.skip("makes certificates with openssl")
+    needs("openssl")
     done = subprocess.run(["openssl", *args], cwd=folder, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
 

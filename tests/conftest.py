@@ -5,23 +5,47 @@ from __future__ import annotations
 import gc
 import os
 import re
+from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import lru_cache
 from pathlib import Path
 
 import pytest
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
+from needs import needs
+from scale import SEED, SOAK
 
 from ringleader import kernels
 from ringleader._reference import hashing
 
-# CI tries the same examples each time: its result depends on the change alone.
-settings.register_profile("ci", deadline=None, derandomize="CI" in os.environ)
-# Where the code is many times as slow (sanitizers, plain Python), and for `make quick`.
-settings.register_profile("few", settings.get_profile("ci"), max_examples=8, stateful_step_count=10)
 SANITIZED = "RINGLEADER_SANITIZED" in os.environ
+#: Under the sanitizers and in plain Python, the code is many times as slow.
 FEW = SANITIZED or "RINGLEADER_QUICK" in os.environ or kernels.PURE
-settings.load_profile("few" if FEW else "ci")
+
+
+def examples(asked: int) -> int:
+    """Return how many examples this run tries for a test that asks for `asked`."""
+    return asked * SOAK or min(asked, max(8, asked // (10 if FEW else 4)))
+
+
+# Nothing depends on the speed of the machine, on earlier runs or on the variable CI.
+settings.register_profile(
+    "ringleader",
+    deadline=None,
+    suppress_health_check=[HealthCheck.too_slow],
+    database=None,
+    derandomize=not SOAK,
+    print_blob=True,
+    max_examples=examples(100),
+    stateful_step_count=10 if FEW else 50,
+)
+settings.load_profile("ringleader")
+if not SOAK:
+    # Hypothesis draws constants from all modules that are imported, so its examples would depend
+    # on which tests the worker ran before. It has no setting for this, so its version is pinned.
+    assert callable(providers._get_local_constants)
+    providers._get_local_constants = lambda: providers._local_constants
 
 # The twins hash the same points and keys again for each ring, and slowly.
 HASHES = ["_xxh3", "_xxh64", "_murmur3_x64_128", "_murmur3_x86_32", "_cassandra", "_siphash13"]
@@ -71,8 +95,8 @@ def sized() -> Callable[[int], int]:
     return lambda count: count // 50 if kernels.PURE else count
 
 
-def try_fewer_examples(items: list[pytest.Item]) -> None:
-    """No profile reaches a test that names its own number of examples: it gets a fifth."""
+def scale_examples(items: list[pytest.Item]) -> None:
+    """Scale the tests that name their own number of examples, which no profile reaches."""
     places: set[tuple[object, str]] = set()  # a set, because parameters share their function
     for item in items:
         # Bad bytes are what the sanitizers are for.
@@ -80,20 +104,46 @@ def try_fewer_examples(items: list[pytest.Item]) -> None:
             continue
         if isinstance(item, pytest.Function):
             places |= {(item.function, "_hypothesis_internal_use_settings"), (item.cls, "settings")}
-    few = settings().max_examples
     for owner, name in places:
         own = getattr(owner, name, None)
-        if isinstance(own, settings) and own.max_examples > few:
-            setattr(owner, name, settings(own, max_examples=max(few, own.max_examples // 5)))
+        if isinstance(own, settings) and own.max_examples != settings().max_examples:
+            setattr(owner, name, settings(own, max_examples=examples(own.max_examples)))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_configure(config: pytest.Config) -> None:
+    if SOAK:
+        config.option.hypothesis_seed = str(SEED)
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    is_asked_for = SOAK or "soak" in item.config.option.markexpr
+    if item.get_closest_marker("soak") and not is_asked_for:
+        pytest.skip("Long runs, benchmarks, the browser and Java belong to `make soak`.")
+    for mark in item.iter_markers("needs"):
+        needs(*mark.args)
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    if FEW:
-        try_fewer_examples(items)
+    scale_examples(items)
     tests = Path(__file__).parent
     for item in items:
         folder = item.path.parent.relative_to(tests).as_posix().removeprefix(".")
         name = item.path.stem.removeprefix("test_")
         if folder in SLOW_FOLDERS or name in SLOW.get(folder, ()):
             item.add_marker("slow")
+    # Tests that start servers mostly wait. They go first, so that no core idles at the end.
+    items.sort(key=lambda item: item.path.parent != tests / "cluster")
     gc.freeze()  # or each collection in a test walks through 11,000 tests: half a second
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """End with what was skipped and how to get it, and with the seed of a soak."""
+    skipped = terminalreporter.stats.get("skipped", [])
+    reasons = Counter(report.longrepr[2].removeprefix("Skipped: ") for report in skipped)
+    if reasons:
+        terminalreporter.section("what was skipped")
+    for reason, count in reasons.most_common():
+        terminalreporter.line(f"{count:5}  {reason}")
+    if SOAK:
+        terminalreporter.line(f"To repeat this run: make soak SCALE={SOAK} SEED={SEED}")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import socket
 import subprocess
 import time
@@ -10,12 +9,10 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-import pytest
+from needs import needs
 
 from ringleader.node.replies import Reply
 from ringleader.node.store.store import Store, encode_batch
-
-REDIS = shutil.which("redis-server")
 
 
 class Shard:
@@ -96,13 +93,12 @@ def _wait_for(path: Path) -> None:
 @contextmanager
 def redis_server(folder: Path) -> Iterator[Path]:
     """The socket of a redis-server that keeps nothing; skips where there is none."""
-    if REDIS is None:
-        pytest.skip("there is no redis-server here (Debian: apt-get install redis-server)")
+    needs("redis-server")
     path = folder / "s"
     arguments = ["--port", "0", "--unixsocket", str(path), "--save", "", "--appendonly", "no"]
     # Fields stay in the order in which they came.
     arguments += ["--hash-max-listpack-value", "512"]
-    with subprocess.Popen([REDIS, *arguments], stdout=subprocess.DEVNULL) as process:
+    with subprocess.Popen(["redis-server", *arguments], stdout=subprocess.DEVNULL) as process:
         try:
             _wait_for(path)
             yield path

@@ -29,7 +29,7 @@ SUITES = sorted(path.stem.removeprefix("bench_") for path in (ROOT / "bench").gl
 def no_load() -> str | None:
     """Why the suites of whole clusters cannot run here."""
     if shutil.which("redis-benchmark") is None:
-        return "redis-benchmark is not installed (Debian: apt-get install redis-tools)"
+        return "Programs are missing: sudo apt-get install redis-tools"
     if not any(map(shutil.which, ("cc", "gcc", "clang"))):
         return "there is no C compiler"
     return None
@@ -38,7 +38,10 @@ def no_load() -> str | None:
 #: Suites that need more than Python.
 LACKING = {"cluster": no_load, "locks": no_load, "wan": lambda: no_load() or wan.missing()}
 
-pytestmark = pytest.mark.skipif(kernels.PURE, reason="the suites measure the compiled kernels")
+pytestmark = [
+    pytest.mark.soak,
+    pytest.mark.skipif(kernels.PURE, reason="the suites measure the compiled kernels"),
+]
 
 
 def run_module(*arguments: str) -> subprocess.CompletedProcess[str]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from contextlib import suppress
 from pathlib import Path
 from random import Random
@@ -12,6 +11,7 @@ import msgspec
 import pytest
 from cell import frames as f
 from cell.lone import Client, Lone, apply, restored
+from scale import seeds
 
 from ringleader.cell import commands as c
 from ringleader.cell.machine import Machine
@@ -24,7 +24,7 @@ VECTORS = json.loads((Path(__file__).parent.parent / "vectors/cell.json").read_t
 SNAPSHOT = bytes.fromhex(VECTORS["snapshot"])
 BATCHES = [bytes.fromhex(each) for each in VECTORS["batches"]]
 MESSAGES = [bytes.fromhex(each) for each in VECTORS["messages"]]
-SEEDS = range(int(os.environ.get("RINGLEADER_FUZZ_SEEDS", "2")))
+SEEDS = seeds(range(2), soak=10)
 ODD = [None, True, -1, 0, 1, 2, 4, 5, 2**31 - 1, 2**40, 2**56 + 1, 2**64 - 1, "", (), (b"ip:\xff",)]
 ODD_BYTES = [b"", b"/", b"a", b"//a", b"/a/", b"/a", b"/c", b"/\xff", b"/zookeeper", b"/lock/a"]
 

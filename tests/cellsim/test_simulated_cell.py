@@ -8,6 +8,7 @@ from random import Random
 import pytest
 from cellsim.cell_mutants import MUTANTS, SEEDS, hang_the_disk, recorded, running, settings
 from click.testing import CliRunner
+from scale import seeds
 
 from ringleader.cell.commands import Expire, Lead
 from ringleader.cellsim.scenario import Cells
@@ -43,7 +44,7 @@ def sound(chosen: Settings) -> Report:
 def test_the_rules_hold_and_everything_happens() -> None:
     total = Total()
     finders = [settings(seed, faults=MUTANTS[name].faults) for name, seed in recorded().items()]
-    for chosen in dict.fromkeys([*map(settings, range(1, 31)), *finders]):
+    for chosen in dict.fromkeys([*map(settings, seeds(range(1, 5), soak=60)), *finders]):
         total.add(sound(chosen))
     assert [name for name in MUST_HAPPEN if not total.coverage[f"cell: {name}"]] == []
     assert total.coverage["cell: leaders"] > 2 * total.runs

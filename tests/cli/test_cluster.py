@@ -20,6 +20,7 @@ import pytest
 from click.testing import Result
 from hypothesis import given
 from hypothesis import strategies as st
+from ports import free_ports
 
 from ringleader.cli.cluster.histogram import Histogram, upper_us
 from ringleader.cli.cluster.load import Load, Plan, key_of, owners_of, prepared
@@ -40,16 +41,8 @@ FAKE = str(Path(__file__).parent / "fake_nodes")
 
 @pytest.fixture
 def base_port() -> int:
-    """Of 5 * 100 ports below those that the system gives out, free now."""
-    for base in range(20_000 + os.getpid() % 12 * 500, 32_000, 500):
-        try:
-            for port in (base + block + at for block in range(0, 500, 100) for at in range(3)):
-                with socket.socket() as probe:
-                    probe.bind(("127.0.0.1", port))
-        except OSError:
-            continue
-        return base
-    pytest.skip("no free ports")
+    """The first of the 410 ports over which `up` spreads its nodes."""
+    return free_ports(410)[0]
 
 
 @pytest.fixture

@@ -21,6 +21,7 @@ from typing import Any
 import click
 import pytest
 from click.testing import Result
+from needs import needs
 
 from ringleader import cli
 from ringleader.cli import progress
@@ -305,8 +306,7 @@ def expectations() -> dict[str, set[str]]:
 
 @pytest.mark.parametrize("shell", ["bash", "fish"])
 def test_the_shell_completes_every_word(run: Run, shell: str) -> None:
-    if os.name != "posix" or not shutil.which(shell):
-        pytest.skip(f"needs {shell}")
+    needs(shell)
     lines, script = expectations(), run("completion", shell).stdout
     if shell == "bash":  # it splits words at "="
         lines["ringleader assign --hash = xxh"] = {"xxh3", "xxh64"}

@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 from cluster.processes import wait_until
+from needs import needs
 from PIL import Image
 from selenium import webdriver
 from selenium.webdriver.common.by import By
@@ -112,12 +113,8 @@ class Browser:
 
 @contextmanager
 def chromium(profile: Path) -> Iterator[Browser]:
-    """Skips the test if there is none, but not in CI, which installs it."""
-    program = shutil.which("chromium") or shutil.which("chromium-browser")
-    server = shutil.which("chromedriver")
-    if not (program and server):
-        give_up = pytest.fail if "CI" in os.environ else pytest.skip
-        give_up("no browser: apt-get install chromium chromium-driver")
+    needs("chromium", "chromedriver")
+    program, server = shutil.which("chromium"), shutil.which("chromedriver")
     options = webdriver.ChromeOptions()
     options.binary_location = program
     as_root = ["--no-sandbox"] if os.geteuid() == 0 else []  # or it does not start

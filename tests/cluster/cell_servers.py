@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import select
-import shutil
 import socket
 import subprocess
 import threading
@@ -11,8 +10,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-import pytest
-from cluster.processes import Cluster, free_ports, inside
+from cluster.processes import Cluster, inside
+from needs import needs
+from ports import free_ports
 
 from ringleader import locks
 
@@ -40,14 +40,13 @@ def ready(hosts: str) -> str:
 
 @contextmanager
 def zookeeper_in(directory: Path) -> Iterator[str]:
-    if not (JAR.exists() and (java := shutil.which("java"))):
-        pytest.skip("needs Debian's zookeeper")
+    needs("java", str(JAR))
     (port,) = free_ports(1)
     (directory / "zoo.cfg").write_text(
         f"tickTime=1000\ndataDir={directory}\nclientPort={port}\nclientPortAddress=127.0.0.1\n"
         "admin.enableServer=false\n"
     )
-    command = [*inside(), java, "-Xmx128m", "-XX:TieredStopAtLevel=1", "-cp", str(JAR)]
+    command = [*inside(), "java", "-Xmx128m", "-XX:TieredStopAtLevel=1", "-cp", str(JAR)]
     command += ["org.apache.zookeeper.server.ZooKeeperServerMain", "zoo.cfg"]
     with subprocess.Popen(command, cwd=directory) as process:
         try:

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import re
-import shutil
 import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import pytest
-from cluster.processes import Cluster, free_ports, inside, wait_until
+from cluster.processes import Cluster, inside, wait_until
+from needs import needs
+from ports import free_ports
 
 
 def word(port: int, letters: bytes) -> bytes:
@@ -43,8 +43,7 @@ class Ensemble(Cluster):
 def java(*jars: str) -> list[str]:
     """The command that runs Java with ZooKeeper and these libraries; without them, a skip."""
     paths = [Path(f"/usr/share/java/{jar}.jar") for jar in ("slf4j-nop", "zookeeper", *jars)]
-    if not (shutil.which("java") and all(path.exists() for path in paths)):
-        pytest.skip("apt-get install zookeeper libcurator-recipes-java default-jdk-headless")
+    needs("java", "/usr/share/java/zookeeper.jar")
     frugal = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
     return [*inside(), "java", *frugal, "-cp", ":".join(map(str, paths))]
 

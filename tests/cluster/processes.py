@@ -13,14 +13,12 @@ from __future__ import annotations
 import ctypes
 import json
 import os
-import random
 import signal
 import socket
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
@@ -28,6 +26,7 @@ from typing import Any, Protocol
 
 import hiredis
 from click.testing import CliRunner
+from ports import free_ports
 
 import ringleader
 from ringleader.cli.app import app
@@ -38,8 +37,6 @@ LAUNCH = Path(__file__).resolve().with_name("launch.py")
 START_SECONDS_MAX = 60.0
 STOP_SECONDS_MAX = 20.0
 CALL_SECONDS_MAX = 10.0
-#: Ports below those that the system gives to outgoing connections.
-PORT_MIN, PORT_MAX = 12_000, 31_000
 LOG_LINES_SHOWN = 30
 LOG_LINE_SHOWN = 600
 _CLONE_NEWNET = 0x40000000
@@ -124,19 +121,6 @@ class Connection:
 
     def __exit__(self, *exc: object) -> None:
         self.close()
-
-
-def free_ports(count: int) -> list[int]:
-    """So many consecutive ports that nobody listens on."""
-    for _ in range(200):
-        first = random.SystemRandom().randrange(PORT_MIN, PORT_MAX - count)
-        with suppress(OSError):
-            for port in range(first, first + count):
-                with closing(socket.socket()) as probe:
-                    probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                    probe.bind(("127.0.0.1", port))
-            return list(range(first, first + count))
-    raise RuntimeError("no free ports were found")
 
 
 def inside(namespace: int = -1) -> list[str]:

@@ -9,13 +9,11 @@ import socket
 import time
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 from cluster.processes import Cluster, Connection, Node, wait_until
-
-if TYPE_CHECKING:
-    from cluster.conftest import Asked
+from scale import SOAK
 
 MIB = 1 << 20
 #: What a node may grow by in a test whose input asks for much more.
@@ -240,9 +238,9 @@ def test_mistakes_in_commands(cluster: Cluster) -> None:
     cluster.call("eu-1", "DEL", "text", "hash")
 
 
-def test_many_connections(cluster: Cluster, asked: Asked) -> None:
+def test_many_connections(cluster: Cluster) -> None:
     """All of them are answered, or told that they are too many; then others are served again."""
-    count = asked.connections
+    count = 10_000 if SOAK else 1_000
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard < count + 200:
         pytest.skip(f"only {hard} files may be open here; {count} connections were asked for")

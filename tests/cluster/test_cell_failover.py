@@ -8,18 +8,16 @@ import socket
 import struct
 import time
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import pytest
 from click.testing import CliRunner
 from cluster.cells import LONG_S, CellCluster, exchange, greet, rest, sized
 from cluster.processes import wait_until
+from scale import scaled
 
 from ringleader.cli.app import app
 from ringleader.limits import CELL_GROUP, CELL_MULTI_MAX
-
-if TYPE_CHECKING:
-    from cluster.conftest import Asked
 
 LARGE = bytes(500_000)
 #: To save time, most tests run with one algorithm.
@@ -126,13 +124,13 @@ def test_no_session_expires_early(cell: CellCluster) -> None:
 
 
 @once
-def test_time_without_nodes_counts_for_no_session(cell: CellCluster, asked: Asked) -> None:
+def test_time_without_nodes_counts_for_no_session(cell: CellCluster) -> None:
     names = cell.whole()
     holder = cell.client(*names)
     sequencer = holder.take("/outage")
     wait_until(lambda: silent_session(cell, names[0], "/absent", 3), "it pings")
     cell.kill()
-    time.sleep(asked.outage_seconds)
+    time.sleep(scaled(0, 30))
     back_s = time.monotonic()
     cell.whole()
     wait_until(lambda: not holder.retry(holder.exists, "/absent"), "who stays away expires")

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from cluster.ensemble import Ensemble, java
+
+pytestmark = pytest.mark.soak
 
 #: Commands, and what they print.
 DIALOG = [
@@ -56,7 +57,7 @@ def test_zkcli(nodes: Ensemble) -> None:
     assert not [each for each in DIALOG if each[1] not in printed], printed
 
 
-@pytest.mark.skipif(not shutil.which("javac"), reason="apt-get install default-jdk-headless")
+@pytest.mark.needs("javac", "/usr/share/java/curator-recipes.jar")
 def test_curator(nodes: Ensemble) -> None:
     command = [
         *java("curator-client", "curator-framework", "curator-recipes", "guava"),

@@ -10,7 +10,6 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING
 
 import pytest
 from cluster import wan
@@ -18,11 +17,9 @@ from cluster.cells import HELD, LONG_S, CellCluster, Client, greet
 from cluster.nemesis import Nemesis
 from cluster.processes import wait_until
 from kazoo.exceptions import ConnectionLoss, NoNodeError, SessionExpiredError
+from scale import SEED, scaled
 
 from ringleader.sim.linearizability import Operation, RegisterModel, check
-
-if TYPE_CHECKING:
-    from cluster.conftest import Asked
 
 KEYS = ("/a", "/b")
 #: Shorter than some troubles, so that holders lose their locks.
@@ -31,19 +28,17 @@ GONE = (ConnectionLoss, SessionExpiredError)
 
 
 @pytest.fixture(scope="module")
-def network(asked: Asked) -> Iterator[wan.Wan]:
+def network() -> Iterator[wan.Wan]:
     if reason := wan.missing():
         pytest.skip(reason)
-    with wan.Wan(["a", "b", "c"], seed=asked.seed) as made:
+    with wan.Wan(["a", "b", "c"], seed=SEED) as made:
         yield made
 
 
 @pytest.fixture(scope="module")
-def cell(
-    network: wan.Wan, tmp_path_factory: pytest.TempPathFactory, asked: Asked
-) -> Iterator[CellCluster]:
+def cell(network: wan.Wan, tmp_path_factory: pytest.TempPathFactory) -> Iterator[CellCluster]:
     """Raft for odd seeds, Paxos for even ones."""
-    consensus = "raft" if asked.seed % 2 else "paxos"
+    consensus = "raft" if SEED % 2 else "paxos"
     settings = {"consensus": consensus, "locks": {}, "timing": {"election_ms": 300}}
     dcs = dict.fromkeys(network.dcs, 1)
     with CellCluster(tmp_path_factory.mktemp("cell"), dcs, settings, network) as cluster:
@@ -174,17 +169,17 @@ class CellNemesis(Nemesis):
         return self.cluster.cell_leader()
 
 
-def test_kills_stops_and_cuts(cell: CellCluster, network: wan.Wan, asked: Asked) -> None:
+def test_kills_stops_and_cuts(cell: CellCluster, network: wan.Wan) -> None:
     steady = cell.client(*cell.whole())
     sequencer = steady.take("/steady")
     for path in (*KEYS, "/lock"):
         steady.create(path)
     steady.create("/count", b"0")
-    work = Work(cell, asked.seed)
-    nemesis = CellNemesis(cell, work, asked.seed, network)  # type: ignore[arg-type]
+    work = Work(cell, SEED)
+    nemesis = CellNemesis(cell, work, SEED, network)  # type: ignore[arg-type]
     with work.running():
         work.wait_for_progress()
-        until_s = time.monotonic() + asked.nemesis_seconds / 2
+        until_s = time.monotonic() + scaled(10, 40) / 2
         for trouble in (nemesis.kill_leader, nemesis.stop_leader, nemesis.cut_one_way):
             trouble()
             nemesis.heal()

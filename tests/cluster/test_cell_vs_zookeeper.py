@@ -1,11 +1,7 @@
-"""The same random requests to ZooKeeper 3.8 and to a cell: equal replies, and equal events.
-
-RINGLEADER_ZOOKEEPER_SEEDS=200 asks for a longer run.
-"""
+"""The same random requests to ZooKeeper 3.8 and to a cell: equal replies, and equal events."""
 
 from __future__ import annotations
 
-import os
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -15,9 +11,12 @@ import pytest
 from cell import frames as f
 from cell.lone import Lone
 from cluster.ensemble import zookeeper
+from scale import seeds
 
 from ringleader.locks import jute
 from ringleader.locks.jute import Code, Op, Reader, Xid
+
+pytestmark = pytest.mark.soak
 
 NAMES = ("/a", "/a", "/b", "/a/a", "/a/b", "/b/é", "/a/a/a", "/a/a0000000000", "/ab")
 
@@ -102,7 +101,7 @@ class Pair:
             assert ours == theirs, f"{request}\n{ours}\n{theirs}"
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("RINGLEADER_ZOOKEEPER_SEEDS", "6"))))
+@pytest.mark.parametrize("seed", seeds(range(6), soak=20))
 def test_random_requests(port: int, seed: int) -> None:
     random, lone, root = Random(seed), Lone(), f"/{seed}"
     paths = [root + name for name in NAMES]

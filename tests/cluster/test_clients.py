@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import shutil
 import subprocess
 import threading
 import time
@@ -22,10 +21,6 @@ from redis.cluster import LoadBalancingStrategy, RedisCluster
 from redis.exceptions import LockError, LockNotOwnedError, ResponseError, WatchError
 
 NODES = ["eu-1", "eu-2", "eu-3"]
-needs_cli = pytest.mark.skipif(
-    shutil.which("redis-cli") is None,
-    reason="redis-cli is not installed (Debian: apt-get install redis-tools)",
-)
 
 
 def client_of(cluster: Cluster, name: str, **options: Any) -> redis.Redis:
@@ -294,7 +289,7 @@ class TestLock:
         assert int(cluster.call("eu-1", "GET", prefix)) == workers * rounds
 
 
-@needs_cli
+@pytest.mark.needs("redis-cli")
 class TestRedisTools:
     def run(self, *command: str) -> str:
         done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)

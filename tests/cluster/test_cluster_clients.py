@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 import redis
-from cluster.processes import Cluster, free_ports, wait_until
+from cluster.processes import Cluster, wait_until
+from ports import free_ports
 
 
 def add_second_ports(cluster: Cluster) -> list[int]:

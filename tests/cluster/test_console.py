@@ -138,6 +138,7 @@ def page(browser: Browser, orders: CellCluster) -> Iterator[Browser]:
     assert all(url.startswith(browser.origin) and "?" not in url for url in asked), asked
 
 
+@pytest.mark.soak
 def test_it_loads_and_shows_traffic(page: Browser, orders: CellCluster) -> None:
     port, took_s = orders.nodes["eu-1"].http_port, []
     for _ in range(9 if WANTS_PICTURES else 1):
@@ -169,6 +170,7 @@ def test_it_loads_and_shows_traffic(page: Browser, orders: CellCluster) -> None:
     page.screen()
 
 
+@pytest.mark.soak
 def test_updates_leave_focus_and_selection(page: Browser, orders: CellCluster) -> None:
     page.open(orders.nodes["eu-1"].http_port)
     with writing(orders, "eu-1"):
@@ -184,6 +186,7 @@ def test_updates_leave_focus_and_selection(page: Browser, orders: CellCluster) -
     assert page.run("return document.activeElement.ariaLabel") == "Nodes"
 
 
+@pytest.mark.soak
 def test_a_key_needs_the_password_and_stays_text(page: Browser, orders: CellCluster) -> None:
     key = f"{MARKUP} ü=%41"
     with connect(orders) as connection:
@@ -218,6 +221,7 @@ def claim(client: Client, lock: str, who: str, marker: str = "__lock__") -> str:
     return str(client.create(path, who.encode(), ephemeral=True, sequence=True, makepath=True))
 
 
+@pytest.mark.soak
 def test_locks_with_waiters_and_a_session_in_doubt(page: Browser, orders: CellCluster) -> None:
     leader, follower, other = orders.whole()
     auth = [("digest", f"default:{PASSWORD}")]
@@ -274,6 +278,7 @@ def test_locks_with_waiters_and_a_session_in_doubt(page: Browser, orders: CellCl
     assert not page.run("return document.querySelector('main img, main b')")
 
 
+@pytest.mark.soak
 def test_it_follows_a_leaders_death_and_a_node_that_hangs(
     page: Browser, orders: CellCluster
 ) -> None:
@@ -327,6 +332,7 @@ def test_secrets_stay_shut(orders: CellCluster) -> None:
         assert b"\r\nContent-Security-Policy: default-src 'none'; script-src 'self';" in rest(sock)
 
 
+@pytest.mark.soak
 def test_a_plan_changes_nothing_and_moves_show_progress(page: Browser, orders: CellCluster) -> None:
     with connect(orders) as connection:
         for number in range(30):
@@ -357,6 +363,7 @@ def test_a_plan_changes_nothing_and_moves_show_progress(page: Browser, orders: C
     page.sees("Datacenter ap 2 of 2 up")
 
 
+@pytest.mark.soak
 def test_without_map_locks_and_password_and_then_without_its_node(
     browser: Browser, tmp_path: Path
 ) -> None:

@@ -5,22 +5,19 @@ from __future__ import annotations
 import random
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from cluster.history import Load
 from cluster.processes import Cluster
-
-if TYPE_CHECKING:
-    from cluster.conftest import Asked
+from scale import SEED, scaled
 
 
-def test_kill_9_under_load(tmp_path: Path, consensus: str, asked: Asked) -> None:
-    rng = random.Random(asked.seed)
+def test_kill_9_under_load(tmp_path: Path, consensus: str) -> None:
+    rng = random.Random(SEED)
     with Cluster(tmp_path / "c", settings={"consensus": consensus}) as cluster:
         cluster.start()
         names = list(cluster.nodes)
-        with Load(cluster, asked.seed) as load:
-            for cycle in range(asked.kills):
+        with Load(cluster, SEED) as load:
+            for cycle in range(scaled(3, 20)):
                 load.wait_for_progress()
                 time.sleep(rng.random() * 0.5)
                 # One, or the leader of something, or all of them.

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from cluster.processes import Cluster, wait_until
+from needs import needs_root
 
 #: Enough to start on, and little enough to fill.
 DISK_MIB, MORE_MIB = 96, 512
@@ -24,8 +25,7 @@ def disk(tmp_path: Path) -> Iterator[Path]:
     """A small file system of its own, where the first node's data will be."""
     folder = tmp_path / "c" / "eu-1"
     folder.mkdir(parents=True)
-    if os.geteuid() != 0:
-        pytest.skip("mounting a small file system needs root")
+    needs_root()
     done = subprocess.run(
         ["mount", "-t", "tmpfs", "-o", f"size={DISK_MIB}m", "tmpfs", str(folder)],
         capture_output=True,
@@ -33,7 +33,7 @@ def disk(tmp_path: Path) -> Iterator[Path]:
         check=False,
     )
     if done.returncode != 0:
-        pytest.skip(f"no tmpfs can be mounted: {done.stderr.strip()}")
+        pytest.skip(f"No tmpfs can be mounted: {done.stderr.strip()}")
     yield folder
     subprocess.run(["umount", "--lazy", str(folder)], check=True)
 

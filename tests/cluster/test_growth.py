@@ -12,13 +12,13 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from cluster import tripwire
 from cluster.cells import LONG_S
 from cluster.history import Load, read_all
 from cluster.processes import Cluster, Node, wait_until
 from cluster.tripwire import ROLES, Hit, Trap
+from scale import SEED, SOAK
 
 from ringleader import locks
 from ringleader.limits import CELL_GROUP
@@ -26,9 +26,6 @@ from ringleader.node.elastic import kept
 from ringleader.node.elastic.agent import REPORT_PERIOD_S
 from ringleader.node.elastic.map import MAP_GROUP, Map, Step, title
 from ringleader.node.elastic.upkeep import DEBT_PATIENCE_MS
-
-if TYPE_CHECKING:
-    from cluster.conftest import Asked
 
 #: Each of the four shards gets 2 MB.  At `RATE`, a copy lasts long enough to be hit.
 VALUES = {f"key-{n}": b"%05d" % n * 8000 for n in range(200)}
@@ -200,23 +197,27 @@ def locking(cluster: Cluster) -> Iterator[None]:
     print(len(generations), "locks were taken")
 
 
-def test_all_nodes_are_replaced(tmp_path: Path, one_core: str, asked: Asked) -> None:
-    rng = random.Random(asked.seed)
-    if asked.every_step:
+#: Kill and stop each role in each step of a move. That takes a quarter of an hour or more.
+EVERY_STEP = SOAK >= 10
+
+
+def test_all_nodes_are_replaced(tmp_path: Path, consensus: str) -> None:
+    rng = random.Random(SEED)
+    if EVERY_STEP:
         signals = (signal.SIGKILL, signal.SIGSTOP)
         traps = [Trap(*each) for each in itertools.product(Step, ROLES, signals)]
     else:
         pairs = zip(rng.sample([*Step], len(ROLES)), ROLES, strict=True)
         traps = [Trap(step, role, signal.SIGKILL) for step, role in pairs]
-    wanted = len(traps) if asked.every_step else 2  # a step may pass while a victim is away
-    settings = {"consensus": one_core, "locks": {}, "timing": {"election_ms": 300}}
+    wanted = len(traps) if EVERY_STEP else 2  # a step may pass while a victim is away
+    settings = {"consensus": consensus, "locks": {}, "timing": {"election_ms": 300}}
     with Wired(tmp_path, settings=settings) as cluster:
         cluster.start()
         for key, value in VALUES.items():
             wait_until(lambda key=key, value=value: cluster.call("eu-1", "SET", key, value), key)
         cluster.admin("eu-1", "set", "rate", RATE)
         hunt, hit_counts = Hunt(cluster, traps, rng), [0]
-        load = Load(cluster, asked.seed, clients=4, think_seconds=0.02, operation_seconds_max=30)
+        load = Load(cluster, SEED, clients=4, think_seconds=0.02, operation_seconds_max=30)
         with load, locking(cluster):
             while len(hunt.hits) < wanted:
                 assert hit_counts.count(len(hunt.hits)) <= IDLE_ROUNDS_MAX, f"missed: {hunt.left}"
@@ -225,7 +226,7 @@ def test_all_nodes_are_replaced(tmp_path: Path, one_core: str, asked: Asked) -> 
                 load.wait_for_progress()
         print(f"{len(hit_counts) - 1} rounds: {load.tally}; overdue: {sorted(hunt.overdue)}")
         print(f"longest pause: {load.longest_pause():.1f} s")
-        if asked.every_step:
+        if EVERY_STEP:
             assert sorted(hit.trap for hit in hunt.hits) == sorted(traps)
             assert {hit.group for hit in hunt.hits} > {MAP_GROUP, CELL_GROUP}
         # As at any change of leader.  ERR is the word of a node that stops.

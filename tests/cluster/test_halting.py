@@ -20,8 +20,8 @@ class Watched(Growing, CellCluster):
     """Takes wishes, and shows each node's status."""
 
 
-def test_pause_and_cancel(tmp_path: Path, one_core: str) -> None:
-    with Watched(tmp_path, {"eu": 1}, {"consensus": one_core}) as cluster:
+def test_pause_and_cancel(tmp_path: Path, consensus: str) -> None:
+    with Watched(tmp_path, {"eu": 1}, {"consensus": consensus}) as cluster:
         cluster.begin()
         for number in range(24):
             cluster.call("eu-1", "SET", number, bytes(2**19))
@@ -56,8 +56,8 @@ def test_pause_and_cancel(tmp_path: Path, one_core: str) -> None:
         assert cluster.call("eu-2", "STRLEN", 23) == 2**19
 
 
-def test_shards_serve_while_the_map_has_no_majority(tmp_path: Path, one_core: str) -> None:
-    with Growing(tmp_path, {"eu": 5}, {"consensus": one_core, "shards": 1}) as cluster:
+def test_shards_serve_while_the_map_has_no_majority(tmp_path: Path, consensus: str) -> None:
+    with Growing(tmp_path, {"eu": 5}, {"consensus": consensus, "shards": 1}) as cluster:
         cluster.begin()
 
         def spread() -> tuple[str, ...]:

@@ -16,7 +16,8 @@ import pytest
 import uvloop
 from certificates import Authority
 from click.testing import CliRunner, Result
-from cluster.processes import Cluster, Node, free_ports, wait_until
+from cluster.processes import Cluster, Node, wait_until
+from ports import free_ports
 
 from ringleader.cli.app import app
 from ringleader.node.cluster.config import Tls

@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 import json
 import os
-import shutil
 import signal
 import ssl
 import subprocess
@@ -31,7 +30,9 @@ from ringleader.cli.app import app
 CACHE_S = 1.0
 PATIENCE_S = 60
 Start = Callable[..., Any]
-on_both = pytest.mark.parametrize("hosts", ["ours", "zookeeper"], indirect=True)
+on_both = pytest.mark.parametrize(
+    "hosts", ["ours", pytest.param("zookeeper", marks=pytest.mark.soak)], indirect=True
+)
 _numbers = itertools.count()
 
 
@@ -132,7 +133,7 @@ def test_everyday_jobs_on_five_nodes(tmp_path: Path) -> None:
         everyday_jobs(cell)
 
 
-@pytest.mark.skipif(shutil.which("openssl") is None, reason="makes certificates with openssl")
+@pytest.mark.needs("openssl")
 def test_everyday_jobs_on_one_node_with_password_and_tls(tmp_path: Path) -> None:
     ca = Authority(tmp_path / "ca")
     cert = ca.issue("eu-1", "subjectAltName=DNS:eu-1,IP:127.0.0.1")

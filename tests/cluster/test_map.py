@@ -6,7 +6,8 @@ import signal
 from pathlib import Path
 
 from cluster.cells import CellCluster
-from cluster.processes import free_ports, wait_until
+from cluster.processes import wait_until
+from ports import free_ports
 
 from ringleader.node.elastic.effective import last_map
 from ringleader.node.elastic.map import EMPTY, Map

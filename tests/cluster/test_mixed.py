@@ -5,16 +5,13 @@ from __future__ import annotations
 import subprocess
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 from cluster.history import Load
 from cluster.nemesis import Nemesis
 from cluster.processes import Cluster
 from cluster.releases import FIRST, release
-
-if TYPE_CHECKING:
-    from cluster.conftest import Asked
+from scale import SEED, scaled
 
 #: Snapshots go from one version to the other.  And logs stay short: an uncompiled log is slow.
 BALLAST_BYTES = 30_000
@@ -64,9 +61,8 @@ class Mixer(Nemesis):
         time.sleep(REST_SECONDS)
 
 
-def test_versions_are_mixed(tmp_path: Path, consensus: str, asked: Asked) -> None:
-    if not asked.mixed_seconds:
-        pytest.skip("only in long runs: set RINGLEADER_MIXED_SECONDS")
+@pytest.mark.soak
+def test_versions_are_mixed(tmp_path: Path, consensus: str) -> None:
     old = with_fast_crc(release(FIRST, tmp_path / "first"))
     settings = {"consensus": consensus, "shards": 2, "timing": {"election_ms": 400}}
     with Cluster(tmp_path / "c", settings=settings) as cluster:
@@ -76,10 +72,10 @@ def test_versions_are_mixed(tmp_path: Path, consensus: str, asked: Asked) -> Non
         cluster.stop("eu-1")
         cluster.nodes["eu-1"].release = None
         cluster.start("eu-1")
-        load = Load(cluster, asked.seed, clients=3, think_seconds=0.1, ballast_bytes=BALLAST_BYTES)
-        nemesis = Mixer(cluster, load, asked.seed, old)
+        load = Load(cluster, SEED, clients=3, think_seconds=0.1, ballast_bytes=BALLAST_BYTES)
+        nemesis = Mixer(cluster, load, SEED, old)
         with load:
             load.wait_for_progress()
-            nemesis.run(asked.mixed_seconds)
+            nemesis.run(scaled(15, 40))
         load.verify()
         print(*nemesis.story, sep="\n")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 import subprocess
 import time
 from collections.abc import Iterator
@@ -82,7 +81,7 @@ def test_the_end_of_the_certificate_is_known(well: CellCluster) -> None:
     assert 89 < well.status("eu-1")["certificate_left_s"] / 86_400 <= 90
 
 
-@pytest.mark.skipif(shutil.which("promtool") is None, reason="needs Prometheus' promtool")
+@pytest.mark.needs("promtool")
 def test_each_alert_fires_for_its_cause_alone(well: CellCluster, tmp_path: Path) -> None:
     rules = RULES.read_text()
     assert set(re.findall(r"alert: Ringleader(\w+)", rules)) == {each[0] for each in ALERTS}

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 import shlex
-import shutil
 import subprocess
 import sys
 import textwrap
@@ -14,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from cluster.processes import ROOT
+from needs import NEEDS_ROOT, needs, needs_root
 
 import ringleader
 
@@ -49,10 +49,10 @@ STAND_INS = {
 
 
 def need(*programs: str) -> None:
-    if missing := [each for each in ("unshare", *programs) if not shutil.which(each)]:
-        pytest.skip(f"needs {', '.join(missing)}")
+    needs_root()
+    needs("unshare", *programs)
     if subprocess.run([*PRIVATE, "true"], capture_output=True).returncode:
-        pytest.skip("private namespaces need root")
+        pytest.skip(NEEDS_ROOT)
 
 
 def install(folder: Path, scripts: dict[str, str]) -> None:
@@ -104,7 +104,7 @@ def test_the_page_on_fresh_machines(tmp_path: Path) -> None:
     done = subprocess.run(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True, timeout=300)
     print(done.stdout)
     if done.returncode == NO_OVERLAY:
-        pytest.skip("no overlay of the root can be mounted")
+        pytest.skip("The kernel does not let root mount an overlay file system.")
     assert done.returncode == 0
     assert re.search(r"\nall +[1-9]", done.stdout), "bench did nothing"
     assert "…" not in done.stdout
@@ -114,7 +114,7 @@ def test_the_page_on_fresh_machines(tmp_path: Path) -> None:
 def test_a_week(tmp_path: Path) -> None:
     need("ip", "openssl", "redis-cli", "mkfs.ext4")
     if not os.access("/dev/loop-control", os.W_OK):
-        pytest.skip("its disks are loop devices")
+        pytest.skip("Loop devices need write access to /dev/loop-control.")
     install(tmp_path / "bin", {"ringleader": RINGLEADER})
     env = os.environ | {"PATH": f"{tmp_path / 'bin'}:{os.environ['PATH']}"}
     command = ["bash", str(ROOT / "examples" / "week.sh"), str(tmp_path / "week")]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import socket
 import subprocess
 from contextlib import ExitStack
@@ -15,7 +14,7 @@ from cluster.processes import Cluster, wait_until
 from ringleader.limits import PEER_STRANGERS_MAX
 
 
-@pytest.mark.skipif(shutil.which("openssl") is None, reason="makes certificates with openssl")
+@pytest.mark.needs("openssl")
 def test_nodes_trust_each_other_by_certificates(tmp_path: Path) -> None:
     names = ("eu-1", "eu-2", "eu-3")
     cert, key = tmp_path / "nodes.pem", tmp_path / "nodes.key"

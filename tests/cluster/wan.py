@@ -59,16 +59,16 @@ libc = ctypes.CDLL(None, use_errno=True)
 def missing() -> str | None:
     """Why there can be no such network here; None: there can."""
     if not sys.platform.startswith("linux"):
-        return "network namespaces are Linux's"
+        return "Network namespaces need Linux."
     if os.geteuid() != 0:
-        return "network namespaces need root"
+        return "Network namespaces need root."
     if not Path(_TUN).exists():
-        return f"there is no {_TUN}"
+        return f"The router between network namespaces needs {_TUN}."
     if shutil.which("ip") is None:
-        return "ip is not installed (Debian: apt-get install iproute2)"
+        return "Network namespaces need ip: sudo apt-get install iproute2"
     asked = subprocess.run(["unshare", "--net", "true"], capture_output=True, check=False)
     if asked.returncode != 0:
-        return "this process may not make network namespaces"
+        return "Network namespaces need the capability CAP_SYS_ADMIN."
     return None
 
 

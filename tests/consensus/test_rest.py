@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections import Counter, defaultdict, deque
 from collections.abc import Sequence
@@ -13,6 +12,7 @@ from types import ModuleType, SimpleNamespace
 from typing import Any
 
 import pytest
+from scale import seeds
 
 from ringleader.consensus import paxos, raft, rest
 from ringleader.consensus.driver import Driver
@@ -20,7 +20,7 @@ from ringleader.consensus.membership import ConfChange
 from ringleader.storage.memory import MemoryStorage
 
 ELECTION, HEARTBEAT = 15, 5
-SEEDS = range(int(os.environ.get("RINGLEADER_SHARD_SEEDS", "8")))
+SEEDS = seeds(range(8), soak=40)
 both = pytest.mark.parametrize("family", [raft, paxos], ids=["raft", "paxos"])
 
 

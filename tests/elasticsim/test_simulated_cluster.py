@@ -8,6 +8,7 @@ import sys
 
 import pytest
 from elasticsim.cluster_mutants import MUTANTS, SEEDS, Lagging, recorded, settings
+from scale import seeds
 
 from ringleader.elasticsim import ending
 from ringleader.elasticsim.clients import THINK_US
@@ -44,8 +45,8 @@ def sound(chosen: Settings, scenario: Subject = Elastic) -> Report:
 
 def test_the_invariants_hold_and_everything_happens() -> None:
     total = Total()
-    for seed in range(1, 13):
-        total.add(sound(settings(seed, faults="all,pieces" if seed > 8 else "all")))
+    for seed in seeds(range(1, 13), soak=24):
+        total.add(sound(settings(seed, faults="all,pieces" if (seed - 1) % 12 >= 8 else "all")))
     assert [name for name in MUST_HAPPEN if not total.coverage[name]] == []
     assert total.coverage["operations checked"] > 100 * total.runs
 

@@ -1,23 +1,20 @@
-"""Splits under all faults, and with crashes aimed at a child's first log.
-
-RINGLEADER_SPLIT_SEEDS=100 runs more seeds.
-"""
+"""Splits under all faults, and with crashes aimed at a child's first log."""
 
 from __future__ import annotations
 
-import os
 from random import Random
 from typing import Any
 
 import pytest
 from elasticsim.cluster_mutants import settings
+from scale import seeds
 
 from ringleader.elasticsim.process import Process
 from ringleader.elasticsim.scenario import Elastic
 from ringleader.node.elastic import requests
 from ringleader.sim.runner import run
 
-SEEDS = range(int(os.environ.get("RINGLEADER_SPLIT_SEEDS", "2")))
+SEEDS = seeds(range(2), soak=10)
 
 
 class Splitting(Elastic):

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import importlib.util
-import os
-import shutil
 from typing import Any
 
 import pyarrow as pa
-import pytest
+from needs import give_up
 
 from ringleader import HashRing, Node, placement
 
@@ -18,15 +16,9 @@ RING = HashRing([Node(name, weight=0 if name in NAMES[3:5] else 1) for name in N
 ROWS = 60
 
 
-def needs(package: str, program: str | None = None) -> None:
-    """Skip the module without its engine.  Where .ci/engines installed it, fail instead."""
-    lacking = None if importlib.util.find_spec(package) else package
-    if program and not shutil.which(program):
-        lacking = lacking or program
-    if lacking and "RINGLEADER_ENGINES" in os.environ:
-        pytest.fail(f"{lacking} is not installed")
-    if lacking:
-        pytest.skip(f"{lacking} is not installed: see .ci/engines", allow_module_level=True)
+def needs_engine(package: str) -> None:
+    if not importlib.util.find_spec(package):
+        give_up("Spark, Dask and Ray are large: .ci/engines installs and tests them.")
 
 
 def integers(bits: int, signed: bool) -> list[int]:

@@ -15,7 +15,7 @@ from engines.cases import KEYS, RING, TEXTS, by_node, owners
 
 from ringleader import HashRing, errors, placement
 
-cases.needs("dask")
+cases.needs_engine("dask")
 
 import dask  # noqa: E402
 import dask.dataframe as dd  # noqa: E402

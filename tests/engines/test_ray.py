@@ -10,7 +10,7 @@ import pytest
 from engines import cases, local
 from engines.cases import KEYS, RING, owners
 
-cases.needs("ray")
+cases.needs_engine("ray")
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")  # Ray, of its own defaults
 
 

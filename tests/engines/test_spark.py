@@ -9,10 +9,12 @@ import pyarrow as pa
 import pytest
 from engines import cases, local
 from engines.cases import KEYS, RING, TEXTS, by_node, owners
+from needs import needs
 
 from ringleader import HashRing, errors
 
-cases.needs("pyspark", "java")
+cases.needs_engine("pyspark")
+needs("java")
 
 from pyspark.errors import PythonException  # noqa: E402
 from pyspark.sql import functions  # noqa: E402

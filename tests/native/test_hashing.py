@@ -63,7 +63,7 @@ def _level_as_before() -> Iterator[None]:
 def level(request: pytest.FixtureRequest) -> int:
     """The native twin on each level that this CPU has."""
     if request.param > native.simd_supported():
-        pytest.skip("this CPU lacks it")
+        pytest.skip("This CPU lacks AVX2 or AVX-512, so the kernels for it cannot run.")
     native.simd_force(request.param)
     return request.param
 

@@ -567,13 +567,14 @@ RULE: dict[str, tuple[list[int], int, int, list[int], Any, list[int], int]] = {
 }
 
 
-@pytest.mark.parametrize("name", RULE)
-@pytest.mark.parametrize("base", [0, 10])
+@pytest.mark.parametrize(
+    ("name", "base"),
+    # Behind a snapshot, index 0 is not in the log.
+    [*((name, 0) for name in RULE), *((name, 10) for name in RULE if name != "index 0 of a term")],
+)
 def test_the_receivers_rule(log: ModuleType, simd: str, name: str, base: int) -> None:
     words, prev, prev_term, arrived, answer, then, written = RULE[name]
     if base:  # the same story behind a snapshot whose last entry has term 1
-        if name == "index 0 of a term":
-            pytest.skip("the base has that term")
         prev_term = 1 if prev == 0 else prev_term
         prev, written = prev + base, written + base
         if isinstance(answer, tuple):

@@ -31,11 +31,16 @@ def both(
     )  # type: ignore[return-value]
 
 
-@pytest.mark.parametrize("slot_count", [2, 3, 7, 251, 5003])
-@pytest.mark.parametrize("weights", [[1], [1, 1], [1] * 7, [1, 0, 3], [0, 0.1, 100, 7], [5] * 200])
+@pytest.mark.parametrize(
+    ("weights", "slot_count"),
+    [
+        (weights, slot_count)
+        for weights in ([1], [1, 1], [1] * 7, [1, 0, 3], [0, 0.1, 100, 7], [5] * 200)
+        for slot_count in (2, 3, 7, 251, 5003)
+        if sum(weight > 0 for weight in weights) <= slot_count
+    ],
+)
 def test_twins_fill_alike(weights: list[float], slot_count: int) -> None:
-    if sum(weight > 0 for weight in weights) > slot_count:
-        pytest.skip("more nodes than slots")
     one, two = both(weights, slot_count)
     assert one.slots().tolist() == two.slots().tolist()
     assert one.counts().tolist() == two.counts().tolist()

@@ -52,6 +52,8 @@ class _Loader(SourceFileLoader):
         self.changes = changes
 
     def get_code(self, fullname: str) -> Any:
+        if not self.changes:
+            return super().get_code(fullname)
         source = Path(self.path).read_text()
         for _, old, new in self.changes:
             assert source.count(old) == 1, f"{source.count(old)} times in {self.path}:\n{old}"

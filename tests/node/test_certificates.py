@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import shutil
 import subprocess
 from pathlib import Path
 from types import SimpleNamespace
@@ -123,7 +122,7 @@ def test_the_key_of_another_is_refused(ca: Authority) -> None:
         found(ca, cert, key=str(ca.issue("eu-2").with_suffix(".key")))
 
 
-@pytest.mark.skipif(shutil.which("openssl") is None, reason="the page makes them with openssl")
+@pytest.mark.needs("openssl")
 def test_the_recipe_of_the_page(tmp_path: Path) -> None:
     """As it stands there, and strict as Python 3.13 is: `examined` tries that."""
     section = PAGE.read_text(encoding="utf-8").partition("### TLS\n")[2].partition("```")[0]

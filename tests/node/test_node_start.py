@@ -9,7 +9,8 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from cluster.processes import free_ports, wait_until
+from cluster.processes import wait_until
+from ports import free_ports
 
 from ringleader.node import start
 from ringleader.node.cluster.config import ClusterConfig

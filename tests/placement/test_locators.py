@@ -65,6 +65,13 @@ KINDS = [
 KEYS: list[Any] = ["user:1", b"user:2", bytearray(b"user:3"), memoryview(b"x"), "é", "", b"\xff\0"]
 
 
+CHANGING = [kind for kind in KINDS if kind.changes]
+
+
+def of_kinds(kinds: list[Kind]) -> pytest.MarkDecorator:
+    return pytest.mark.parametrize("kind", kinds, ids=lambda kind: kind.name)
+
+
 @pytest.fixture(params=KINDS, ids=lambda kind: kind.name)
 def kind(request: pytest.FixtureRequest) -> Kind:
     found: Kind = request.param
@@ -322,9 +329,8 @@ def test_a_copy_goes_its_own_way(kind: Kind, locator: Any) -> None:
 # --- changes ------------------------------------------------------------------------------------
 
 
+@of_kinds(CHANGING)
 def test_nodes_come_and_go(kind: Kind, locator: Any) -> None:
-    if not kind.changes:
-        pytest.skip("nodes come and go otherwise")
     some = keys()
     before = locator.lookup(some)
     locator.add_node(Node("10.0.0.99:11211", dc="eu"))
@@ -347,9 +353,8 @@ def test_nodes_come_and_go(kind: Kind, locator: Any) -> None:
 COMING = [Node("10.0.0.80:11211", dc="eu"), Node("10.0.0.70:11211"), Node("10.0.0.05:11211")]
 
 
+@of_kinds(CHANGING)
 def test_nodes_come_and_go_together(kind: Kind, locator: Any) -> None:
-    if not kind.changes:
-        pytest.skip("nodes come and go otherwise")
     locator.add_nodes(COMING)
     assert len(locator) == 12
     owned = {locator[int(key)] for key in keys(20_000)}
@@ -387,9 +392,8 @@ def test_nodes_come_and_go_together(kind: Kind, locator: Any) -> None:
 HISTORIES = {"EnvoyRing", "KetamaRing", "NginxRing", "RedisSlots"}  # all at once, or another list
 
 
+@of_kinds([it for it in CHANGING if it.name.split()[0] not in HISTORIES])
 def test_together_is_as_one_by_one(kind: Kind, locator: Any) -> None:
-    if not kind.changes or type(locator).__name__ in HISTORIES:
-        pytest.skip("together is not one by one")
     single = locator.copy()
     locator.add_nodes(COMING)
     for node in sorted(COMING, key=lambda node: node.name):
@@ -441,9 +445,8 @@ def test_partitions_stage_nodes_together() -> None:
     assert table.names == ("c", "d", "e")
 
 
+@of_kinds(CHANGING)
 def test_a_node_without_keys_any_more(kind: Kind, locator: Any) -> None:
-    if not kind.changes:
-        pytest.skip("nodes come and go otherwise")
     locator.remove_node(NAMES[4])
     assert NAMES[4] not in locator
     assert NAMES[4] not in {locator[int(key)] for key in keys()}
@@ -464,10 +467,9 @@ def test_no_nodes(kind: Kind) -> None:
         empty.get_nodes("k", 1)
 
 
+@of_kinds(CHANGING)
 def test_readers_see_whole_states(kind: Kind, locator: Any) -> None:
     """While another thread adds and removes, every row has the nodes of one state."""
-    if not kind.changes:
-        pytest.skip("nodes come and go otherwise")
     some = keys(200)
     wrong: list[str] = []
     stop = threading.Event()

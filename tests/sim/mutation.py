@@ -57,13 +57,15 @@ Changes = tuple[tuple[str, Change], ...]
 
 
 class _Loader(SourceFileLoader):
-    """Runs a source with texts replaced; never from the cache, never compiled."""
+    """Runs a source as plain Python, with texts replaced. Only unchanged code is cached."""
 
     def __init__(self, name: str, path: str, changes: Sequence[Change]) -> None:
         super().__init__(name, path)
         self.changes = changes
 
     def get_code(self, fullname: str) -> Any:
+        if not self.changes:
+            return super().get_code(fullname)
         source = Path(self.path).read_text()
         for old, new in self.changes:
             assert source.count(old) == 1, f"{source.count(old)} times in {self.path}:\n{old}"

@@ -6,29 +6,15 @@ from __future__ import annotations
 import pytest
 from sim import paxos_mutants
 from sim.mutants import ALL, BY_NAME, DOCUMENT, MUTANTS, document
-from sim.mutation import Catch, Outcome, check, in_processes, known
+from sim.mutation import check, known
 
 from ringleader.sim import invariants, paxos_invariants
 
 
-@pytest.fixture(scope="module")
-def checked(request: pytest.FixtureRequest) -> dict[str, tuple[Catch, Outcome | None]]:
-    """Those mutants that this session asks for, in two processes."""
-    mutants = [
-        BY_NAME[item.callspec.params["name"]]
-        for item in request.session.items
-        if isinstance(item, pytest.Function)
-        and item.originalname == "test_the_mutant_is_caught"
-        and item.callspec.params["name"] in known()
-    ]
-    return {result[0].mutant.name: result for result in in_processes(check, mutants)}
-
-
-@pytest.mark.parametrize("name", BY_NAME)
-def test_the_mutant_is_caught(name: str, checked: dict[str, tuple[Catch, Outcome | None]]) -> None:
-    if name not in known():
-        pytest.skip("no seed is known that catches it; see KNOWN_BUGS.md")
-    catch, sound = checked[name]
+@pytest.mark.parametrize("name", [name for name in BY_NAME if name in known()])
+def test_the_mutant_is_caught(name: str) -> None:
+    """KNOWN_BUGS.md explains the mutants that no seed is known to catch."""
+    catch, sound = check(BY_NAME[name])
     others = [(outcome.seed, outcome.text) for outcome in catch.wrong]
     assert catch.outcome is not None, f"not in {catch.seeds} seeds; other invariants: {others}"
     assert catch.outcome.number in BY_NAME[name].caught_by

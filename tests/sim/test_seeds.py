@@ -1,19 +1,16 @@
-"""Short runs with all faults: 400 of Raft, and half as many of Multi-Paxos.
-
-RINGLEADER_SEEDS=100000 runs more.
-"""
+"""Short runs of both cores with all faults."""
 
 from __future__ import annotations
 
-import os
-
 import pytest
+from scale import seeds
 
 from ringleader.sim.runner import Settings, Total, run, run_many
 
-SEEDS_USUAL = 400
-SEEDS = int(os.environ.get("RINGLEADER_SEEDS", SEEDS_USUAL))
-FIRST = int(os.environ.get("RINGLEADER_FIRST_SEED", "1"))
+#: How many new seeds of Raft a soak runs. Multi-Paxos gets half as many.
+SOAK_SEEDS = 400
+#: These seeds run on every profile in `make test`. Together they reach all states below.
+RECORDED = range(1, 6)
 
 #: How the seeds are shared out: the wide-area profile is what this is for, and the cheapest.
 SHARES = {"wan-3dc": 0.5, "wan-5dc": 0.2, "lan-3": 0.2, "lan-5": 0.1}
@@ -76,16 +73,15 @@ def test_seeds(consensus: str) -> None:
     sum reaches every state."""
     total = Total()
     for profile, share in SHARES.items():
-        count = max(1, round(SEEDS * share * (PAXOS_SHARE if consensus == "paxos" else 1)))
-        settings = Settings(FIRST, profile, duration_us=DURATION_US[profile], consensus=consensus)
-        for report in run_many(settings, range(FIRST, FIRST + count)):
+        more = round(SOAK_SEEDS * share * (PAXOS_SHARE if consensus == "paxos" else 1))
+        settings = Settings(1, profile, duration_us=DURATION_US[profile], consensus=consensus)
+        for report in run_many(settings, seeds(RECORDED, soak=more), jobs=1):
             failure = report.failure
             assert failure is None, "\n".join(
                 [report.settings.command, failure.text, *failure.story]
             )
             total.add(report)
-    if SEEDS >= SEEDS_USUAL:
-        assert total.coverage.keys() >= MUST_REACH_OF[consensus]
+    assert not MUST_REACH_OF[consensus] - total.coverage.keys()
 
 
 @pytest.mark.parametrize(

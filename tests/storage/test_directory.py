@@ -19,6 +19,7 @@ from random import Random
 from typing import Any
 
 import pytest
+from needs import NEEDS_ROOT
 
 from ringleader import kernels
 from ringleader.consensus.log import Block
@@ -742,7 +743,7 @@ def tiny(tmp_path: Path) -> Iterator[Path]:
     try:
         subprocess.run(mount, check=True, capture_output=True)
     except (OSError, subprocess.CalledProcessError):
-        pytest.skip("mounting a file system needs root")
+        pytest.skip(NEEDS_ROOT)
     yield tmp_path
     subprocess.run(["umount", "--lazy", str(tmp_path)], check=True)
 

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster.processes import free_ports
 from node.conversation import encoded
 from node.redis.test_server import Wire, contexts, serving
+from ports import free_ports
 
 
 async def said(port: int, text: str, **options: Any) -> bytes:

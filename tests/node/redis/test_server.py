@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
-import shutil
 import socket
 import ssl
 import struct
@@ -744,7 +743,7 @@ def contexts(directory: Path) -> tuple[ssl.SSLContext, ssl.SSLContext]:
     return context, ssl.create_default_context(cafile=str(cert))
 
 
-@pytest.mark.skipif(shutil.which("openssl") is None, reason="makes its certificate with openssl")
+@pytest.mark.needs("openssl")
 class TestTls:
     def test_encrypted(self, run: Callable[[Any], Any], tmp_path: Path) -> None:
         context, trusting = contexts(tmp_path)
@@ -1093,53 +1092,57 @@ class TestRedisPy:
         run_here(main())
 
 
-CLI = shutil.which("redis-cli")
-BENCHMARK = shutil.which("redis-benchmark")
-
-
 def output_of(*command: str, stdin: bytes = b"") -> str:
     done = subprocess.run(command, input=stdin, capture_output=True, timeout=50, check=False)
     return done.stdout.decode() + done.stderr.decode()
 
 
-@pytest.mark.skipif(CLI is None, reason="redis-cli is not installed")
+@pytest.mark.needs("redis-cli")
 class TestRedisCli:
     def test_commands(self) -> None:
         def talk(port: int) -> None:
-            assert CLI is not None
             for options in ((), ("-c",), ("-3",), ("-c", "-3")):
-                cli = (CLI, "-p", str(port), *options)
+                cli = ("redis-cli", "-p", str(port), *options)
                 assert output_of(*cli, "set", "a", "1") == "OK\n"
                 assert output_of(*cli, "get", "a") == "1\n"
                 assert output_of(*cli, stdin=b"set b 2\nmget a b\nhset h f v\nhgetall h\n").split(
                     "\n"
                 )[:4] == ["OK", "1", "2", "0" if options else "1"]
-            assert "cluster_state:ok" in output_of(CLI, "-p", str(port), "cluster", "info")
+            assert "cluster_state:ok" in output_of("redis-cli", "-p", str(port), "cluster", "info")
             assert "[OK] All 16384 slots covered" in output_of(
-                CLI, "--cluster", "check", f"127.0.0.1:{port}"
+                "redis-cli", "--cluster", "check", f"127.0.0.1:{port}"
             )
 
         beside(talk)
 
     def test_mass_insertion(self) -> None:
         def talk(port: int) -> None:
-            assert CLI is not None
             stream = b"".join(encoded("SET", f"k{number}", number) for number in range(5000))
             assert "errors: 0, replies: 5000" in output_of(
-                CLI, "-p", str(port), "--pipe", stdin=stream
+                "redis-cli", "-p", str(port), "--pipe", stdin=stream
             )
 
         beside(talk)
 
 
-@pytest.mark.skipif(BENCHMARK is None, reason="redis-benchmark is not installed")
+@pytest.mark.needs("redis-benchmark")
 class TestRedisBenchmark:
     @pytest.mark.parametrize("options", [(), ("-P", "16"), ("--cluster",), ("-3",)])
     def test_it_runs(self, options: tuple[str, ...]) -> None:
         def talk(port: int) -> None:
-            assert BENCHMARK is not None
             count = "3000"
-            command = (BENCHMARK, "-p", str(port), "-n", count, "-c", "20", "-q", "-r", "100")
+            command = (
+                "redis-benchmark",
+                "-p",
+                str(port),
+                "-n",
+                count,
+                "-c",
+                "20",
+                "-q",
+                "-r",
+                "100",
+            )
             text = output_of(*command, *options, "-t", "ping,set,get,incr,hset,mset")
             assert text.count("requests per second") >= 6, text
             assert "rror" not in text

@@ -1,17 +1,17 @@
-"""The node's shards and stores under the simulator; RINGLEADER_SHARD_SEEDS=5000 for a long evening.
+"""The node's shards and stores under the simulator.
 
 `ringleader simulate --machine store` runs the same with any settings.
 """
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from typing import Any
 
 import pytest
 from click.testing import CliRunner
 from node.shard_mutants import BY_NAME, MUTANTS, Outcome, Setting, check, run
+from scale import seeds
 
 from ringleader.cli.app import app
 from ringleader.node.replies import NULL_ARRAY
@@ -25,9 +25,6 @@ from ringleader.sim.linearizability import check as check_history
 from ringleader.sim.profiles import FAULTS, PROFILES, SECOND
 from ringleader.sim.runner import Settings, Total, run_many
 from ringleader.sim.runner import run as run_once
-
-SEEDS = int(os.environ.get("RINGLEADER_SHARD_SEEDS", "16"))
-FIRST = int(os.environ.get("RINGLEADER_FIRST_SEED", "1"))
 
 #: How the seeds are shared out, and how long a run of each is.
 SHARES = {"lan-3": 0.35, "wan-3dc": 0.4, "lan-5": 0.15, "wan-5dc": 0.1}
@@ -53,7 +50,6 @@ MUST_REACH = {
     "transactions done",
     "transactions refused",
 }
-_reached: dict[str, set[str]] = {name: set() for name in FAMILIES}
 SMALL = Settings(1, profile="lan-3", duration_us=3_000_000)
 
 
@@ -70,21 +66,14 @@ def sound(settings: Settings, seeds: Sequence[int]) -> Total:
     return total
 
 
-@pytest.mark.parametrize("profile", SHARES)
 @pytest.mark.parametrize("consensus", FAMILIES)
-def test_seeds(consensus: str, profile: str) -> None:
-    settings = Settings(
-        FIRST, profile=profile, duration_us=DURATION_US[profile], consensus=consensus
-    )
-    count = max(1, round(SEEDS * SHARES[profile]))
-    _reached[consensus].update(sound(settings, range(FIRST, FIRST + count)).coverage)
-
-
-@pytest.mark.parametrize("consensus", FAMILIES)
-def test_the_seeds_reached_what_they_should(consensus: str) -> None:
-    if SEEDS < 16 or not _reached[consensus]:
-        pytest.skip("only the whole of it says")
-    assert _reached[consensus] >= MUST_REACH
+def test_seeds(consensus: str) -> None:
+    reached = set()
+    for profile, share in SHARES.items():
+        settings = Settings(1, profile, duration_us=DURATION_US[profile], consensus=consensus)
+        chosen = seeds(range(1, 1 + round(8 * share)), soak=round(40 * share))
+        reached.update(sound(settings, chosen).coverage)
+    assert not MUST_REACH - reached
 
 
 def test_many_small_batches(monkeypatch: pytest.MonkeyPatch) -> None:

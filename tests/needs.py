@@ -1,0 +1,59 @@
+"""Programs that only some tests need. A test that lacks one is skipped, and says how to get it.
+
+With RINGLEADER_NEEDS_ALL=1 such a test fails instead. CI sets that after it has installed them.
+"""
+
+import os
+import shutil
+from pathlib import Path
+from typing import NoReturn
+
+import pytest
+
+#: The Debian package of each program or file.
+PACKAGES = {
+    "/usr/share/java/curator-recipes.jar": "libcurator-recipes-java",
+    "/usr/share/java/zookeeper.jar": "zookeeper",
+    "bash": "bash",
+    "cc": "gcc",
+    "chromedriver": "chromium-driver",
+    "chromium": "chromium",
+    "fish": "fish",
+    "ip": "iproute2",
+    "java": "default-jdk-headless",
+    "javac": "default-jdk-headless",
+    "mkfs.ext4": "e2fsprogs",
+    "openssl": "openssl",
+    "promtool": "prometheus",
+    "redis-benchmark": "redis-tools",
+    "redis-cli": "redis-tools",
+    "redis-server": "redis-server",
+    "runuser": "util-linux",
+    "setpriv": "util-linux",
+    "unshare": "util-linux",
+    "useradd": "passwd",
+}
+NEEDS_ROOT = "Mounting file systems and creating namespaces need root."
+
+
+def is_installed(name: str) -> bool:
+    return Path(name).exists() if name.startswith("/") else shutil.which(name) is not None
+
+
+def give_up(reason: str) -> NoReturn:
+    """Skip the test or module because something is not installed."""
+    if os.environ.get("RINGLEADER_NEEDS_ALL") == "1":
+        pytest.fail(reason)
+    pytest.skip(reason, allow_module_level=True)
+
+
+def needs(*names: str) -> None:
+    """Skip the test unless these programs and files are installed."""
+    packages = {name: PACKAGES[name] for name in names}
+    if missing := sorted({packages[name] for name in names if not is_installed(name)}):
+        give_up(f"Programs are missing: sudo apt-get install {' '.join(missing)}")
+
+
+def needs_root() -> None:
+    if os.geteuid() != 0:
+        pytest.skip(NEEDS_ROOT)

@@ -1,0 +1,23 @@
+"""How much the tests do: a fixed amount in `make test`, and much more in `make soak`.
+
+RINGLEADER_SOAK=N   makes the run a soak, and multiplies its seeds, examples and durations by N.
+RINGLEADER_SEED=N   selects the random seeds of a soak, so that a failing soak can be repeated.
+"""
+
+import os
+from collections.abc import Iterable
+from random import Random
+
+SOAK = int(os.environ.get("RINGLEADER_SOAK", "0"))
+SEED = int(os.environ.get("RINGLEADER_SEED", "1"))
+
+
+def scaled(usual: int, soak: int) -> int:
+    """Return `usual` in `make test`, and a multiple of `soak` in a soak."""
+    return soak * SOAK or usual
+
+
+def seeds(recorded: Iterable[int], soak: int) -> list[int]:
+    """Return the `recorded` seeds. A soak adds a multiple of `soak` seeds that are new."""
+    first = Random(SEED).randrange(10**4, 10**9)
+    return [*recorded, *range(first, first + soak * SOAK)]
