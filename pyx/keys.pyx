@@ -354,6 +354,14 @@ cdef class Column:
             rl_strings_init(&self._strings, dtype, data, count, stride)
             self._keys = &self._strings.keys
             return 0
+        elif kind == cnp.NPY_VOID:
+            names = (<object>keys).dtype.names
+            if names is not None:
+                raise KeyTypeError(
+                    f"a structured array is not one column of keys; pick one field of {names}, "
+                    "as in keys[name]"
+                )
+            return self._from_tuple(PyList_AsTuple(keys.tolist()))  # zeros at the end count
         else:
             raise KeyTypeError(
                 f"an array of {(<object>keys).dtype.name} has no defined key bytes; "

@@ -440,6 +440,30 @@ def test_twins_refuse_in_the_same_words(key: Any) -> None:
     assert_twins([key])
 
 
+def test_a_void_array_gives_all_its_bytes(keys: ModuleType) -> None:
+    digests = [bytes(16), b"a" + bytes(15), bytes(range(16))]
+    column = np.array(digests, "V16")
+    assert keys.Column(column).tolist() == digests
+    assert keys.Column(column[::-2]).tolist() == digests[::-2]
+    assert_twins(column)
+
+
+def test_the_advice_for_a_structured_array_works(keys: ModuleType) -> None:
+    table = np.array([(b"a" + bytes(15), 7)], [("digest", "V16"), ("size", "i4")])
+    with pytest.raises(KeyTypeError, match=r"of \('digest', 'size'\), as in keys\[name\]"):
+        keys.Column(table)
+    assert keys.Column(table["digest"]).tolist() == [b"a" + bytes(15)]
+
+
+@pytest.mark.parametrize("refused", ["f8", "?", "M8[s]", "m8[s]"])
+@pytest.mark.parametrize("advised", [np.int64, "U32", "S32"])
+def test_the_advice_to_convert_an_array_works(keys: ModuleType, refused: str, advised: Any) -> None:
+    column = np.arange(2).astype(refused)
+    with pytest.raises(KeyTypeError, match=r"\(astype\) to integers, text or bytes"):
+        keys.Column(column)
+    assert len(set(keys.Column(column.astype(advised)).tolist())) == 2
+
+
 def test_an_object_array_that_was_never_filled_holds_none(keys: ModuleType) -> None:
     with pytest.raises(KeyTypeError, match=r"^key at position 0 is None"):
         keys.Column(np.empty(3, object)).tolist()
@@ -453,7 +477,7 @@ NO_COLUMNS: dict[str, tuple[Callable[[], Any], type[Exception], str]] = {
     "float array": (lambda: np.zeros(2), KeyTypeError, "^an array of float64 has no defined key"),
     "bool array": (lambda: np.zeros(2, bool), KeyTypeError, "^an array of bool .*astype"),
     "datetime array": (lambda: np.zeros(2, "M8[s]"), KeyTypeError, "of datetime64"),
-    "structured array": (lambda: np.zeros(2, "i4,i4"), KeyTypeError, "of void64"),
+    "structured array": (lambda: np.zeros(2, "i4,i4"), KeyTypeError, "pick one field"),
     "2-D array": (lambda: np.zeros((2, 3), int), ColumnError, r"not shape \(2, 3\); ravel"),
     "0-D array": (lambda: np.array(3), ColumnError, r"not shape \(\); ravel"),
     "masked array": (

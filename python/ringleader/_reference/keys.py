@@ -188,12 +188,20 @@ class Column:
         kind = keys.dtype.kind
         self.is_words = kind in "iu"
         self._is_signed = kind == "i"
-        self.needs_gil = kind == "O"
+        is_void = issubclass(keys.dtype.type, np.void)
+        self.needs_gil = kind == "O" or is_void
         self.can_fail = kind not in "iuS"
         if isinstance(keys, np.ma.MaskedArray):
             for index in np.flatnonzero(np.ma.getmaskarray(keys)):
                 self.raise_error(NULL, int(index))
             keys = keys.data
+        if is_void:
+            if keys.dtype.names is not None:
+                raise KeyTypeError(
+                    "a structured array is not one column of keys; "
+                    f"pick one field of {keys.dtype.names}, as in keys[name]"
+                )
+            keys, kind = keys.astype(object), "O"  # zeros at the end count
         self._keys = keys
         readers = {
             "i": self._read_object,
