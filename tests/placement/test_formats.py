@@ -84,6 +84,19 @@ def test_ketama_is_what_uhashring_says(weights: list[int], sized: Callable[[int]
     assert [names[at] for at in ring.lookup(keys)] == [peer.get_node(key) for key in keys]
 
 
+def test_uhashring_differs_where_libketama_rounds_down_and_for_bytes() -> None:
+    uhashring = pytest.importorskip("uhashring")
+    keys = [f"user:{number}" for number in range(5000)]
+    for count, points, low, high in ((61, 156, 0.02, 0.03), (60, 160, 0, 0)):
+        servers = [f"10.0.1.{at}:11211" for at in range(count)]
+        ring, peer = KetamaRing(servers), uhashring.HashRing(servers, hash_fn="ketama")
+        assert (ring.point_count, peer.size) == (count * points, count * 160)
+        assert low <= sum(ring[key] != peer.get_node(key) for key in keys) / len(keys) <= high
+    binary = [key.encode() for key in keys[:300]]
+    assert sum(ring[key] == peer.get_node(key) for key in binary) < 30
+    assert all(ring[repr(key)] == peer.get_node(key) for key in binary)
+
+
 def single(number: float) -> float:
     """`number` as C's float."""
     return float(struct.unpack("f", struct.pack("f", number))[0])

@@ -239,6 +239,15 @@ def test_is_pymemcache() -> None:
         assert named(on, low).tolist() == [theirs.get_node(text) for text in texts]
 
 
+def test_pymemcache_hashes_the_repr_of_a_bytes_key() -> None:
+    client = pytest.importorskip("pymemcache.client.rendezvous")
+    servers = [f"10.0.0.{number}:11211" for number in range(1, 8)]
+    ours, theirs = Rendezvous(servers, flavor="pymemcache"), client.RendezvousHash(servers)
+    keys = [b"user:%d" % number for number in range(300)]
+    assert sum(ours[key] == theirs.get_node(key) for key in keys) == 39
+    assert all(ours[repr(key)] == theirs.get_node(key) for key in [*keys, b"\xff'\\"])
+
+
 def test_pymemcache_refuses_what_it_has_not() -> None:
     for wrong in ({"skeleton": True}, {"hash": "xxh64"}, {"seed": 2**32}, {"seed": -1}):
         with pytest.raises(errors.SettingError):

@@ -96,6 +96,13 @@ class KetamaRing(ListedRing):
 
     libketama itself reads a key only up to its first zero byte.
 
+    **uhashring** with `hash_fn="ketama"` is not always the same ring. It counts a server's points
+    with integers, while libketama and this class round a 32-bit float down. With 61, 122, 237 or
+    244 equal servers, and some larger numbers, a server has 156 points here and 160 there, and 2 to
+    3% of the keys have another server. Unequal weights can round differently too, so compare the
+    two on your own servers before you switch. uhashring also hashes a `bytes` key as its `repr`,
+    `b'user:1'`: pass `repr(key)` here. Without `hash_fn="ketama"`, its ring is unrelated.
+
     Weights are whole numbers. If one weight changes, `total` changes, and so does the number of
     points of all other servers. Keys then also move between servers whose weights did not change:
     1.8% of all keys if one of ten equal weights grows by 10%, and 5.7% if it doubles. If all

@@ -99,7 +99,8 @@ class Rendezvous(SampledLocator):
         clusters: number of groups with nodes, a power of `fanout`. It cannot be changed later, so
             choose it for the number of nodes that you will have. Default: the smallest number with
             at most `fanout` nodes per group on average.
-        flavor: "pymemcache" gives the same owners as pymemcache's `RendezvousHash`; see below.
+        flavor: "pymemcache" gives the same owners as pymemcache's `RendezvousHash` for ASCII `str`
+            keys. For `bytes` keys and other text, see below.
         int_keys: "text" hashes an int key as its decimal text, as pymemcache does. "bytes" hashes
             8 bytes, like the other locators. So does the default, with one `IntKeyWarning`.
             Only for the flavor "pymemcache".
@@ -116,9 +117,13 @@ class Rendezvous(SampledLocator):
 
     **pymemcache**: name the nodes "host:port", and use the same seed (0 ... 2**32-1). Weights are 1
     or 0; hash and skeleton cannot be set. The owner has the highest murmur3-x86-32 of
-    "<node>-<key>", or the larger name if two are equal. pymemcache
-    uses only the low 8 bits of each character, so pass keys that are not ASCII as
-    `bytes(ord(c) & 255 for c in key)`.
+    "<node>-<key>", or the larger name if two are equal. Two kinds of keys get another server than
+    in pymemcache, unless you convert them:
+
+    - If you give pymemcache `bytes` keys, pass `repr(key)` here. pymemcache formats the key into a
+      string, so it hashes b"user:1" as the nine characters `b'user:1'`.
+    - If a `str` key is not ASCII, pass `bytes(ord(c) & 255 for c in key)`. pymemcache uses only the
+      low 8 bits of each character.
 
     A lookup takes O(nodes), or O(fanout * log(nodes)) with a skeleton; a change takes O(nodes).
     Memory: about 40 bytes per node.
