@@ -96,6 +96,14 @@ FILE_BATCH_RECORDS: Final = 2**13
 SHEET_ROWS_MAX: Final = 2**20
 SHEET_COLUMNS_MAX: Final = 2**14
 SHEET_CELL_CHARACTERS_MAX: Final = 2**15 - 1
+#: Excel keeps this many digits of a number.
+SHEET_DIGITS: Final = 15
+#: A workbook with a longer number format is rejected. Excel allows 255 characters.
+SHEET_FORMAT_CHARACTERS_MAX: Final = 2**10
+#: The XML of a workbook's shared strings, which are all held in memory.
+SHEET_STRINGS_BYTES_MAX: Final = 2**30
+#: Bytes of a workbook's XML parsed at a time.
+SHEET_BLOCK_BYTES: Final = 2**14
 
 # --- the replicated log ---------------------------------------------------------------------
 #: The sum of two terms or indices fits in 64 bits. In a column of terms, bit 63 marks a control

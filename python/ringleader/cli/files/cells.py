@@ -1,15 +1,85 @@
-"""Cells of any type as text."""
+"""Cells of any type as text, and cells that have a type of their own, as in a sheet."""
 
 from __future__ import annotations
 
 import json
-from typing import Any
+from collections.abc import Sequence
+from dataclasses import dataclass
+from decimal import Decimal, InvalidOperation
+from typing import Any, NamedTuple
 
 import numpy as np
 
 from ringleader.cli.files.reading import Cells, Where
 from ringleader.cli.files.streams import ENCODING_HINT
 from ringleader.errors import FormatError
+
+
+class Cell(NamedTuple):
+    """A cell of a sheet, as it is stored."""
+
+    #: "n" for a number or a date, "s" for text, "b" for a boolean, "e" for an error such as #N/A.
+    type: str
+    #: A date is the number of its day since 1900, and a boolean is 0 or 1.
+    text: str
+    format: str
+
+
+class Heading(str):
+    """The name of a column, and the cell that it was read from, which may hold a year or a date."""
+
+    cell: Cell
+
+    @classmethod
+    def of(cls, name: str, cell: Cell) -> Heading:
+        heading = cls(name)
+        heading.cell = cell
+        return heading
+
+
+@dataclass(frozen=True, slots=True)
+class Numeral:
+    """A number of JSON that Python would write differently, such as 1.50."""
+
+    text: str
+
+    def __str__(self) -> str:
+        return self.text
+
+    def __float__(self) -> float:
+        return float(self.text)
+
+    def is_float(self) -> bool:
+        """Whether a float keeps its value: it is the shortest or the 17-digit form of one."""
+        number = float(self)
+        try:
+            return Decimal(self.text) in (Decimal(repr(number)), Decimal(f"{number:.17g}"))
+        except InvalidOperation:  # an exponent of 19 digits or more
+            return False
+
+
+def _cell_type() -> Any:
+    import pyarrow as pa
+
+    return pa.struct([(f"ringleader.{name}", pa.large_string()) for name in Cell._fields])
+
+
+def is_cell(type_: Any) -> bool:
+    """Whether this is the type of a `cell_array`."""
+    return bool(type_.num_fields and type_ == _cell_type())
+
+
+def cell_array(cells: Sequence[Cell | None]) -> Cells:
+    """An Arrow array in which each cell keeps its own type and format."""
+    import pyarrow as pa
+
+    return pa.array(cells, _cell_type())
+
+
+def cell_list(cells: Cells) -> list[Cell | None]:
+    """The cells of a `cell_array`."""
+    fields = (field.to_pylist() for field in cells.flatten())
+    return [Cell(*each) if each[0] else None for each in zip(*fields, strict=True)]
 
 
 def cell_view(cells: Cells) -> memoryview:
@@ -80,8 +150,20 @@ def checked_text(cells: Cells, where: Where) -> Cells:
 def text_of(value: Any) -> str:
     """A Python value in a cell of text.  Nested values are JSON."""
     if isinstance(value, dict | list | bool):
-        return json.dumps(value, ensure_ascii=False, default=text_of)
+        return _json(value)
     return value.hex() if isinstance(value, bytes) else str(value)
+
+
+def _json(value: Any) -> str:
+    """As `json.dumps`, which cannot write a number with given digits."""
+    if isinstance(value, dict):
+        return "{" + ", ".join(f"{_json(name)}: {_json(v)}" for name, v in value.items()) + "}"
+    if isinstance(value, list | tuple):
+        return "[" + ", ".join(map(_json, value)) + "]"
+    return value.text if isinstance(value, Numeral) else _encode(value)
+
+
+_encode = json.JSONEncoder(ensure_ascii=False, default=text_of).encode
 
 
 def as_bytes(cells: Cells) -> Cells:
@@ -89,6 +171,8 @@ def as_bytes(cells: Cells) -> Cells:
     import pyarrow as pa
 
     cells = plain(cells)
+    if is_cell(cells.type):
+        return as_bytes(cells.flatten()[Cell._fields.index("text")])
     if is_uuid(cells.type):
         return _uuid_texts(cells.storage)
     if isinstance(cells, pa.ExtensionArray):

@@ -198,7 +198,7 @@ def read_csv(stream: Stream, how: Reading) -> Iterator[Piece]:
                     array = checked_text(array, partial(block.where, name, done, blanks))
                 columns.append((name, array))
         where = partial(block.where, names[key], done, blanks)
-        yield Piece(names[key], keys, where, columns, written="text")
+        yield Piece(names[key], keys, where, columns, written="text", untyped=True)
         done += len(keys)
 
 

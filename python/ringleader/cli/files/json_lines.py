@@ -1,7 +1,7 @@
 """Reads JSON Lines: one object per line.  A missing field is a null.
 
 Python parses the lines.  Arrow's reader would turn large integers into floats, and text that looks
-like a date into a timestamp.
+like a date into a timestamp.  A number keeps its digits: 1.50 does not become 1.5.
 """
 
 from __future__ import annotations
@@ -12,13 +12,22 @@ from itertools import chain
 from typing import Any
 
 from ringleader import limits
-from ringleader.cli.files.keytypes import WHOLE_HINT
+from ringleader.cli.files.cells import Numeral
+from ringleader.cli.files.keytypes import NOT_WHOLE, WHOLE_HINT
 from ringleader.cli.files.reading import Piece, Reading, chosen
 from ringleader.cli.files.records import Records, key_text, pieces_of
 from ringleader.cli.files.streams import ENCODING_HINT, Stream, line_blocks
 from ringleader.errors import FormatError, KeyTypeError
 
 _ABSENT = object()
+
+
+def _number(text: str) -> float | Numeral:
+    number = float(text)
+    return number if repr(number) == text else Numeral(text)
+
+
+_decode = json.JSONDecoder(parse_float=_number).decode
 
 
 def read_json_lines(stream: Stream, how: Reading) -> Iterator[Piece]:
@@ -37,6 +46,10 @@ def read_json_lines(stream: Stream, how: Reading) -> Iterator[Piece]:
             for number, row in block:
                 value = _field(row, name)
                 seen = seen or value is not _ABSENT
+                if isinstance(value, Numeral):
+                    if not value.is_float():
+                        raise KeyTypeError(f"{prefix} {number}: {value.text[:60]} {NOT_WHOLE}")
+                    value = float(value)
                 text = None if value is _ABSENT else key_text(value, 2**53, prefix, number)
                 if text is not None and how.key_type is None:
                     kind = kind or type(value)
@@ -85,7 +98,7 @@ def _objects(stream: Stream, how: Reading) -> Iterator[list[tuple[int, dict[str,
 def _object(line: bytes, file: str, number: int) -> dict[str, Any]:
     reason = ""
     try:
-        if isinstance(row := json.loads(line.decode()), dict):
+        if isinstance(row := _decode(line.decode()), dict):
             return row
     except UnicodeDecodeError:
         raise FormatError(f"{file}: line {number} is not valid UTF-8: {ENCODING_HINT}") from None

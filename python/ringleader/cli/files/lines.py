@@ -1,7 +1,8 @@
 """Reads one key per line.
 
 LF or CR LF ends a line and is not part of the key.  Nothing else is stripped.  An empty line is the
-empty key.  There is no key after the last line end.  Keys read as bytes keep a byte order mark.
+empty key, or a null with `--nulls skip` and `--nulls keep`.  There is no key after the last line
+end.  Keys read as bytes keep a byte order mark.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from importlib.util import find_spec
 from itertools import chain
 
 import numpy as np
+from numpy.typing import NDArray
 
 from ringleader.cli.files.reading import Cells, Piece, Reading, counted
 from ringleader.cli.files.streams import ENCODING_HINT, Stream, line_blocks
@@ -36,12 +38,25 @@ def read_lines(stream: Stream, how: Reading) -> Iterator[Piece]:
             _note_table(block, stream.name, how)
         if not (binary or how.typed or block.isascii()):
             _note_encoding(block, done, stream.name, how)
-        keys = _split_arrow(block) if has_arrow else block.split(b"\n")[:-1]
+        keys, blanks = (_split_arrow if has_arrow else _split)(block, how.nulls in ("skip", "keep"))
         numbers = range(done + 1, done + len(keys) + 1)
         skipped = min(len(keys), max(0, how.skip_lines - done))
+        if how.nulls == "refuse" and len(blanks := blanks[blanks >= skipped]):
+            _note_blank(f"{stream.name}: line {numbers[blanks[0]]}", how)
         done += len(keys)
         where = counted(f"{stream.name}: line", numbers[skipped:])
-        yield Piece("key", keys[skipped:], where, written="text" if how.typed else "bytes")
+        written = "text" if how.typed else "bytes"
+        yield Piece("key", keys[skipped:], where, written=written, untyped=True)
+
+
+def _note_blank(place: str, how: Reading) -> None:
+    if how.key_type in ("int", "uint"):
+        raise FormatError(f"{place} is blank: --nulls skip leaves such lines out")
+    how.notes.setdefault(
+        "blank lines",
+        f"{place} is blank, and was placed as the empty key; --nulls skip leaves such lines out, "
+        "and --nulls empty places them without this note.",
+    )
 
 
 def _note_table(block: bytes, name: str, how: Reading) -> None:
@@ -64,8 +79,15 @@ def _note_encoding(block: bytes, done: int, name: str, how: Reading) -> None:
         )
 
 
-def _split_arrow(block: bytes) -> Cells:
-    """The lines of a block, as an Arrow array: the same bytes without the newlines."""
+def _split(block: bytes, blanks_are_null: bool) -> tuple[Cells, NDArray[np.intp]]:
+    """The lines of a block, and the indices of those that are blank."""
+    lines = block.split(b"\n")[:-1]
+    blanks = np.array([] if all(lines) else [at for at, line in enumerate(lines) if not line], int)
+    return [line or None for line in lines] if blanks_are_null else lines, blanks
+
+
+def _split_arrow(block: bytes, blanks_are_null: bool) -> tuple[Cells, NDArray[np.intp]]:
+    """As `_split`, with the lines in an Arrow array: the same bytes without the newlines."""
     import pyarrow as pa
 
     data = np.frombuffer(block, np.uint8)
@@ -73,5 +95,7 @@ def _split_arrow(block: bytes) -> Cells:
     ends = np.flatnonzero(~inside)
     offsets = np.zeros(len(ends) + 1, np.int64)
     np.subtract(ends, np.arange(len(ends)), out=offsets[1:])
-    buffers = [None, pa.py_buffer(offsets), pa.py_buffer(data[inside])]
-    return pa.Array.from_buffers(pa.large_binary(), len(ends), buffers)
+    is_blank = offsets[1:] == offsets[:-1]
+    valid = pa.py_buffer(np.packbits(~is_blank, bitorder="little")) if blanks_are_null else None
+    buffers = [valid, pa.py_buffer(offsets), pa.py_buffer(data[inside])]
+    return pa.Array.from_buffers(pa.large_binary(), len(ends), buffers), np.flatnonzero(is_blank)

@@ -34,10 +34,13 @@ class Reading:
     skip_lines: int = 0
     no_header: bool = False
     no_quotes: bool = False
+    no_number_formats: bool = False
     #: The ring hashes an integer as its text, so 7 and "7" are one key.
     ints_are_text: bool = False
     #: The output has types: text must be UTF-8, and all files must agree in their types.
     typed: bool = False
+    #: The output is a sheet, in which each cell has its own type and number format.
+    to_sheet: bool = False
     #: The key is in the name of a folder, so any column will do to count the rows.
     keyless: bool = False
     #: What the user is told at the end: one sentence for each topic.
@@ -62,6 +65,8 @@ class Piece:
     written: str | None = None
     #: How much of the file is done, where the bytes that were read do not tell.
     fraction: float | None = None
+    #: The keys are written as in CSV, which does not tell numbers from text.
+    untyped: bool = False
 
 
 def counted(prefix: str, numbers: Sequence[int]) -> Where:

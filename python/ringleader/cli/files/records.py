@@ -13,10 +13,11 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
-from ringleader.cli.files.cells import text_of
+from ringleader.cli.files.cells import Cell, Numeral, cell_array, text_of
 from ringleader.cli.files.keytypes import NOT_WHOLE
 from ringleader.cli.files.reading import Piece, Reading, counted, damage
-from ringleader.errors import KeyTypeError
+from ringleader.cli.files.sheet_writer import cell_of
+from ringleader.errors import FormatError, KeyTypeError
 
 
 class Records(NamedTuple):
@@ -59,18 +60,25 @@ def pieces_of(
     if how.keep_columns:
         kinds.update((column, set()) for column in known)
         batches = _surveyed(batches, kinds)
-    for batch in batches:
-        with damage(f"{prefix} {min(batch.numbers, default=1)} or later"):
-            columns = [
-                (title(column), _array([row.get(column) for row in batch.cells], found))
-                for column, found in kinds.items()
-            ]
-            keys = pa.array(batch.keys, pa.large_binary())
-        yield Piece(name, keys, counted(prefix, batch.numbers), columns, written="text")
+    try:
+        for batch in batches:
+            columns = []
+            with damage(f"{prefix} {min(batch.numbers, default=1)} or later"):
+                for column, found in kinds.items():
+                    values = [row.get(column) for row in batch.cells]
+                    columns.append((title(column), _array(values, found, title(column), how)))
+                keys = pa.array(batch.keys, pa.large_binary())
+            yield Piece(name, keys, counted(prefix, batch.numbers), columns, written="text")
+    except RecursionError:
+        raise FormatError(f"{prefix} 1 or later: a value is nested too deeply") from None
 
 
 class _Long(int):
     """The kind of an integer that fits in 64 bits, but not in a float."""
+
+
+#: The kind `Numeral` stands for every number that has too many digits for the other three.
+_NUMBERS = {int, _Long, float, Numeral}
 
 
 def _surveyed(batches: Iterable[Records], kinds: dict[Any, set[type]]) -> Iterator[Records]:
@@ -81,7 +89,9 @@ def _surveyed(batches: Iterable[Records], kinds: dict[Any, set[type]]) -> Iterat
                 for column, value in row.items():
                     kind = type(value)
                     if kind is int and abs(value) > 2**53:
-                        kind = _Long if abs(value) < 2**63 else str
+                        kind = _Long if abs(value) < 2**63 else Numeral
+                    elif kind is Numeral and value.is_float():
+                        kind = float
                     kinds[column].add(kind)
             pickle.dump(batch, spool)
         end = spool.tell()
@@ -90,14 +100,26 @@ def _surveyed(batches: Iterable[Records], kinds: dict[Any, set[type]]) -> Iterat
             yield pickle.load(spool)
 
 
-def _array(values: list[Any], kinds: set[type]) -> Any:
-    """A column of the type that holds all `kinds`, or else of text."""
+def _array(values: list[Any], kinds: set[type], name: str, how: Reading) -> Any:
+    """A column that changes no value: of cells, of the type that holds all `kinds`, or of text."""
     import pyarrow as pa
 
     kinds = kinds - {type(None)}
+    if how.to_sheet:
+        return cell_array([v if v is None or isinstance(v, Cell) else cell_of(v) for v in values])
+    if not how.typed and kinds & {float, Numeral} and kinds <= _NUMBERS:
+        return cell_array([None if v is None else Cell("n", text_of(v), "") for v in values])
+    if float in kinds and kinds <= {int, float}:
+        return pa.array([None if v is None else float(v) for v in values], pa.float64())
+    if how.typed and kinds == {datetime.date, datetime.datetime}:
+        midnight = datetime.time()
+        values = [
+            datetime.datetime.combine(v, midnight) if type(v) is datetime.date else v
+            for v in values
+        ]
+        kinds = {datetime.datetime}
     for held, type_ in (
         ({int, _Long}, pa.int64()),
-        ({int, float}, pa.float64()),
         ({bool}, pa.bool_()),
         ({datetime.date}, pa.date32()),
         ({datetime.time}, pa.time64("us")),
@@ -105,4 +127,9 @@ def _array(values: list[Any], kinds: set[type]) -> Any:
     ):
         if kinds and kinds.issubset(held):
             return pa.array(values, type_)
+    if how.typed and kinds - {str, dict, list}:
+        how.notes.setdefault(
+            f"text {name}",
+            f"column {name!r} was written as text, because no other type holds all its values.",
+        )
     return pa.array([None if v is None else text_of(v) for v in values], pa.large_string())

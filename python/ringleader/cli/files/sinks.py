@@ -23,10 +23,17 @@ from numpy.typing import NDArray
 from ringleader import limits
 from ringleader.cli.extras import needed
 from ringleader.cli.files.atomic import replacing
-from ringleader.cli.files.cells import as_bytes, cell_bytes, cell_view, is_number
+from ringleader.cli.files.cells import (
+    as_bytes,
+    cell_bytes,
+    cell_list,
+    cell_view,
+    is_cell,
+    is_number,
+)
 from ringleader.cli.files.reading import Cells, damage
+from ringleader.cli.files.sheet_writer import SheetWriter
 from ringleader.cli.files.source import Batch
-from ringleader.cli.files.workbook import SheetWriter
 from ringleader.containers import arrow_bytes
 from ringleader.errors import FormatError, OutputExists, SettingError
 
@@ -188,7 +195,10 @@ class _PlainCsvSink(Sink):
     def write(self, batch: Batch, positions: NDArray[np.uint32]) -> None:
         cells = [self._cell(key) if isinstance(key, bytes) else b"%d" % key for key in batch.keys]
         owners = np.array(self._names, dtype=object)[positions].T.tolist()
-        rows = map(self._separator.join, zip(cells, *owners, strict=True))
+        rows: Iterator[bytes] = map(self._separator.join, zip(cells, *owners, strict=True))
+        if batch.missing is not None:
+            placed, blank = rows, self._separator * len(owners)
+            rows = (blank if missing else next(placed) for missing in batch.missing)
         self._file.writelines(row + b"\n" for row in rows)
 
 
@@ -221,7 +231,7 @@ class _CsvSink(_PlainCsvSink):
         import pyarrow.compute as pc
 
         cells = as_bytes(column)
-        if is_number(column.type):
+        if is_number(column.type) or is_cell(column.type):  # for CSV, these cells are all numbers
             return cells
         quote, guard, nothing = _binaries([b'"', b"'", b""])
         if self._how.guard_formulas:
@@ -249,6 +259,8 @@ class _SheetSink(Sink):
 
     @staticmethod
     def _values(cells: Cells) -> Any:
+        if is_cell(cells.type):
+            return cell_list(cells)
         try:
             return cells.to_pylist()
         except (ValueError, OverflowError):  # nanoseconds, or a year that Python lacks

@@ -23,6 +23,7 @@ from ringleader.cli.files.lines import read_lines
 from ringleader.cli.files.paths import Input
 from ringleader.cli.files.reading import Cells, Piece, Reading, damage, listed
 from ringleader.cli.files.streams import Stream
+from ringleader.cli.files.whole_floats import WholeFloats
 from ringleader.cli.files.workbook import read_workbook
 from ringleader.errors import ColumnNotFound, FormatError, KeyTypeError, SettingError
 
@@ -63,7 +64,9 @@ def read_batches(
     kinds: dict[bool, str] = {}  # whether keys are numbers -> a file that has such keys
     null_count = 0
     for index, each in enumerate(inputs):
+        floats = WholeFloats(how)
         for file, piece in _partitioned(each, how, stdin):
+            piece.keys = floats.keys_of(piece)
             batch = _batch(piece, how, file)
             null_count += len(piece.keys) - len(batch.keys)
             if len(batch.columns[0][1]) == 0:
@@ -123,7 +126,7 @@ def _partitioned(each: Input, how: Reading, stdin: BinaryIO) -> Iterator[tuple[s
             if piece.columns and name not in dict(piece.columns):
                 piece.columns.append((name, _repeated(value, len(piece.keys))))
             if how.keyless and name == how.column:
-                piece.name, piece.written = name, None
+                piece.name, piece.written, piece.untyped = name, None, True
                 piece.keys = _repeated(value, len(piece.keys))
                 piece.where = lambda index: f"{each.path}: its folder's {how.column!r}"
         yield file, piece
@@ -138,7 +141,12 @@ def _repeated(value: str | None, count: int) -> Cells:
 def _batch(piece: Piece, how: Reading, file: str) -> Batch:
     if isinstance(piece.keys, list):
         keys = keys_of(piece, how, file)
-        return Batch(keys, [(piece.name, keys)])
+        if None not in keys:
+            return Batch(keys, [(piece.name, keys)])
+        present = [key for key in keys if key is not None]
+        if how.nulls == "skip":
+            return Batch(present, [(piece.name, present)])
+        return Batch(present, [(piece.name, keys)], np.array([key is None for key in keys]))
     with damage(file):
         keys = keys_of(piece, how, file)
         can_be_empty = piece.written is not None and is_text(keys.type)
@@ -179,7 +187,7 @@ def _present(cells: Cells, missing: NDArray[np.bool_]) -> Cells:
 def _like(
     model: list[tuple[str, Cells]], columns: list[tuple[str, Cells]], how: Reading, file: str
 ) -> list[tuple[str, Cells]]:
-    """The columns in the order of the first batch, and in its types if the output has types."""
+    """The columns in the order of the first batch, and in its types if the output needs that."""
     import pyarrow as pa
 
     wanted, names = [name for name, _ in model], [name for name, _ in columns]
@@ -192,7 +200,7 @@ def _like(
         columns = [columns[names.index(name)] for name in wanted]
     result = []
     for (name, first), (_, cells) in zip(model, columns, strict=True):
-        if how.typed and cells.type != first.type:
+        if how.typed and not how.to_sheet and cells.type != first.type:
             clash = (
                 f"{file}: column {name!r} is {cells.type}, but {first.type} in earlier rows "
                 f"({'CSV output' if how.keep_columns else '--key-type text'} takes both)"

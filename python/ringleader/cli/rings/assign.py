@@ -215,8 +215,9 @@ def _report(
     "--key-type",
     type=click.Choice(KEY_TYPES),
     help="Hash the keys of any file as text, bytes or 64-bit integers: 7 and '7' go to different "
-    "nodes. Decimals and whole floats need it. Text and bytes have the same hash, except that a "
-    "UUID has 16 bytes.  [default: integers in Parquet, Arrow and JSON as such, else text]",
+    "nodes. Decimals and whole floats such as 7.0 need it. Text and bytes have the same hash, "
+    "except that bytes keep the .0 in a text file, and a UUID has 16 bytes.  "
+    "[default: integers in Parquet, Arrow and JSON as such, else text]",
 )
 @click.option(
     "--nulls",
@@ -254,6 +255,11 @@ def _report(
     "--no-header", is_flag=True, help="The first row is data; columns are named 1, 2, ..."
 )
 @click.option("--no-quotes", is_flag=True, help='In CSV and TSV input, " is a plain character.')
+@click.option(
+    "--no-number-formats",
+    is_flag=True,
+    help="In .xlsx input, take a key as it is stored (42), not as the sheet shows it (C00042).",
+)
 @click.option(
     "--replicas",
     type=click.IntRange(min=1),
@@ -317,7 +323,7 @@ def assign(
     '-' writes CSV to standard output.
 
     In a text file, a newline (or CR LF) ends a key, and nothing else is stripped.  An empty line is
-    the empty key.  In CSV, the empty key is written "".
+    the empty key, unless --nulls is skip or keep.  In CSV, the empty key is written "".
 
     \b
       ringleader assign users.parquet --column id --nodes a,b,c=2 -o placed.parquet
@@ -337,7 +343,10 @@ def assign(
     nullable = options["keep_columns"] or options["nulls"] == "keep"
     writing = Writing(output, node_columns, ring.names, force, guard_formulas, nullable)
     ints_are_text = getattr(ring, "int_keys", None) == "text"
-    reading = Reading(**options, typed=writing.typed, ints_are_text=ints_are_text)
+    to_sheet = writing.suffix == ".xlsx"
+    reading = Reading(
+        **options, typed=writing.typed, to_sheet=to_sheet, ints_are_text=ints_are_text
+    )
     check_output(writing)
     inputs = inputs_of(keys, reading.notes)
     if output is not None:
