@@ -26,6 +26,8 @@ _RECALCULATE = "save the file in a spreadsheet program"
 
 def read_workbook(stream: Stream, how: Reading) -> Iterator[Piece]:
     file = stream.name
+    if not stream.head:
+        raise FormatError(f"{file}: the file is empty")
     book = Workbook(stream.seekable(), file)
     rows = islice(book.rows(_sheet(book, how, file)), how.skip_lines, None)
     first = next((each for each in rows if each[1]), None)
