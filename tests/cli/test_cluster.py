@@ -405,13 +405,13 @@ def test_upgrade_tells_who_is_missing(
         assert result.exit_code == 1
         assert "us-1 does not answer" in result.stdout
         assert "Not yet: level 1 needs all nodes." in result.stdout
-    assert "Give --dir or --config" in refused("cluster", "upgrade")
+    assert "no cluster was found" in refused("cluster", "upgrade")
     assert "create a cluster" in refused("cluster", "upgrade", "--dir", "none")
 
 
 def test_status_of_nothing(run: Run, refused: Refused, tmp_path: Path, base_port: int) -> None:
     assert "create a cluster" in refused("status", "--dir", "none")
-    assert "Give --dir or --config" in refused("status")
+    assert "no cluster was found" in refused("status")
     local.prepared(tmp_path / "c", local.Options(base_port=base_port))
     result = run("status", "--config", "c/cluster.toml", "--json")
     assert result.exit_code == 0

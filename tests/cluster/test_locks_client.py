@@ -433,7 +433,7 @@ def test_cell_commands(hosts: str, cell: locks.Cell, path: str, python: Start) -
     assert "has children" in run("rm", path, code=2)
     run("rm", "-r", path)
     assert "no such znode" in run("get", path, code=2)
-    assert "Give one of" in run("ls", "--dir=.", code=2)
+    assert "Give only one of" in run("ls", "--dir=.", code=2)
     assert "not a time" in run("ls", "--timeout=soon", code=2)
 
 

@@ -16,6 +16,7 @@ import click
 
 from ringleader._text import decoded
 from ringleader.cli.as_json import json_option, json_text, print_json
+from ringleader.cli.cluster.options import cluster_directory, config_option, dir_option
 from ringleader.cli.extras import needed
 from ringleader.cli.files.atomic import replacing, signals_unwind
 from ringleader.cli.progress import working
@@ -39,8 +40,8 @@ _no_locks = click.option("--no-locks", is_flag=True, help="Leave out the lock se
 
 @click.command()
 @_file
-@click.option("--config", "file", metavar="FILE", help="Back up this running cluster.")
-@click.option("--dir", "directory", metavar="DIR", help="The same, by a running node's directory.")
+@dir_option
+@config_option
 @click.option("--verify", is_flag=True, help="Only check FILE, and describe it.")
 @click.option("--prefer", multiple=True, metavar="NODE", help="Read from this node if possible.")
 @click.option(
@@ -96,10 +97,10 @@ def backup(
 
     Exit codes: 0 done; 1 a shard is unavailable; 2 refused, or FILE is damaged.
     """
-    if (file is not None) + (directory is not None) + verify + bool(directories) != 1:
-        raise click.UsageError("Give one of --config, --dir, --verify and --from-dir.")
     if (accept_loss or fill_from or allow_empty) and not directories:
         raise click.UsageError("--accept-loss, --fill-from and --allow-empty need --from-dir.")
+    sources = {"--from-dir": directories or None, "--verify": verify or None}
+    directory = cluster_directory(directory, file, sources)
     with needed("node", "ringleader backup"):
         from ringleader.cli.cluster.download import Download, Unavailable
         from ringleader.cli.cluster.finding import cluster_of

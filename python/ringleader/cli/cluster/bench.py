@@ -18,6 +18,7 @@ from typing import IO, TYPE_CHECKING, Any
 import click
 
 from ringleader.cli.as_json import json_option, print_json
+from ringleader.cli.cluster.options import cluster_directory, config_option, dir_option
 from ringleader.cli.extras import needed
 from ringleader.cli.progress import working
 from ringleader.errors import RingleaderError, nearest
@@ -73,14 +74,10 @@ class _Mix(click.ParamType[dict[str, float]]):
 @click.option(
     "--at", "addresses", multiple=True, metavar="HOST:PORT",
     help="Address of a node.  Repeat it to spread the clients over several nodes.  "
-    f"[default: {DEFAULT_ADDRESS}]",
+    f"[default: all nodes of the cluster, or {DEFAULT_ADDRESS} if none is found]",
 )  # fmt: skip
-@click.option(
-    "--dir", "directory", metavar="DIR", help="Use all nodes of the `ringleader up` cluster in DIR."
-)
-@click.option(
-    "--config", "file", metavar="FILE", help="Use all nodes, and the password, in a cluster file."
-)
+@dir_option
+@config_option
 @click.option(
     "--cluster", is_flag=True, help="Send each command to the node that leads its key's slot."
 )
@@ -160,8 +157,7 @@ def bench(
     This writes and reads keys that begin with "bench:".  Exit codes: 0 success; 1 some commands
     failed; 2 the benchmark could not run.
     """
-    if sum(bool(each) for each in (addresses, directory, file)) > 1:
-        raise click.UsageError("Give only one of --at, --dir and --config.")
+    directory = cluster_directory(directory, file, {"--at": addresses or None}, required=False)
     with needed("node", "ringleader bench"):
         from ringleader.cli.cluster.load import Plan
         from ringleader.cli.tables import console

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from ringleader.cli.as_json import json_option
-from ringleader.cli.cluster.options import EXIT_NOT_YET
+from ringleader.cli.cluster.options import EXIT_NOT_YET, config_option, dir_option
 from ringleader.cli.cluster.upgrade import upgrade
 from ringleader.cli.extras import needed
 
@@ -17,6 +17,9 @@ from ringleader.cli.extras import needed
 @click.group(commands=[upgrade])
 def cluster() -> None:
     """Grow, shrink and change a running cluster.
+
+    These commands need the cluster's admin.key, which is in every node's directory.  --dir may
+    also name a directory with a copy of that file.
 
     It is safe to repeat a command.  Ctrl-C stops the watching, not the work.  Exit codes: 0 done;
     1 not yet; 2 refused, with the reason on standard error and nothing changed.
@@ -34,15 +37,8 @@ def _errand(declared: Callable[[], None]) -> click.Command:
     name = declared.__name__.rstrip("_")
 
     @cluster.command(name)
-    @click.option(
-        "--dir",
-        "directory",
-        metavar="DIR",
-        required=True,
-        envvar="RINGLEADER_DIR",
-        help="Directory of any node, of a `ringleader up` cluster, or with a copy of admin.key.  "
-        "Default: $RINGLEADER_DIR.",
-    )
+    @dir_option
+    @config_option
     @json_option
     @functools.wraps(declared)
     def command(**given: Any) -> None:

@@ -12,7 +12,8 @@ import msgspec
 from rich.text import Text
 
 from ringleader.cli.cluster import screens, settings
-from ringleader.cli.cluster.options import refusals
+from ringleader.cli.cluster.finding import key_directory
+from ringleader.cli.cluster.options import cluster_directory, refusals
 from ringleader.cli.cluster.screens import about, counted
 from ringleader.cli.cluster.wishing import Errand, NotYet, local_cluster
 from ringleader.node.elastic import requests
@@ -22,10 +23,12 @@ from ringleader.node.peers import secret
 
 
 def run(
-    command: str, directory: str, as_json: bool, dry_run: bool = False, wait: str = "", **given: Any
+    command: str, directory: str | None, file: str | None, as_json: bool, dry_run: bool = False, wait: str = "", **given: Any
 ) -> bool:
     """Run a command.  Returns whether it is done."""
-    errand = Errand(directory, as_json=as_json, dry_run=dry_run)
+    with refusals(as_json=as_json):
+        found = key_directory(cluster_directory(directory, file), file)
+    errand = Errand(found, as_json=as_json, dry_run=dry_run)
     try:
         with refusals(as_json=as_json):
             errand.wait_s = settings.seconds("--wait", wait) if wait else math.inf

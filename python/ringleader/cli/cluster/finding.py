@@ -1,14 +1,16 @@
-"""The cluster that a tool's --dir or --config names."""
+"""Reads the cluster from the directory or file that `options.cluster_directory` has chosen."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
+from ringleader.errors import RefusedError
 from ringleader.node.cluster import identity, local
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.cluster.parse import load_config
 from ringleader.node.elastic import home
 from ringleader.node.elastic.effective import effective
+from ringleader.node.peers import admin
 
 
 def cluster_of(directory: str | None, file: str | None, *, secrets: bool = False) -> ClusterConfig:
@@ -17,10 +19,35 @@ def cluster_of(directory: str | None, file: str | None, *, secrets: bool = False
     if directory is None:
         return load_config(file or "", secrets=secrets)
     folder = Path(directory)
-    if (folder / identity.FILE_NAME).exists() and not (folder / local.FILE_NAME).exists():
+    if is_of_node(folder):
+        if not (folder / identity.FILE_NAME).exists():
+            raise RefusedError(
+                f"{folder} has only a copy of {admin.FILE_NAME}, which serves the commands of "
+                "`ringleader cluster` that change a cluster: give --config, or a node's --dir"
+            )
         return home.load(folder, secrets=secrets)[0]
     config = local.found(folder)
     return as_it_is(load_config(config.path) if secrets else config)
+
+
+def is_of_node(directory: Path) -> bool:
+    """Whether this is one node's directory, or has a copy of its key, and no cluster file."""
+    has_own = any((directory / name).exists() for name in (identity.FILE_NAME, admin.FILE_NAME))
+    return has_own and not (directory / local.FILE_NAME).exists()
+
+
+def key_directory(directory: str | None, file: str | None) -> str:
+    """Where to look for the admin key: in the directory, or else in that of a node of the file."""
+    if directory is not None:
+        return directory
+    config = load_config(file or "", secrets=False)
+    for node in as_it_is(config).nodes:
+        if (config.directory(node.name) / admin.FILE_NAME).exists():
+            return str(config.directory(node.name))
+    raise RefusedError(
+        f"{file}: none of its nodes has an {admin.FILE_NAME} in {config.data_dir}: run this on a "
+        "node's machine, or give --dir with a copy of that file"
+    )
 
 
 def as_it_is(config: ClusterConfig) -> ClusterConfig:

@@ -1,24 +1,79 @@
-"""What the commands that ask a running cluster share."""
+"""What the commands that ask a running cluster share, above all the way they find it.
+
+A flag comes first, then the directory in $RINGLEADER_DIR, then ./ringleader-data.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import os
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Final
 
 import click
 
 from ringleader.cli.as_json import print_json
-from ringleader.errors import RingleaderError
+from ringleader.errors import RefusedError, RingleaderError
 
 EXIT_NOT_YET: Final = 1
+DIRECTORY_VARIABLE: Final = "RINGLEADER_DIR"
+DEFAULT_DIRECTORY: Final = "ringleader-data"
+DEFAULT_HELP: Final = f"[default: ${DIRECTORY_VARIABLE}, or else ./{DEFAULT_DIRECTORY}]"
 
 dir_option = click.option(
-    "--dir", "directory", metavar="DIR", help="Directory of a node, or of `ringleader up`."
+    "--dir",
+    "directory",
+    metavar="DIR",
+    help=f"Directory of a node, or of `ringleader up`.  {DEFAULT_HELP}",
 )
 config_option = click.option(
-    "--config", "file", metavar="FILE", help="Cluster file of any other cluster."
+    "--config", "file", metavar="FILE", help="Cluster file, instead of a directory."
 )
+
+
+def default_directory() -> str:
+    """The directory that is meant if no flag names a cluster.  It need not exist."""
+    return os.environ.get(DIRECTORY_VARIABLE) or DEFAULT_DIRECTORY
+
+
+def cluster_directory(
+    directory: str | None,
+    file: str | None,
+    other_flags: Mapping[str, object] | None = None,
+    *,
+    required: bool = True,
+) -> str | None:
+    """The directory of the cluster that a command is for, or None if another flag names it.
+
+    Args:
+        directory, file: the values of --dir and --config.
+        other_flags: the command's other ways to name a cluster; None for those not given.
+        required: if false, the result is also None when nothing names a cluster.
+
+    Raises:
+        click.UsageError: several flags name a cluster.
+        RefusedError: there is no cluster to be found.
+    """
+    flags = {"--dir": directory, "--config": file, **(other_flags or {})}
+    *first, last = flags
+    given = sum(value is not None for value in flags.values())
+    if given > 1:
+        raise click.UsageError(f"Give only one of {', '.join(first)} and {last}.")
+    if given:
+        return directory
+    if os.path.isdir(found := default_directory()):
+        return found
+    if os.environ.get(DIRECTORY_VARIABLE):
+        raise RefusedError(
+            f"{DIRECTORY_VARIABLE} is {found}, but there is no such directory.  Correct the "
+            "variable, or start a cluster there with `ringleader up`"
+        )
+    if not required:
+        return None
+    raise RefusedError(
+        f"no cluster was found: there is no ./{DEFAULT_DIRECTORY}, and {DIRECTORY_VARIABLE} is not "
+        f"set.  Start one with `ringleader up`, or name one with {', '.join(first)} or {last}"
+    )
 
 
 @contextmanager

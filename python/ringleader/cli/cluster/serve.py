@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import click
 
 from ringleader.cli.app import in_words
+from ringleader.cli.cluster.options import DEFAULT_HELP, cluster_directory
 from ringleader.cli.extras import needed
 from ringleader.errors import ClusterFileError
 
@@ -47,7 +48,8 @@ class Later(click.ClickException):
     "--dir",
     "directory",
     metavar="DIR",
-    help="Data directory.  [default: data_dir/NAME, with data_dir from the cluster file]",
+    help="Data directory; with --config, data_dir/NAME by default.  Without --config, it may also "
+    f"be the directory of `ringleader up`.  {DEFAULT_HELP}",
 )
 @click.option("--check", is_flag=True, help="Check the cluster file and the data, then exit.")
 @click.option(
@@ -76,7 +78,7 @@ def serve(
     """Run one node of a cluster.
 
     Give --config and --node, or only --dir: a node that has the cluster map needs no cluster file.
-    It then reads its settings from DIR/node.toml.
+    It then reads its settings from DIR/node.toml.  For a node of `ringleader up`, --node is enough.
 
     SIGHUP reloads certificates, passwords and the log level; after any error, none of them.
 
@@ -93,18 +95,9 @@ def serve(
         from ringleader.node import certificates
         from ringleader.node.cluster import identity
         from ringleader.node.cluster.charter import Charter
-        from ringleader.node.cluster.parse import load_config
-        from ringleader.node.elastic import home
         from ringleader.node.elastic.effective import at_start, last_map, overruled
 
-    if file is not None and name is not None:
-        config = load_config(file)
-    elif file is None and name is None and directory is not None:
-        config, name = home.load(Path(directory))
-    else:
-        raise click.UsageError("Give --config and --node, or only --dir.")
-    config.node(name)
-    data = Path(directory) if directory is not None else config.directory(name)
+    config, name, data = _node(file, name, directory)
     if check:
         written, config = config, at_start(config, name, data)
         node = config.node(name)
@@ -143,6 +136,33 @@ def serve(
         sys.stderr.flush()
         os._exit(code)
     sys.exit(code)
+
+
+def _node(file: str | None, name: str | None, directory: str | None) -> tuple[ClusterConfig, str, Path]:
+    """The cluster, the node's name and its data directory, from the flags that were given."""
+    from ringleader.node.cluster import identity, local
+    from ringleader.node.cluster.parse import load_config
+    from ringleader.node.elastic import home
+
+    if file is None:
+        folder = Path(cluster_directory(directory, None) or "")
+        if (folder / local.FILE_NAME).exists() and not (folder / identity.FILE_NAME).exists():
+            file, directory = str(folder / local.FILE_NAME), None
+    if file is not None:
+        config = load_config(file)
+        if name is None:
+            names = ", ".join(home.residents(config))
+            raise click.UsageError(f"Give --node with one of the nodes of {file}: {names}.")
+        folder = config.directory(name) if directory is None else Path(directory)
+        is_founder = any(node.name == name for node in config.nodes)
+        if is_founder or directory is not None or name not in home.residents(config):
+            config.node(name)
+            return config, name, folder
+    config, own = home.load(folder)
+    if name not in (None, own):
+        raise click.UsageError(f"{folder} is the directory of {own}, not of {name}.")
+    config.node(own)
+    return config, own, folder
 
 
 def _with_files(config: ClusterConfig) -> ClusterConfig:

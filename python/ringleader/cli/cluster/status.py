@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ringleader.cli.as_json import json_option, print_json
-from ringleader.cli.cluster.options import EXIT_NOT_YET, config_option, dir_option
+from ringleader.cli.cluster.options import EXIT_NOT_YET, cluster_directory, config_option, dir_option
 from ringleader.cli.extras import needed
 from ringleader.cli.progress import working
 
@@ -56,8 +56,6 @@ def status(
     Nodes that do not answer are also listed.  Exit codes: 0 success; 1 with --check, if there is a
     problem; 2 no such cluster.
     """
-    if (directory is None) == (file is None):
-        raise click.UsageError("Give --dir or --config.")
     with needed("node", "ringleader status"):
         import asyncio
 
@@ -65,6 +63,7 @@ def status(
         from ringleader.node.cluster import local
         from ringleader.node.monitor.watch import is_serving, watch
 
+    directory = cluster_directory(directory, file)
     config = cluster_of(directory, file)
     pids = {} if directory is None else local.running(Path(directory))
     end_s = time.monotonic() + (wait_s or 0)

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import time
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from ringleader.cli.as_json import json_option, print_json
-from ringleader.cli.cluster.options import EXIT_NOT_YET, config_option, dir_option, refusals
+from ringleader.cli.cluster.options import EXIT_NOT_YET, cluster_directory, config_option, dir_option, refusals
 from ringleader.cli.extras import needed
 from ringleader.cli.progress import working
 from ringleader.errors import RingleaderError
@@ -43,17 +42,13 @@ def upgrade(
     not yet; 2 refused, with the reason on standard error.
     """
     finish = finish and not dry_run
-    if directory is None and file is None:
-        directory = os.environ.get("RINGLEADER_DIR")
-    if (directory is None) == (file is None):
-        raise click.UsageError("Give --dir or --config.")
     with needed("node", "ringleader cluster"):
         from ringleader.cli.cluster.finding import cluster_of
         from ringleader.cli.tables import console
         from ringleader.node.monitor.watch import watch
 
     with refusals(as_json=as_json), working("asking the nodes"):
-        config = cluster_of(directory, file, secrets=finish)
+        config = cluster_of(cluster_directory(directory, file), file, secrets=finish)
         seen = asyncio.run(watch(config))
         newest = max((node["knows"] or 0 for node in seen["nodes"]), default=0)
         reasons = missing(seen, newest)

@@ -12,6 +12,7 @@ from typing import Any
 import click
 
 from ringleader import locks
+from ringleader.cli.cluster.options import cluster_directory, config_option, dir_option
 from ringleader.cli.extras import needed
 from ringleader.errors import ClusterFileError, SettingError
 
@@ -30,10 +31,8 @@ def duration(given: str) -> float:
 def finds_cell(command: Callable[..., None]) -> Callable[..., None]:
     """Add the options that name a cell.  The command gets a `Connect` as its first argument."""
 
-    @click.option(
-        "--dir", "directory", metavar="DIR", help="Directory of a node, or of `ringleader up`."
-    )
-    @click.option("--config", "file", metavar="FILE", help="Cluster file of any other cluster.")
+    @dir_option
+    @config_option
     @click.option("--hosts", metavar="HOST:PORT,...", help="Servers of a cell, or of a ZooKeeper.")
     @click.option(
         "--password-env", metavar="NAME", help="Environment variable that contains the password."
@@ -62,8 +61,7 @@ def finds_cell(command: Callable[..., None]) -> Callable[..., None]:
         timeout: float,
         **others: Any,
     ) -> None:
-        if [directory, file, hosts].count(None) != 2:
-            raise click.UsageError("Give one of --dir, --config and --hosts.")
+        directory = cluster_directory(directory, file, {"--hosts": hosts})
         if password_env is not None and password_env not in os.environ:
             raise click.UsageError(f"--password-env {password_env}: this variable is not set.")
         password = None if password_env is None else os.environ[password_env]
