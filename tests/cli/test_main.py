@@ -34,7 +34,17 @@ def test_every_command_has_help(run: Run, args: list[str]) -> None:
 
 @pytest.mark.parametrize("group", [[], ["ring"], ["cell"], ["compare"], ["wal"], ["cluster"]])
 def test_no_summary_is_cut_off(run: Run, group: list[str]) -> None:
-    assert "..." not in run(*group, "--help").stdout.partition("Commands:")[2]
+    title = "Commands:" if group else "Start here:"
+    assert "..." not in run(*group, "--help").stdout.split(title)[1]
+
+
+def test_the_help_groups_all_commands_and_begins_with_the_demo(run: Run) -> None:
+    from ringleader.cli.app import MODULES
+
+    lines = run("--help").stdout.partition("Start here:")[2].splitlines()
+    listed = [line.split()[0] for line in lines if line[:2] == "  " and line[2] != " "]
+    assert listed[:2] == ["demo", "up"]
+    assert sorted(listed) == sorted(MODULES)
 
 
 @pytest.mark.parametrize("package", ["click", "rich"])

@@ -12,6 +12,7 @@ import click
 import rich  # noqa: F401  the commands print with it; a missing one is reported at the start
 
 from ringleader import __version__
+from ringleader.cli.overview import write_commands
 from ringleader.cli.words import OneOf
 from ringleader.errors import RingleaderError
 
@@ -81,6 +82,9 @@ class App(click.Group):
             if meant := [f"'{group} {name}'" for group in below if name in below[group]]:
                 ctx.fail(f"{error.message} Did you mean {' or '.join(meant)}?")
             raise click.NoSuchCommand(name, possibilities=MODULES, ctx=ctx) from None
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        write_commands(self, ctx, formatter)
 
     def invoke(self, ctx: click.Context) -> Any:
         try:

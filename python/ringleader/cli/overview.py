@@ -1,0 +1,30 @@
+"""The list of commands in `ringleader --help`, grouped by what a user wants to do."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import click
+
+#: Each command is in exactly one group.  Within a group, the most used ones come first.
+GROUPS: Final = {
+    "Start here": ("demo", "up", "assign"),
+    "Place keys on nodes": ("ring", "balance", "plan", "plot", "availability"),
+    "Use a cluster": ("status", "lock", "cell", "bench"),
+    "Operate a cluster": ("serve", "cluster", "join", "backup", "restore", "wal"),
+    "Test and compare algorithms": ("simulate", "compare"),
+    "Set up your shell": ("completion",),
+}
+
+
+def write_commands(app: click.Group, context: click.Context, out: click.HelpFormatter) -> None:
+    """Write a section for each group, with the summaries of all groups in one column."""
+    width = max(map(len, app.list_commands(context)))
+    for title, names in GROUPS.items():
+        commands = {name: app.get_command(context, name) for name in names}
+        with out.section(title):
+            out.write_dl(
+                [(name.ljust(width), it.short_help or "") for name, it in commands.items() if it]
+            )
+    out.write_paragraph()
+    out.write_text("Run `ringleader COMMAND --help` to see the options of a command.")
