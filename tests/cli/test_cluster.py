@@ -283,7 +283,8 @@ def test_taken_ports_are_named_before_anything_starts(
         taken.listen()
         words = refused("up", "--dir", "c")
     assert f"127.0.0.1:{base_port + 101} (us-1's peer_port): Address already in use" in words
-    assert "--base-port" in words
+    assert "--base-port" not in words  # an existing cluster would refuse it
+    assert "choose other ports in c/cluster.toml" in words
 
 
 def test_nodes_end_when_up_is_killed(

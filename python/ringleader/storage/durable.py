@@ -60,6 +60,19 @@ def make_directory(path: Path) -> None:
             sync_names(path.parent)
 
 
+@contextlib.contextmanager
+def removed_if_empty(path: Path) -> Iterator[None]:
+    """After the block, remove this directory and its parents, as far as they are new and empty."""
+    path = path.absolute()
+    new = [each for each in (path, *path.parents) if not os.path.lexists(each)]
+    try:
+        yield
+    finally:
+        for each in new:
+            with contextlib.suppress(OSError):
+                each.rmdir()
+
+
 def sync_names(directory: Path) -> None:
     """Make a directory's creations, renames and deletions durable. Does nothing on systems that
     cannot open directories.

@@ -177,6 +177,7 @@ def restore(
         from ringleader.node.backup import restore as restoring
         from ringleader.node.backup.file import Backup
         from ringleader.node.cluster.parse import load_config
+        from ringleader.storage import durable
 
     config, saved = load_config(file, secrets=False), Backup(path)
     config.node(name)
@@ -186,7 +187,7 @@ def restore(
         raise SettingError(f"{path}: holds a lock service: add [locks] to {file}, or --no-locks")
     directory = directory or config.directory(name)
     token = int(time.time()) if token is None else token
-    with _working() as report:
+    with durable.removed_if_empty(directory), _working() as report:
         restoring.restore(saved, config, name, directory, token, report)
     if as_json:
         own = {"node": name, "directory": str(directory), "token": token}

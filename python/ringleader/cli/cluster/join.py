@@ -12,10 +12,11 @@ import click
 from ringleader.cli.cluster.serve import Later, serve
 from ringleader.cli.extras import needed
 from ringleader.cli.progress import working
-from ringleader.errors import SettingError, UnreachableError
+from ringleader.errors import RefusedError, SettingError, UnreachableError
 
 if TYPE_CHECKING:
     from ringleader.node.cluster.config import Tls
+    from ringleader.node.elastic.joining import Newcomer, Terms
 
 _PORT = click.IntRange(1, 65_535)
 _FILE = click.Path(exists=True, dir_okay=False)
@@ -94,6 +95,25 @@ def join(
         click.get_current_context().invoke(serve, directory=directory, until_eof=until_eof)
 
 
+def _terms(newcomer: Newcomer, address: tuple[str, int], tls: Tls) -> Terms:
+    """The first request.  If no peer port answers it, the error says what listens there."""
+    from ringleader.cli.cluster import resp, wrong_port
+
+    try:
+        return newcomer.terms()
+    except (RefusedError, UnreachableError) as error:
+        if isinstance(error, RefusedError) and error.__cause__ is None:
+            raise  # a node has refused, with its own reason
+        if words := wrong_port.explained(address, resp.tls(None, insecure=bool(tls.cert))):
+            raise RefusedError(words) from error
+        if isinstance(error, UnreachableError) and error.__cause__ is not None:
+            raise Later(
+                f"{error}.  Check that the node runs, and that this is its peer port: "
+                f"{wrong_port.WHERE_TO_LOOK}"
+            ) from error
+        raise
+
+
 def _join(
     address: tuple[str, int],
     key: bytes,
@@ -107,12 +127,13 @@ def _join(
     from ringleader.node.cluster.config import ClusterConfig, NodeConfig
     from ringleader.node.elastic import home, joining
     from ringleader.node.elastic.map import decode
+    from ringleader.storage import durable
 
     if host in ("0.0.0.0", "::"):
         raise SettingError(f"nobody can reach --host {host}: give it as --bind")
     newcomer = joining.Newcomer(address, key, tls)
     with working("asking the cluster"):
-        terms = newcomer.terms()
+        terms = _terms(newcomer, address, tls)
     name, host, ports = terms.name, host or terms.host, joining.ports_for(terms, ports)
     tls = replace(tls, clients=terms.tls_clients)
     if tls.clients and not tls.cert:
@@ -124,7 +145,7 @@ def _join(
     alone = ClusterConfig(name="", shards=1, replicas=1, nodes=nodes, tls=tls)
     if faults := certificates.examined(alone, name).faults:
         raise SettingError("\n".join(faults))
-    with working("joining"):
+    with durable.removed_if_empty(folder), working("joining"):
         welcome = newcomer.apply(folder, host, ports)
     map = decode(welcome.map)
     home.settle(folder, name, key, map, welcome.settings, tls, bind)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import shlex
 import signal
 import sys
 import time
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ringleader.cli.as_json import json_option, print_json
+from ringleader.cli.cluster.options import DEFAULT_DIRECTORY, DEFAULT_HELP, DIRECTORY_VARIABLE, default_directory
 from ringleader.cli.extras import needed
 from ringleader.cli.progress import working
 from ringleader.errors import RefusedError
@@ -21,12 +23,15 @@ from ringleader.errors import RefusedError
 if TYPE_CHECKING:
     from rich.console import Console, RenderableType
 
+    from ringleader.cli.cluster.first_start import Start
     from ringleader.cli.cluster.resp import Connection
     from ringleader.node.cluster.config import ClusterConfig
     from ringleader.node.cluster.local import LocalCluster
 
 START_SECONDS = 60.0
 REFRESH_SECONDS = 1.0
+#: The most lines that are shown of a node's log, or of the reasons why a cluster is not ready.
+LINES_MAX = 6
 #: Keys that are read to measure latency, and never written.  They are in different shards.
 PROBES = tuple(f"ringleader:probe:{number}".encode() for number in range(5))
 PROBE_SECONDS = 3.0
@@ -82,10 +87,8 @@ class _Names(click.ParamType[tuple[str, ...]]):
 @click.option(
     "--dir",
     "directory",
-    default="ringleader-data",
-    show_default=True,
     metavar="DIR",
-    help="Data directory.  An existing cluster in it is restarted.",
+    help=f"Data directory.  An existing cluster in it is restarted.  {DEFAULT_HELP}",
 )
 @click.option(
     "--base-port",
@@ -102,47 +105,70 @@ class _Names(click.ParamType[tuple[str, ...]]):
     "eu-us=80,us-ap=150,eu-ap=180]",
 )
 @json_option
-def up(directory: str, as_json: bool, **given: Any) -> None:
+def up(directory: str | None, as_json: bool, **given: Any) -> None:
     """Run a cluster on this machine, with one process per node.
 
     Ctrl-C or SIGTERM stops it cleanly.  Exit codes: 0 stopped on request; 1 a node failed during
     the start; 2 refused, with the reason on standard error and nothing started.
 
+    If a new cluster fails or is stopped before it is ready, it is removed again, unless a client
+    has written to it.  An existing cluster is never removed.
+
     --json prints one line when the cluster is ready: what `ringleader status --json` would.
     """
     with needed("node", "ringleader up"):
         from ringleader.cli.cluster import resp  # noqa: F401  fail now if it is missing, not later
+        from ringleader.cli.cluster.first_start import Start
         from ringleader.cli.tables import console
         from ringleader.node.cluster import local
         from ringleader.node.elastic import home
 
-    folder = Path(directory)
-    config = local.prepared(folder, local.Options(**given))
     out = console(stderr=as_json)
-    if not (names := home.residents(config)):
-        raise RefusedError(f"{directory}: its nodes were removed: start others by `serve --dir`")
-    cluster = local.LocalCluster(config, folder, names)
-    with _terminated(), cluster:
-        try:
-            for words in config.warnings():
-                out.print(f"warning: {words}")
-            cluster.start()
-            for words in local.tighten(folder):
-                out.print(f"warning: {words}")
-            code = asyncio.run(_run(out, cluster, as_json))
-        except KeyboardInterrupt:
-            code = 0
-        out.print("Stopping ...")
-        with working("stopping"):
-            slow = cluster.stop()
-        if slow:
-            out.print(f"Killed, because they did not stop in time: {', '.join(slow)}")
-        out.print(f"Stopped.  The data is in {directory}; the same command restarts the cluster.")
+    folder = _folder(out, directory)
+    start = Start(folder)
+    with _terminated(), start.prepared(local.Options(**given)) as config:
+        if not (names := home.residents(config)):
+            raise RefusedError(f"{folder}: its nodes were removed: start others by `serve --dir`")
+        with local.LocalCluster(config, folder, names) as cluster:
+            try:
+                for words in config.warnings():
+                    out.print(f"warning: {words}")
+                cluster.start(is_new=start.is_first)
+                for words in local.tighten(folder):
+                    out.print(f"warning: {words}")
+                code = asyncio.run(_run(out, cluster, start, as_json))
+            except KeyboardInterrupt:
+                code = 0
+            out.print("Stopping ...")
+            with working("stopping"):
+                slow = cluster.stop()
+    if slow:
+        out.print(f"Killed, because they did not stop in time: {', '.join(slow)}")
+    if start.is_kept:
+        out.print(f"Stopped.  The data is in {folder}; the same command restarts the cluster.")
+    else:
+        out.print("Stopped.  The new cluster never became ready, so it was removed again.")
     sys.exit(code)
 
 
+def _folder(out: Console, directory: str | None) -> Path:
+    """The cluster's directory.  That of a single node cannot hold a whole cluster."""
+    from ringleader.cli.cluster.finding import is_of_node
+
+    folder = Path(default_directory() if directory is None else directory)
+    if not is_of_node(folder):
+        return folder
+    if directory is not None or folder == Path(DEFAULT_DIRECTORY):
+        raise RefusedError(f"{folder} belongs to one node of another cluster: choose another --dir")
+    out.print(
+        f"warning: {DIRECTORY_VARIABLE} names a single node, so this cluster is in "
+        f"./{DEFAULT_DIRECTORY}.  Other commands reach it with --dir {DEFAULT_DIRECTORY}."
+    )
+    return Path(DEFAULT_DIRECTORY)
+
+
 class _terminated(contextlib.ContextDecorator):
-    """Handle SIGTERM like Ctrl-C."""
+    """Handle SIGTERM like Ctrl-C, and SIGHUP too unless it is ignored (nohup)."""
 
     def __enter__(self) -> None:
         def interrupt(number: int, frame: Any) -> None:
@@ -153,16 +179,19 @@ class _terminated(contextlib.ContextDecorator):
             # To raise now would break into whichever task runs.
             loop.call_soon_threadsafe(signal.default_int_handler, number, None)
 
-        self._before = signal.signal(signal.SIGTERM, interrupt)
+        self._before = {signal.SIGTERM: signal.signal(signal.SIGTERM, interrupt)}
+        if signal.getsignal(signal.SIGHUP) == signal.SIG_DFL:
+            self._before[signal.SIGHUP] = signal.signal(signal.SIGHUP, interrupt)
 
     def __exit__(self, *_: object) -> None:
-        signal.signal(signal.SIGTERM, self._before)
+        for number, handler in self._before.items():
+            signal.signal(number, handler)
 
 
-async def _run(out: Console, cluster: LocalCluster, as_json: bool) -> int:
+async def _run(out: Console, cluster: LocalCluster, start: Start, as_json: bool) -> int:
     """Wait until the cluster is ready, then show its status until interrupted."""
     from ringleader.cli.cluster.finding import as_it_is
-    from ringleader.node.monitor.watch import is_serving, watch
+    from ringleader.node.monitor.watch import is_serving, problems, watch
 
     config = as_it_is(cluster.config)
     begun = time.monotonic()
@@ -177,21 +206,28 @@ async def _run(out: Console, cluster: LocalCluster, as_json: bool) -> int:
                 break
             await asyncio.sleep(0.1)
     for name in ended:
-        _show_end(out, cluster, name, ended[name])
+        _show_end(out, cluster, name, ended[name], is_log_kept=start.is_kept)
     if ended:
         return 1
-    if not is_serving(seen):
-        out.print(f"Not all nodes are ready after {START_SECONDS:.0f} s; continuing.")
+    start.is_kept |= is_serving(seen)
     if as_json:
         print_json(seen)
-    out.print(f"Ready after {time.monotonic() - begun:.1f} s.")
+    if reasons := problems(seen):
+        out.print(f"Not all nodes are ready after {START_SECONDS:.0f} s:", style="bold red")
+        for words in reasons[:LINES_MAX]:
+            out.print(f"    {words}", soft_wrap=True)
+        if len(reasons) > LINES_MAX:
+            out.print(f"    and {len(reasons) - LINES_MAX} more, which `ringleader status` lists")
+        out.print(f"The nodes keep trying.  Their logs are in {cluster.directory / 'logs'}.")
+    else:
+        out.print(f"Ready after {time.monotonic() - begun:.1f} s.")
     first = next((node for node in seen["nodes"] if node["alive"]), seen["nodes"][0])
     out.print(f"In a browser: {page_address(first['host'], first['http_port'])}", soft_wrap=True)
     if seen["locks"]:
         # Not indented, and not in the live view, which would cut it: it has to survive pasting.
         out.print("\nTo take a lock, paste this into Python (pip install kazoo):")
         out.print(kazoo_line(config, seen["locks"]["hosts"]), end="\n\n", soft_wrap=True)
-    await _watch(out, cluster, seen)
+    await _watch(out, cluster, start, seen)
     return 0
 
 
@@ -211,14 +247,15 @@ def kazoo_line(config: ClusterConfig, hosts: str) -> str:
     return f"{imports}; zk = KazooClient({args}); zk.start(); zk.Lock('/job').acquire()"
 
 
-async def _watch(out: Console, cluster: LocalCluster, seen: dict[str, Any]) -> None:
+async def _watch(out: Console, cluster: LocalCluster, start: Start, seen: dict[str, Any]) -> None:
     """A live table on a terminal; otherwise one table, then only the nodes that end."""
     from rich.live import Live
 
     from ringleader.cli.cluster.finding import as_it_is
-    from ringleader.node.monitor.watch import watch
+    from ringleader.node.monitor.watch import is_serving, watch
 
     told: set[str] = set()
+    was_ready = is_serving(seen)
     async with contextlib.AsyncExitStack() as stack:
         probes = Probes(as_it_is(cluster.config))
         stack.push_async_callback(probes.close)
@@ -235,26 +272,43 @@ async def _watch(out: Console, cluster: LocalCluster, seen: dict[str, Any]) -> N
             ended = cluster.ended()
             for name in ended.keys() - told:
                 _show_end(out, cluster, name, ended[name])
+                _show_restart(out, cluster, name)
             told = set(ended)
-            if live is None:
+            if live is None and was_ready:
                 continue
             probes.config = as_it_is(cluster.config)  # nodes come and go
             seen = await watch(probes.config, pids=cluster.pids(), seconds=REFRESH_SECONDS)
-            await probes.run()
-            live.update(_view(cluster, seen, probes), refresh=True)
+            if not was_ready and is_serving(seen):
+                was_ready = start.is_kept = True
+                out.print("The problems have ended: all nodes serve now.")
+            if live is not None:
+                await probes.run()
+                live.update(_view(cluster, seen, probes), refresh=True)
 
 
-def _show_end(out: Console, cluster: LocalCluster, name: str, code: int) -> None:
+def _is_removed(cluster: LocalCluster, name: str) -> bool:
     from ringleader.cli.cluster.finding import as_it_is
 
-    if all(node.name != name for node in as_it_is(cluster.config).nodes):
+    return all(node.name != name for node in as_it_is(cluster.config).nodes)
+
+
+def _show_end(out: Console, cluster: LocalCluster, name: str, code: int, *, is_log_kept: bool = True) -> None:
+    if _is_removed(cluster, name):
         out.print(f"{name} was removed from the cluster.")
         return
     how = f"by signal {signal.Signals(-code).name}" if code < 0 else f"with exit code {code}"
-    out.print(f"{name} ended {how}; the last lines of {cluster.log(name)}:", style="bold red")
-    for line in cluster.tail(name):
-        out.print(f"    {line}")
-    out.print(f"To start it again: ringleader {' '.join(cluster.arguments(name))}")
+    out.print(f"{name} ended {how}.", style="bold red")
+    if code not in (0, -signal.SIGKILL):  # those were decided outside, so its log has no reason
+        for line in cluster.tail(name, only_problems=True)[-LINES_MAX:]:
+            out.print(f"    {line}", soft_wrap=True)
+    if is_log_kept:
+        out.print(f"Its log is {cluster.log(name)}.", soft_wrap=True)
+
+
+def _show_restart(out: Console, cluster: LocalCluster, name: str) -> None:
+    if not _is_removed(cluster, name):
+        command = shlex.join(["ringleader", "serve", "--dir", str(cluster.directory), "--node", name])
+        out.print(f"To start it again: {command}", soft_wrap=True)
 
 
 def _view(cluster: LocalCluster, seen: dict[str, Any], probes: Probes) -> RenderableType:
@@ -269,7 +323,7 @@ def _view(cluster: LocalCluster, seen: dict[str, Any], probes: Probes) -> Render
         secret = " --askpass" if cluster.config.password else ""
         lines.append(f"    redis-cli -c -p {first['port']}{secret}")
         lines.append(f"    redis.RedisCluster(host={first['host']!r}, port={first['port']})")
-    lines.append(f"    ringleader status --dir {cluster.directory}")
+    lines.append(f"    ringleader status --dir {shlex.quote(str(cluster.directory))}")
     return Group(nodes_table(seen), Text(), _dcs_table(seen, probes), *lines)
 
 

@@ -193,6 +193,25 @@ def salvage(
     return cluster.cluster
 
 
+def holds_data(directory: Path) -> bool:
+    """Whether a stopped node's log has a key or a znode that a client wrote, committed or not.
+
+    Raises:
+        RingleaderError, OSError: the directory is in use, or damaged.
+    """
+    if not (directory / identity.FILE_NAME).exists() or identity.log_incarnation(directory) is None:
+        return False
+    survivor = _Survivor(directory, lambda directory: None)
+    for group, replica in survivor.groups.items():
+        if group < SHARDS_MAX or group == CELL_GROUP:
+            machine = machine_of(group)
+            empty_count = machine.count
+            replay(machine, [replica], survivor.cluster.consensus)
+            if machine.count > empty_count:
+                return True
+    return False
+
+
 def replay(machine: Any, replicas: Sequence[Recovered], consensus: str) -> int:
     """Bring a new machine to the newest state that these replicas hold.  Returns its index."""
     if consensus == "raft":  # the log that would win an election

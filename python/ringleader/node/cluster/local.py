@@ -27,7 +27,7 @@ from typing import IO
 
 from ringleader import limits
 from ringleader.errors import ClusterFileError, LocalClusterError
-from ringleader.node.cluster import child
+from ringleader.node.cluster import child, logtail
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.cluster.parse import load_config, parse_config
 from ringleader.node.cluster.tables import toml, toml_key
@@ -35,6 +35,7 @@ from ringleader.placement import Replicas
 from ringleader.storage import durable
 
 FILE_NAME = "cluster.toml"
+LOCK_NAME = "up.lock"
 HOST = "127.0.0.1"
 DCS = ("eu", "us", "ap")
 SHARDS = 6
@@ -47,8 +48,6 @@ OTHER_WAN_MS = 100
 #: Seconds that nodes get to stop after SIGTERM, and then after SIGKILL.
 STOP_SECONDS = 15.0
 KILL_SECONDS = 5.0
-TAIL_LINES = 12
-_TAIL_BYTES = 2**14
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -89,16 +88,26 @@ def prepared(directory: Path, options: Options) -> ClusterConfig:
         config = load_config(path)
         _check_same(config, options, directory)
         return config
-    config = parse_config(tomllib.loads(text), path=str(path))
+    config = planned(directory, options)
     durable.make_directory(directory)
     durable.replace(path, text.encode())
     return config
 
 
+def planned(directory: Path, options: Options) -> ClusterConfig:
+    """The new cluster that these options describe.  Writes nothing, and raises as `prepared`."""
+    return parse_config(tomllib.loads(written(options)), path=str(directory / FILE_NAME))
+
+
+def log_path(directory: Path, name: str) -> Path:
+    """The file with a node's output."""
+    return directory / "logs" / f"{name}.log"
+
+
 def tighten(directory: Path) -> list[str]:
     """Make the files of `up` accessible only to their owner; see `durable.tighten`.  The directory
     itself and other files in it keep their permissions."""
-    files = (directory / name for name in (FILE_NAME, "up.json", "up.lock"))
+    files = (directory / name for name in (FILE_NAME, "up.json", LOCK_NAME))
     return durable.tighten((*files, *durable.everything(directory / "logs")))
 
 
@@ -247,12 +256,14 @@ class LocalCluster:
         self.names = list(names or (node.name for node in config.nodes))
         self.directory = directory
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
-        self._lock: IO[str] | None = _locked(directory / "up.lock")
+        self._lock: IO[str] | None = locked(directory)
+        #: Where each node's log file ended before its last start.
+        self._log_starts: dict[str, int] = {}
 
     # --- starting -------------------------------------------------------------------------------
 
-    def check_ports(self) -> None:
-        """Check that all ports are free.
+    def check_ports(self, *, is_new: bool = False) -> None:
+        """Check that all ports are free.  Only a cluster that `is_new` can take --base-port.
 
         Raises:
             LocalClusterError: some are in use.  The message names them and the remedy.
@@ -272,21 +283,21 @@ class LocalCluster:
         if not taken:
             return
         left = [f"{name} is process {pid}" for name, pid in running(self.directory).items()]
+        how = "with --base-port" if is_new else f"in {self.config.path}"
         advice = (
             f"stop the nodes of an earlier run ({', '.join(left)})"
             if left
-            else "stop the program that uses it, or choose other ports: with --base-port, or in "
-            f"{self.config.path}"
+            else f"stop the program that listens there, or choose other ports {how}"
         )
         raise LocalClusterError(f"{'; '.join(taken)}: {advice}")
 
-    def start(self) -> None:
+    def start(self, *, is_new: bool = False) -> None:
         """Start all nodes.
 
         Raises:
             LocalClusterError: a port is in use; nothing was started.
         """
-        self.check_ports()
+        self.check_ports(is_new=is_new)
         durable.make_directory(self.directory / "logs")
         for name in self.names:
             self.start_node(name)
@@ -328,6 +339,7 @@ class LocalCluster:
             old.stdin.close()
         command = [sys.executable, "-m", "ringleader", *arguments, "--until-eof"]
         with open(self.log(name), "ab", opener=durable.private) as out:
+            self._log_starts[name] = out.tell()
             # With its own session, the node does not get our Ctrl-C.  When we end, for whatever
             # reason, its standard input closes and it stops.
             self.processes[name] = subprocess.Popen(
@@ -357,11 +369,12 @@ class LocalCluster:
 
     def log(self, name: str) -> Path:
         """The file with a node's output."""
-        return self.directory / "logs" / f"{name}.log"
+        return log_path(self.directory, name)
 
-    def tail(self, name: str) -> list[str]:
-        """The last lines of its output."""
-        return tail(self.log(name))
+    def tail(self, name: str, *, only_problems: bool = False) -> list[str]:
+        """The last lines of its output since its last start; see `logtail.tail`."""
+        start = self._log_starts.get(name, 0)
+        return logtail.tail(self.log(name), start, only_problems=only_problems)
 
     def signal(self, name: str, number: int) -> None:
         """Send a signal to a node, if it is running."""
@@ -409,7 +422,9 @@ class LocalCluster:
         self.stop()
 
 
-def _locked(path: Path) -> IO[str]:
+def locked(directory: Path) -> IO[str]:
+    """The lock on a cluster, held until it is closed.  Raises LocalClusterError if it is taken."""
+    path = directory / LOCK_NAME
     durable.make_directory(path.parent)
     file = open(path, "a", opener=durable.private)  # noqa: SIM115  held as long as the cluster runs
     try:
@@ -458,18 +473,6 @@ def _is_node(pid: int) -> bool:
     except OSError:
         return False
     return b"ringleader" in words and (b"serve" in words or b"join" in words)
-
-
-def tail(path: Path, lines: int = TAIL_LINES) -> list[str]:
-    """The last lines of a file; [] if the file cannot be read."""
-    try:
-        with open(path, "rb") as file:
-            size = file.seek(0, os.SEEK_END)
-            file.seek(max(0, size - _TAIL_BYTES))
-            text = file.read(_TAIL_BYTES).decode(errors="replace")
-    except OSError:
-        return []
-    return text.splitlines()[-lines:]
 
 
 def found(directory: Path) -> ClusterConfig:

@@ -16,7 +16,7 @@ import hashlib
 import os
 import socket
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -137,17 +137,21 @@ class Newcomer:
         return self._ask(b"", Terms)
 
     def apply(self, directory: Path, host: str, ports: dict[str, int]) -> Welcome:
-        """Become a node of the map.  Delete `FILE_NAME` once the directory is written."""
+        """Become a node of the map.  Delete `FILE_NAME` once the directory is written.
+
+        A new token that the cluster has certainly not accepted is deleted again.
+        """
         path = directory / FILE_NAME
         fields = checked.read(path) if path.exists() else None
+        on_refusal = path.unlink if fields is None else None
         if fields is None:
             fields = {"token": os.urandom(32).hex()}
             durable.make_directory(directory)
             checked.write(path, fields)
         application = Application(bytes.fromhex(fields["token"]), host, ports, level.NEWEST)
-        return self._ask(msgspec.msgpack.encode(application), Welcome)
+        return self._ask(msgspec.msgpack.encode(application), Welcome, on_refusal)
 
-    def _ask(self, request: bytes, kind: type[_T]) -> _T:
+    def _ask(self, request: bytes, kind: type[_T], on_refusal: Callable[[], None] | None = None) -> _T:
         end_s = time.monotonic() + PATIENCE_S
         while True:
             reply = asyncio.run(visit(self._address, self._context, PURPOSE, self._key, request))
@@ -155,7 +159,10 @@ class Newcomer:
             if not isinstance(answer, Denial):
                 return answer
             if not answer.may_pass:
+                if on_refusal is not None:
+                    on_refusal()
                 raise RefusedError(answer.why)
+            on_refusal = None  # this request may still take effect
             if time.monotonic() > end_s:
                 raise UnreachableError(answer.why)
             time.sleep(_AGAIN_S)

@@ -1,0 +1,69 @@
+"""Removes the cluster that a failed first `ringleader up` has made.
+
+Otherwise its cluster file would contradict the options of the next try.  Only what did not exist
+before is removed, and nothing at all once a client has written: nodes can acknowledge writes
+before the whole cluster is ready.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+from ringleader.errors import RingleaderError
+from ringleader.node.cluster import local
+from ringleader.node.cluster.config import ClusterConfig
+from ringleader.storage import durable
+
+
+class Start:
+    """One start of the cluster in a directory.
+
+    Attributes:
+        is_first: the directory had no cluster file.
+        is_kept: the cluster stays.  Set it when the cluster is ready.
+    """
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self.is_first = not os.path.lexists(directory / local.FILE_NAME)
+        self.is_kept = not self.is_first
+
+    @contextlib.contextmanager
+    def prepared(self, options: local.Options) -> Iterator[ClusterConfig]:
+        """As `local.prepared`.  Unless it `is_kept`, the cluster is removed after the block, which
+        must have stopped the nodes."""
+        if self.is_kept:
+            yield local.prepared(self._directory, options)
+            return
+        config = local.planned(self._directory, options)
+        nodes = [config.directory(node.name) for node in config.nodes]
+        logs = [local.log_path(self._directory, node.name) for node in config.nodes]
+        files = [self._directory / name for name in (local.FILE_NAME, local.LOCK_NAME)]
+        if any(map(os.path.lexists, nodes)):  # an existing cluster that has lost its file
+            nodes = []
+        new = [path for path in (*logs, *files) if not os.path.lexists(path)]
+        with durable.removed_if_empty(Path(config.data_dir)), durable.removed_if_empty(logs[0].parent):
+            try:
+                yield local.prepared(self._directory, options)
+            finally:
+                self.is_kept = self.is_kept or not self._remove(nodes, new)
+
+    def _remove(self, nodes: list[Path], files: list[Path]) -> bool:
+        """Returns false if the cluster has data, cannot be read, or is run by another `up`."""
+        from ringleader.node.backup.salvage import holds_data
+
+        try:
+            with local.locked(self._directory):
+                if any(map(holds_data, nodes)):
+                    return False
+                for directory in filter(Path.exists, nodes):
+                    shutil.rmtree(directory)
+                for file in files:
+                    file.unlink(missing_ok=True)
+        except (RingleaderError, OSError):
+            return False
+        return True
