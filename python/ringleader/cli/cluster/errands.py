@@ -23,7 +23,13 @@ from ringleader.node.peers import secret
 
 
 def run(
-    command: str, directory: str | None, file: str | None, as_json: bool, dry_run: bool = False, wait: str = "", **given: Any
+    command: str,
+    directory: str | None,
+    file: str | None,
+    as_json: bool,
+    dry_run: bool = False,
+    wait: str = "",
+    **given: Any,
 ) -> bool:
     """Run a command.  Returns whether it is done."""
     with refusals(as_json=as_json):

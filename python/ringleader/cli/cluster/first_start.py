@@ -46,7 +46,10 @@ class Start:
         if any(map(os.path.lexists, nodes)):  # an existing cluster that has lost its file
             nodes = []
         new = [path for path in (*logs, *files) if not os.path.lexists(path)]
-        with durable.removed_if_empty(Path(config.data_dir)), durable.removed_if_empty(logs[0].parent):
+        with (
+            durable.removed_if_empty(Path(config.data_dir)),
+            durable.removed_if_empty(logs[0].parent),
+        ):
             try:
                 yield local.prepared(self._directory, options)
             finally:

@@ -138,7 +138,9 @@ def serve(
     sys.exit(code)
 
 
-def _node(file: str | None, name: str | None, directory: str | None) -> tuple[ClusterConfig, str, Path]:
+def _node(
+    file: str | None, name: str | None, directory: str | None
+) -> tuple[ClusterConfig, str, Path]:
     """The cluster, the node's name and its data directory, from the flags that were given."""
     from ringleader.node.cluster import identity, local
     from ringleader.node.cluster.parse import load_config

@@ -15,7 +15,12 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ringleader.cli.as_json import json_option, print_json
-from ringleader.cli.cluster.options import DEFAULT_DIRECTORY, DEFAULT_HELP, DIRECTORY_VARIABLE, default_directory
+from ringleader.cli.cluster.options import (
+    DEFAULT_DIRECTORY,
+    DEFAULT_HELP,
+    DIRECTORY_VARIABLE,
+    default_directory,
+)
 from ringleader.cli.extras import needed
 from ringleader.cli.progress import working
 from ringleader.errors import RefusedError
@@ -292,7 +297,9 @@ def _is_removed(cluster: LocalCluster, name: str) -> bool:
     return all(node.name != name for node in as_it_is(cluster.config).nodes)
 
 
-def _show_end(out: Console, cluster: LocalCluster, name: str, code: int, *, is_log_kept: bool = True) -> None:
+def _show_end(
+    out: Console, cluster: LocalCluster, name: str, code: int, *, is_log_kept: bool = True
+) -> None:
     if _is_removed(cluster, name):
         out.print(f"{name} was removed from the cluster.")
         return
@@ -307,7 +314,9 @@ def _show_end(out: Console, cluster: LocalCluster, name: str, code: int, *, is_l
 
 def _show_restart(out: Console, cluster: LocalCluster, name: str) -> None:
     if not _is_removed(cluster, name):
-        command = shlex.join(["ringleader", "serve", "--dir", str(cluster.directory), "--node", name])
+        command = shlex.join(
+            ["ringleader", "serve", "--dir", str(cluster.directory), "--node", name]
+        )
         out.print(f"To start it again: {command}", soft_wrap=True)
 
 

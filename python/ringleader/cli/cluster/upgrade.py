@@ -9,7 +9,13 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ringleader.cli.as_json import json_option, print_json
-from ringleader.cli.cluster.options import EXIT_NOT_YET, cluster_directory, config_option, dir_option, refusals
+from ringleader.cli.cluster.options import (
+    EXIT_NOT_YET,
+    cluster_directory,
+    config_option,
+    dir_option,
+    refusals,
+)
 from ringleader.cli.extras import needed
 from ringleader.cli.progress import working
 from ringleader.errors import RingleaderError

@@ -42,7 +42,9 @@ def _readable(line: str, only_problems: bool) -> str:
     fields.pop("node", None)
     if isinstance(errors := fields.get("exception"), list):
         fields["exception"] = "; ".join(
-            f"{each.get('exc_type')}: {each.get('exc_value')}" for each in errors if isinstance(each, dict)
+            f"{each.get('exc_type')}: {each.get('exc_value')}"
+            for each in errors
+            if isinstance(each, dict)
         )
     details = ", ".join(f"{key}={value}" for key, value in fields.items())
     text = " ".join(f"{time[11:19]} {level}: {event} {details and f'({details})'}".split())

@@ -151,7 +151,9 @@ class Newcomer:
         application = Application(bytes.fromhex(fields["token"]), host, ports, level.NEWEST)
         return self._ask(msgspec.msgpack.encode(application), Welcome, on_refusal)
 
-    def _ask(self, request: bytes, kind: type[_T], on_refusal: Callable[[], None] | None = None) -> _T:
+    def _ask(
+        self, request: bytes, kind: type[_T], on_refusal: Callable[[], None] | None = None
+    ) -> _T:
         end_s = time.monotonic() + PATIENCE_S
         while True:
             reply = asyncio.run(visit(self._address, self._context, PURPOSE, self._key, request))
