@@ -183,7 +183,7 @@ def test_up_runs_shows_and_stops(
     assert {"id", "replicas", "leader", "term", "commit", "applied", "lag"} <= set(
         seen["shards"][0]
     )
-    # A second one is refused, and a node that dies is shown with its last words.
+    # A second one is refused, and a node that dies is reported.
     again = start("-m", "ringleader", "up", "--dir", "c", env=env)
     _, error = again.communicate(timeout=30)
     assert again.returncode == 2
@@ -193,7 +193,11 @@ def test_up_runs_shows_and_stops(
         lines.append(line.decode())
         if "To start it again" in lines[-1]:
             break
-    assert "us-1 ended by signal SIGKILL" in "".join(lines)
+    assert lines[-3:] == [
+        "us-1 ended by signal SIGKILL.\n",
+        "Its log is c/logs/us-1.log.\n",
+        "To start it again: ringleader serve --dir c --node us-1\n",
+    ]
     assert run("status", "--dir", "c").exit_code == 0
     result = run("status", "--dir", "c", "--check")
     assert result.exit_code == 1

@@ -120,6 +120,7 @@ def test_a_bad_join_changes_nothing(one: Growing, tmp_path: Path) -> None:
         refused(one.enter("eu-2", made, *options), words)
         assert not one.nodes["eu-2"].directory.exists()
     refused(one.enter("eu-2", made, "--http-port", one.nodes["eu-2"].port), "is already eu-2's")
+    assert not one.nodes["eu-2"].directory.exists()
     one.says("eu-1", "the secret is wrong")
     assert one.seen().epoch == epoch
 
