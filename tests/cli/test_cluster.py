@@ -23,7 +23,7 @@ from hypothesis import strategies as st
 from ports import free_ports
 
 from ringleader.cli.cluster.histogram import Histogram, upper_us
-from ringleader.cli.cluster.load import Load, Plan, key_of, owners_of, prepared
+from ringleader.cli.cluster.load import Load, Plan, owners_of
 from ringleader.cli.cluster.resp import RespError
 from ringleader.cli.cluster.status import locks_lines, state_of
 from ringleader.cli.tables import console
@@ -688,21 +688,6 @@ def test_commands_that_are_refused_are_not_done() -> None:
         assert result.histograms["set"].count == 50
 
     asyncio.run(main())
-
-
-def test_pipelines_go_to_who_has_the_keys() -> None:
-    from ringleader.hashing import crc16_xmodem
-
-    one, two = ("one", 1), ("two", 2)
-    owners = [[one, two] if slot % 2 else [two] for slot in range(16384)]
-    plan = Plan(nodes=[one], pipeline=4, mix={"set": 1, "readonly": 1}, keys=1000)
-    for kind, address, data in prepared(plan, owners):
-        keys = [part for part in data.split(b"\r\n") if part.startswith(b"bench:")]
-        assert len(keys) == 4
-        for key in keys:
-            there = owners[crc16_xmodem(key) % 16384]
-            assert address in (there[:1] if kind == "set" else there)
-    assert key_of(7) == b"bench:000000000007"
 
 
 def test_who_owns_what_is_asked_of_who_answers(

@@ -100,7 +100,8 @@ class _Mix(click.ParamType[dict[str, float]]):
 )  # fmt: skip
 @click.option(
     "--keys", type=click.IntRange(1, 10**12), default=100_000, show_default=True,
-    help="Number of different keys: bench:000000000000 and so on.",
+    help="Number of different keys: bench:000000000000 and so on.  Each command draws one of them "
+    "at random, and all are equally likely.",
 )  # fmt: skip
 @click.option("--fill", is_flag=True, help="Write every key once before the measurement.")
 @click.option(
@@ -168,7 +169,7 @@ def bench(
         if password_env not in os.environ:
             raise click.UsageError(f"--password-env {password_env}: this variable is not set.")
         password = plain_text(os.environ[password_env])
-    processes = min(processes, given["clients"])
+    processes = min(processes, given["clients"], requests or processes)  # none without work
     plan = Plan(
         nodes=nodes,
         password=password,

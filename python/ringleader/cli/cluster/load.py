@@ -1,4 +1,4 @@
-"""One process of `ringleader bench`: clients that send prepared commands and time the answers.
+"""One process of `ringleader bench`: clients that send commands and time the answers.
 
     python -m ringleader.cli.cluster.load
 
@@ -14,35 +14,31 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import random
 import ssl
 import sys
 import threading
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
 import hiredis
+import numpy as np
 
 from ringleader.cli.cluster.histogram import Histogram
+from ringleader.cli.cluster.pipelines import Address, Owners, Pipeline, key_of, pipelines
 from ringleader.cli.cluster.resp import Command, RespError, in_words, packed, tls
-from ringleader.hashing import redis_slot
 from ringleader.node.cluster.slots import SLOTS
 
 #: What a client can do: a write, a linearizable read, a read that may be stale.
 KINDS = ("set", "get", "readonly")
-#: Number of pipelines that are prepared in advance.
-PREPARED = 512
 REPORT_SECONDS = 0.25
 #: Pause before reconnecting, and between two queries for leaders.
 RETRY_SECONDS = 0.05
 CONNECT_SECONDS = 5.0
 #: Time to wait for outstanding replies at the end.
 LAST_SECONDS = 5.0
-
-Address = tuple[str, int]
 
 
 @dataclass
@@ -129,49 +125,6 @@ class Result:
             self.histograms.setdefault(kind, Histogram()).merge(Histogram.from_list(buckets))
 
 
-def key_of(number: int) -> bytes:
-    """The key of this number. All keys have the same length."""
-    return b"bench:%012d" % number
-
-
-#: Its kind, the address that it has to go to (None: any), and its bytes.
-Pipeline = tuple[str, Address | None, bytes]
-
-
-def prepared(plan: Plan, owners: Sequence[Sequence[Address]] | None) -> list[Pipeline]:
-    """Prepare pipelines in advance, to save CPU time during the measurement.
-
-    Args:
-        owners: for each slot, the addresses of its leader and its replicas; None: any node has any
-            key.
-    """
-    chance = random.Random(plan.seed)
-    value = chance.randbytes(plan.value_bytes)
-
-    def command(kind: str, number: int) -> bytes:
-        key = key_of(number)
-        return packed((b"SET", key, value) if kind == "set" else (b"GET", key))
-
-    kinds = [kind for kind in KINDS if plan.mix.get(kind, 0) > 0]
-    weights = [plan.mix[kind] for kind in kinds]
-    made: list[Pipeline] = []
-    for kind in chance.choices(kinds, weights, k=PREPARED):
-        chosen = [chance.randrange(plan.keys)]
-        address = None
-        if owners is not None:
-            who = owners[redis_slot(key_of(chosen[0]))]
-            address = chance.choice(who[1:] or who) if kind == "readonly" else who[0]
-        while len(chosen) < plan.pipeline:
-            number = chance.randrange(plan.keys)
-            if owners is not None:  # only keys of the same node
-                there = owners[redis_slot(key_of(number))]
-                if address not in (there if kind == "readonly" else there[:1]):
-                    continue
-            chosen.append(number)
-        made.append((kind, address, b"".join(command(kind, number) for number in chosen)))
-    return made
-
-
 class Link(asyncio.Protocol):
     """One connection of a client."""
 
@@ -212,7 +165,6 @@ class Client:
         self.load = load
         self.number = number
         self.links: dict[tuple[Address, bool], Link] = {}
-        self.at = number * 7919 % PREPARED
         self.started = 0.0
         self.due = 0.0
         self.kind = ""
@@ -257,21 +209,18 @@ class Client:
             self.stopped.set()
             return
         self.left -= 1
-        now = time.perf_counter()
-        if load.interval:
-            if now < self.due:
-                load.loop.call_later(self.due - now, self._on_time)
-                return
-            self.started = self.due
-            self.due += load.interval
+        if not load.interval:
+            self._send()
+        elif (early := self.due - time.perf_counter()) > 0:
+            load.loop.call_later(early, self._on_time)
         else:
-            self.started = now
-        self._send()
+            due = self.due
+            self.due += load.interval
+            self._send(due)
 
     def _on_time(self) -> None:
         """Send a scheduled pipeline. The timer's delay does not count as latency."""
-        self.started = time.perf_counter()
-        late = int((self.started - self.due) * 1e6)
+        late = int((time.perf_counter() - self.due) * 1e6)
         if late > self.load.result.late_us:
             self.load.result.late_us = late
         self.due += self.load.interval
@@ -280,11 +229,11 @@ class Client:
         else:
             self._send()
 
-    def _send(self) -> None:
+    def _send(self, due: float | None = None) -> None:
+        """Send a pipeline. Its latency counts from `due`, or else from when it has been drawn."""
         load = self.load
-        pipelines = load.prepared
-        self.kind, address, data = pipelines[self.at]
-        self.at = (self.at + 1) % len(pipelines)
+        self.kind, address, data = next(load.pipelines)
+        self.started = time.perf_counter() if due is None else due
         home = address or load.home(self.number)
         link = self.links.get((home, self.kind == "readonly"))
         if link is None:
@@ -386,15 +335,22 @@ class Load:
         self.interval = plan.clients * plan.pipeline / plan.rate if plan.rate else 0.0
         self.counts_from = 0.0
         self.done = 0
-        self.prepared: list[Pipeline] = [] if plan.cluster else prepared(plan, None)
+        self._random = np.random.default_rng(plan.seed)
+        self._value = self._random.bytes(plan.value_bytes)
+        self.pipelines = self._pipelines(None)
         self.clients = [Client(self, number) for number in range(plan.clients)]
         self._homes = list(plan.nodes)
         self._tasks: set[asyncio.Task[None]] = set()
         self._looking = False
         if plan.requests:
-            pipelines = max(1, -(-plan.requests // plan.pipeline))
+            count = max(1, -(-plan.requests // plan.pipeline))
             for client in self.clients:
-                client.left = pipelines // plan.clients + (client.number < pipelines % plan.clients)
+                client.left = count // plan.clients + (client.number < count % plan.clients)
+
+    def _pipelines(self, owners: Owners | None) -> Iterator[Pipeline]:
+        """The pipelines for this slot map. With a new map, the keys do not start over."""
+        plan = self.plan
+        return pipelines(self._random, plan.mix, plan.keys, plan.pipeline, self._value, owners)
 
     # --- what clients call ----------------------------------------------------------------------
 
@@ -439,7 +395,7 @@ class Load:
     async def _look(self) -> None:
         try:
             await asyncio.sleep(RETRY_SECONDS)
-            self.prepared = prepared(self.plan, await owners_of(self.plan))
+            self.pipelines = self._pipelines(await owners_of(self.plan))
         except OSError as error:
             self.error(type(error).__name__)
         finally:
@@ -455,7 +411,7 @@ class Load:
             RespError: it refuses the password, or asks for one.
         """
         if self.plan.cluster:
-            self.prepared = prepared(self.plan, await owners_of(self.plan))
+            self.pipelines = self._pipelines(await owners_of(self.plan))
         else:
             readonly = self.plan.mix.get("readonly", 0) > 0
             strong = self.plan.mix.get("set", 0) + self.plan.mix.get("get", 0) > 0
@@ -465,7 +421,7 @@ class Load:
                 if readonly:
                     await client.link(self.home(client.number), True)
         if self.plan.fill:
-            await fill(self.plan)
+            await fill(self.plan, self._value)
 
     async def run(self, report: Any) -> Result:
         """Run the load, and call `report` regularly with the progress."""
@@ -528,7 +484,7 @@ async def owners_of(plan: Plan) -> list[list[Address]]:
     raise OSError(f"no node returned the slot map: {reason}") from reason
 
 
-async def fill(plan: Plan) -> None:
+async def fill(plan: Plan, value: bytes) -> None:
     """Write this process' part of the keys once.
 
     Raises:
@@ -537,7 +493,6 @@ async def fill(plan: Plan) -> None:
     """
     from ringleader.cli.cluster.resp import Connection
 
-    value = random.Random(plan.seed).randbytes(plan.value_bytes)
     connection = await Connection.open(*plan.nodes[0], password=plan.password, tls=plan.tls())
     try:
         left = list(range(plan.first_key, plan.first_key + plan.fill_keys))
