@@ -124,6 +124,7 @@ OUTSIDE: dict[str, set[str]] = {
     "_reference": {"numpy", "pyarrow", "typing_extensions", "msgspec"},
     "spark": {"pyspark", "pyarrow"},
     "dask": {"dask", "pandas"},
+    "sim": {"numpy", "cloudpickle"},
     "locks": set(),
     "cell": {"msgspec"},
     "elasticsim": {"msgspec"},

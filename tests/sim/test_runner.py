@@ -153,6 +153,7 @@ class TestCommand:
         )
         assert result.exit_code == 0, result.output
         assert "3 runs: " in result.output
+        assert "Seed 1 gave the same run in processes with different hash seeds." in result.output
         assert "virtual hours" in result.output
         assert "All invariants held." in result.output
         for state in FAMILIES[consensus].states:
@@ -168,6 +169,26 @@ class TestCommand:
         some = invoke(*arguments, "--only", "1,2", "--until", "900ms")
         assert some.exit_code == 0, some.output
         assert "digest" in some.output
+
+    def test_a_machine_that_depends_on_the_hash_seed_ends_with_1(self, monkeypatch) -> None:
+        from ringleader.cli import simulate
+        from ringleader.sim.workload import KeyValue, KeyValueMachine
+
+        class HashedMachine(KeyValueMachine):
+            def __init__(self, ballast):
+                super().__init__(ballast)
+                self.data[255] = b"%d" % (hash("text") % 10**6 + 10**6)
+
+        class Hashed(KeyValue):
+            def machine(self, cluster, node):
+                return HashedMachine(cluster.ballast)
+
+        monkeypatch.setattr(simulate, "_scenario", lambda machine: Hashed())
+        result = invoke("--seeds", "1", "--profile", "lan-3", "--duration", "200ms", "--json")
+        assert result.exit_code == 1, result.output
+        failure = json.loads(result.stdout)["failure"]
+        assert "two processes disagree on the snapshot of node" in failure["text"]
+        assert failure["command"].startswith("ringleader simulate --first 1 --seeds 1 ")
 
     def test_a_failure_is_shrunk_and_ends_with_1(self, monkeypatch: pytest.MonkeyPatch) -> None:
         from ringleader.cli import simulate

@@ -43,7 +43,8 @@ def number(random: Random) -> bytes:
 
 def find(machine: type[Counter], **settings: Any) -> Findings:
     settings = {"seeds": range(1, 5), "faults": "network,crash,membership", **settings}
-    return simulate(machine, number, duration_s=8.0, **settings)
+    # test_hash_seeds.py has the replay in other processes.
+    return simulate(machine, number, duration_s=8.0, hash_seeds=(), **settings)
 
 
 def broken(findings: Findings) -> int:

@@ -13,12 +13,14 @@ from ringleader.cli.progress import working
 from ringleader.cli.words import Offered
 from ringleader.sim import profiles
 from ringleader.sim.family import FAMILIES
+from ringleader.sim.hash_seeds import Comparison
 from ringleader.sim.runner import (
     SHRINK_RUNS_MAX,
     Report,
     Settings,
     Subject,
     Total,
+    compare_run,
     run,
     run_many,
     shrink,
@@ -31,6 +33,8 @@ EXIT_BROKEN = 1
 #: Seconds between two progress lines where there is no bar.
 PLAIN_PROGRESS_S = 10.0
 STORY_WIDTH = 200
+#: The first seed is run again with each of these values of PYTHONHASHSEED.
+HASH_SEEDS = (1, 2)
 
 _UNITS_US = {
     "us": 1,
@@ -177,6 +181,9 @@ def simulate(
     Each seed is one run of a whole group with clients.  Every step is checked.  At the end, all
     faults stop, and the group must recover.  The same seed always gives exactly the same run.  At
     the first failure, the command shows it and exits with code 1.
+
+    If all of --seeds pass, the first one runs again in two processes with different hash seeds.
+    That finds code that depends on hash() of a string or on the order of a set.
     """
     from ringleader.cli.tables import console
 
@@ -221,6 +228,13 @@ def simulate(
                     failed = report
                     break
     wall_s = time.perf_counter() - begun
+    if failed is not None:
+        compared = Comparison(unchecked="a run failed")
+    elif seed is not None:
+        compared = Comparison(unchecked=f"--seed makes one run.  Use --first {seed} --seeds 1.")
+    else:
+        with working("comparing hash seeds"):
+            compared = compare_run(settings, scenario, HASH_SEEDS)
     states = () if machine == "cluster" else FAMILIES[consensus].states
     states = (*states, *sorted(total.coverage.keys() - {*states}))
     out.quiet = as_json
@@ -228,8 +242,14 @@ def simulate(
     if seed is not None:
         out.print(f"digest {report.digest}")
     failure = None
-    if failed is None:
+    if compared.difference:
+        failure = _show_difference(out, settings, compared.difference, machine)
+    elif failed is None:
         _show_coverage(out, total, states)
+        if compared.unchecked:
+            out.print(f"Not checked for hash() and the order of sets: {compared.unchecked}")
+        else:
+            out.print(f"Seed {first} gave the same run in processes with different hash seeds.")
         out.print("All invariants held.", style="bold green")
     else:
         failure = _show_failure(out, failed, shrinks, scenario, machine)
@@ -245,6 +265,7 @@ def simulate(
                 for name in states
             ],
             "failure": failure,
+            "unchecked": compared.unchecked or None,
         }
         print_json(result, indent=2)
     if failure:
@@ -295,6 +316,26 @@ def _show_coverage(out: Console, total: Total, states: tuple[str, ...]) -> None:
         count = total.coverage[name]
         table.add_row(name, f"{count:,}", f"{total.reached[name]:,}", style="" if count else "dim")
     out.print(table)
+
+
+def _show_difference(
+    out: Console, settings: Settings, difference: str, machine: str
+) -> dict[str, Any]:
+    """Print a difference between two processes, and return it for JSON as `_show_failure` does."""
+    seed = settings.seed
+    command = settings.command.replace(f"--seed {seed}", f"--first {seed} --seeds 1")
+    command += "" if machine == "map" else f" --machine {machine}"
+    out.print(f"seed {seed}: {difference}", style="bold red")
+    out.print("To reproduce it:", style="bold")
+    out.print(command, soft_wrap=True)
+    return {
+        "seed": seed,
+        "invariant": 5,
+        "text": difference,
+        "faults": [],
+        "story": [],
+        "command": command,
+    }
 
 
 def _show_failure(

@@ -9,6 +9,8 @@
     linearizability         what must hold of the clients' history
     transcript              small scenarios as text
     user                    your own state machine instead of the key-value one
+    hash_seeds              compares processes that have different hash seeds
+    replay, pickling        what those processes do with your state machine, and how they get it
     runner                  runs seeds and shrinks failures
 
 The same seed gives exactly the same run. Each random component has its own `random.Random`, made

@@ -15,6 +15,7 @@ import traceback
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any, Protocol, TypeAlias
 
 from ringleader.errors import InvariantViolation, SettingError
@@ -22,9 +23,10 @@ from ringleader.sim import profiles
 from ringleader.sim.clock import Clock
 from ringleader.sim.cluster import Cluster
 from ringleader.sim.family import CoreFactory, family
+from ringleader.sim.hash_seeds import Comparison, Step, compare
 from ringleader.sim.nemesis import Decision, schedule
 from ringleader.sim.network import Network
-from ringleader.sim.workload import Scenario
+from ringleader.sim.workload import Scenario, describe
 
 SECOND = 1_000_000
 #: Runs that `shrink` may spend.
@@ -205,7 +207,7 @@ def run_many(
     core: CoreFactory | None = None,
     scenario: Subject | None = None,
 ) -> Iterator[Report]:
-    """Run each seed, in `jobs` processes (default: one per CPU). Reports come in any order."""
+    """Run each seed, in `jobs` processes (default: one per CPU). Reports come in the same order."""
     settings.check()
     tasks = [(replace(settings, seed=seed), core, scenario) for seed in seeds]
     jobs = min(jobs or os.cpu_count() or 1, max(1, len(tasks)))
@@ -214,11 +216,33 @@ def run_many(
         return
     # Not forked: the parent may have threads.
     with multiprocessing.get_context("spawn").Pool(jobs) as pool:
-        yield from pool.imap_unordered(_run_task, tasks, chunksize=1)
+        yield from pool.imap(_run_task, tasks, chunksize=1)
 
 
 def _run_task(task: tuple[Settings, CoreFactory | None, Subject | None]) -> Report:
     return run(*task)
+
+
+# --- other hash seeds -------------------------------------------------------------------------
+
+
+def compare_run(
+    settings: Settings, scenario: Subject | None, hash_seeds: Sequence[int]
+) -> Comparison:
+    """Make one run in a process for each hash seed, and compare its results, states and events."""
+    return compare(partial(_steps, settings, scenario), hash_seeds)
+
+
+def _steps(settings: Settings, scenario: Subject | None, _: object) -> Iterator[Step]:
+    gc.disable()  # as in `run`; the process ends after these steps
+    simulation = _simulation(settings, None, scenario)
+    yield Step(settings.seed, "the run", simulation.run)
+    if isinstance(simulation, Cluster):  # its digest has only the events
+        for command, (result, _) in simulation.results.items():
+            yield Step(settings.seed, f"the result of {describe(command)}", partial(repr, result))
+        for node in simulation.nodes.values():
+            yield Step(settings.seed, f"the snapshot of node {node.id}", node.machine.snapshot)
+    yield Step(settings.seed, "the digest of the run", simulation.digest)
 
 
 # --- shrinking --------------------------------------------------------------------------------

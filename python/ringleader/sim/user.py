@@ -15,7 +15,8 @@ through crashes, snapshots, partitions and membership changes. The simulator che
 invariants, and these:
 
     5   The machine is deterministic. A command gives the same result on every node, also after a
-        restart or a restore from a snapshot. All states are equal at the end.
+        restart or a restore from a snapshot. All states are equal at the end. Results and states
+        are also equal in processes with different hash seeds (`sim.hash_seeds`).
     14  `apply`, `snapshot` and `restore` never raise. `apply` returns one result per command.
     16  `invariant(machine)` holds on every node after each batch of commands, after each restore,
         and whenever a linearizable read may be served.
@@ -35,10 +36,12 @@ from ringleader.consensus.driver import StateMachine
 from ringleader.consensus.log import Entries, Log
 from ringleader.consensus.membership import NodeId
 from ringleader.consensus.ready import BytesSource, SnapshotSource
-from ringleader.errors import InvariantViolation
+from ringleader.errors import InvariantViolation, SettingError
+from ringleader.sim import replay
 from ringleader.sim.cluster import Cluster, SimNode
+from ringleader.sim.hash_seeds import Comparison, compare
 from ringleader.sim.linearizability import Operation
-from ringleader.sim.runner import Report, Settings, Total, run_many, shrink
+from ringleader.sim.runner import Failure, Report, Settings, Total, run_many, shrink
 from ringleader.sim.workload import USER_COMMAND, Client, Machine, Workload
 
 __all__ = ["Findings", "simulate"]
@@ -51,6 +54,8 @@ _SNAPSHOT = struct.Struct("<QII")
 READ_SHARE = 0.2
 #: Number of events shown with a finding.
 SHOWN_EVENTS = 8
+#: Number of seeds whose commands are replayed with each hash seed.
+REPLAYED_SEEDS = 5
 
 
 @dataclass(frozen=True)
@@ -201,11 +206,14 @@ class Findings:
         failed: the first run that failed, or None.
         smallest: the same failure after shrinking.
         total: all runs, added up.
+        unchecked: why the machine could not be compared between processes with different hash
+            seeds, or "" if it was. `ok` does not depend on it.
     """
 
     total: Total
     failed: Report | None
     smallest: Report | None
+    unchecked: str = ""
 
     @property
     def ok(self) -> bool:
@@ -213,6 +221,8 @@ class Findings:
 
     def __str__(self) -> str:
         total = self.total
+        if not total.runs and self.failed is not None and self.failed.failure is not None:
+            return f"seed {self.failed.settings.seed}: {self.failed.failure.text}"
         runs = "1 run" if total.runs == 1 else f"{total.runs:,} runs"
         lines = [
             f"{runs}, {total.virtual_us / 1e6:,.0f} s of virtual time, "
@@ -220,6 +230,8 @@ class Findings:
             f"{total.coverage['crashes']:,} crashes, "
             f"{total.coverage['snapshots installed']:,} snapshots installed"
         ]
+        if self.unchecked:
+            lines.append(f"not checked for hash() and the order of sets: {self.unchecked}")
         if self.failed is None or self.smallest is None:
             return "\n".join([*lines, "nothing was found"])
         failure = self.smallest.failure
@@ -248,8 +260,13 @@ def simulate(
     clients: int = 6,
     jobs: int = 1,
     shrinks: bool = True,
+    hash_seeds: Iterable[int] = (1, 2, 3, 4),
 ) -> Findings:
     """Run a state machine through faults, seed after seed, until one fails.
+
+    Before the first run, new processes with different hash seeds apply the same commands. That
+    finds a machine that depends on `hash()` of a string or on the order of a set. `machine` and
+    `state` are pickled for this. Where that fails, `Findings.unchecked` says why.
 
     Args:
         machine: creates an empty state machine.
@@ -264,6 +281,8 @@ def simulate(
         clients: number of clients.
         jobs: number of processes. If above 1, the functions must be importable (no lambdas).
         shrinks: whether to look for a smaller failure.
+        hash_seeds: two or more values of `PYTHONHASHSEED`, with one process for each. Give none
+            to leave this check out.
 
     Raises:
         SettingError: a name is unknown, or a number is invalid.
@@ -277,7 +296,14 @@ def simulate(
         clients=clients,
         consensus=consensus,
     )
+    settings.check()
+    seeds = list(seeds)
     total = Total()
+    compared = _compared(user, seeds[:REPLAYED_SEEDS], list(hash_seeds))
+    if compared.difference:
+        faultless = replace(settings, seed=compared.seed, only=())
+        report = Report(faultless, "", 0, 0, 0.0, failure=Failure(5, compared.difference, 0))
+        return Findings(total, report, report)
     for report in run_many(settings, seeds, jobs, scenario=user):
         total.add(report)
         if report.failure is not None:
@@ -287,5 +313,20 @@ def simulate(
                 # Faults after the failure are irrelevant.
                 until_us = min(smallest.virtual_us, smallest.settings.end_us)
                 smallest = replace(smallest, settings=replace(smallest.settings, until_us=until_us))
-            return Findings(total, report, smallest)
-    return Findings(total, None, None)
+            return Findings(total, report, smallest, compared.unchecked)
+    return Findings(total, None, None, compared.unchecked)
+
+
+def _compared(user: _User[Any], seeds: list[int], hash_seeds: list[int]) -> Comparison:
+    """Replay the commands of these seeds with each hash seed."""
+    if not hash_seeds:
+        return Comparison(unchecked="hash_seeds is empty")
+    if not all(type(it) is int and 0 <= it < 2**32 for it in hash_seeds) or len({*hash_seeds}) < 2:
+        raise SettingError(
+            f"hash_seeds={hash_seeds}: give two or more different integers from 0 to {2**32 - 1}"
+        )
+    try:
+        batches = {seed: replay.draw(user.commands, seed) for seed in seeds}
+    except Exception as error:  # the first run shows the traceback
+        return Comparison(unchecked=f"`commands` raises {type(error).__name__}: {error}")
+    return compare(replay.Replay(user.make, user.of_state, batches), hash_seeds)

@@ -1,0 +1,211 @@
+"""Run the same steps in processes with different hash seeds, and compare what they return.
+
+Python gives each process its own hash seed (`PYTHONHASHSEED`). It decides `hash()` of a string, and
+so the order of a set of strings. All simulated nodes share one process, so the simulator alone
+cannot see that real nodes would disagree.
+
+The first process records the value of each step, and the others compare theirs with `==`. This
+process takes no part, so its own hash seed has no effect on the result.
+"""
+
+from __future__ import annotations
+
+import copy
+import json
+import os
+import pickle
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from ringleader.sim import pickling
+
+#: Characters that are shown of a value.
+SHOWN_CHARS = 100
+#: This variable is set in the new processes, so that they never start more.
+_INSIDE = "RINGLEADER_REPLAYING"
+_MAIN = (
+    "import json, sys; sys.path[:] = json.loads(sys.argv.pop()); "
+    f"from {__name__} import _main; _main(sys.argv.pop())"
+)
+
+_HASH_ADVICE = """\
+The machine depends on hash() of a string or of bytes, or on the order of a set. Both differ from
+one Python process to the next, so real nodes would disagree. To mend it:
+  - Use sorted(items) or min(items) where you iterate over a set or pop from it, also in snapshot().
+    Or use a dict, which keeps the order of insertion.
+  - Use zlib.crc32(text.encode()) or hashlib in place of hash(text)."""
+_PROCESS_ADVICE = """\
+The machine differs from one process to the next, even with the same hash seed, so real nodes would
+disagree. It may use the clock, random numbers, a file, the process id, or id() or hash() of an
+object. To mend it, let the client put such values into the command."""
+
+
+class Step(NamedTuple):
+    """A call that must return the same in every process. `what` names its value in a message."""
+
+    seed: int
+    what: str
+    call: Callable[[], object]
+
+
+#: Makes the steps. What the first process puts into the dictionary, the others find there.
+Steps = Callable[[dict[Any, Any]], Iterable[Step]]
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """The result of `compare`.
+
+    Attributes:
+        difference: the first difference and how to mend it, or "".
+        seed: the seed of the step that differs.
+        unchecked: why some or all steps were not compared, or "".
+    """
+
+    difference: str = ""
+    seed: int = 0
+    unchecked: str = ""
+
+
+def compare(steps: Steps, hash_seeds: Sequence[int]) -> Comparison:
+    """Run the steps in a new process for each of two or more hash seeds."""
+    if _INSIDE in os.environ:
+        return Comparison(unchecked="this process is itself a replay")
+    first, *others = hash_seeds
+    try:
+        with tempfile.TemporaryDirectory(prefix="ringleader-") as name:
+            folder = Path(name)
+            (folder / "steps").write_bytes(pickling.dumps(steps))
+            unchecked = _in_process(folder, first).get("unchecked", "")
+            for other in others:
+                if found := _in_process(folder, other):
+                    return _explained(found, first, other, again=_in_process(folder, first))
+    except (pickle.PicklingError, OSError) as error:
+        return Comparison(unchecked=str(error))
+    return Comparison(unchecked=unchecked)
+
+
+def _explained(found: dict[str, Any], first: int, other: int, again: dict[str, Any]) -> Comparison:
+    """`again` is what differed when the first hash seed ran once more."""
+    if again:
+        found, other = again, first
+    lines = [
+        f"two processes disagree on {found['what']}:",
+        f"  with PYTHONHASHSEED={first}: {found['first']}",
+        f"  with PYTHONHASHSEED={other}: {found['other']}",
+        _PROCESS_ADVICE if again else _HASH_ADVICE,
+    ]
+    return Comparison("\n".join(lines), found["seed"])
+
+
+def _in_process(folder: Path, hash_seed: int) -> dict[str, Any]:
+    """The answer of `_main` in a new process, which finds the same modules as this one.
+
+    Raises:
+        OSError: the process could not start, or it failed.
+    """
+    answer = folder / "answer"
+    answer.unlink(missing_ok=True)
+    path = [*map(str, sys.path), str(Path(__file__).parents[2])]
+    done = subprocess.run(
+        [sys.executable or "", "-P", "-c", _MAIN, str(folder), json.dumps(path)],
+        env={**os.environ, "PYTHONHASHSEED": str(hash_seed), _INSIDE: "1"},
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+        encoding="utf-8",
+        errors="replace",
+        check=False,
+    )
+    if done.returncode or not answer.exists():
+        why = done.stderr.strip().rpartition("\n")[2] or f"exit code {done.returncode}"
+        raise ChildProcessError(f"the replay failed in a new process: {why}")
+    found: dict[str, Any] = json.loads(answer.read_bytes())
+    return found
+
+
+# --- in the new processes -------------------------------------------------------------------------
+
+
+@dataclass(frozen=True)
+class _Raised:
+    """The value of a step that raised. Only the type counts, as a message may hold an address."""
+
+    kind: str
+    text: str
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, _Raised) and other.kind == self.kind
+
+    def __repr__(self) -> str:
+        return f"raises {self.kind}: {self.text}"
+
+
+class _Incomparable:
+    """Stands for a value that cannot be copied, or that is not equal to its own copy."""
+
+
+def _main(name: str) -> None:
+    """Record the values if this is the first process, and else compare with that record."""
+    folder = Path(name)
+    record = folder / "record"
+    # The record comes first: loading it also sets the attributes of its classes.
+    shared, values = pickling.loads(record.read_bytes()) if record.exists() else ({}, None)
+    steps = pickling.loads((folder / "steps").read_bytes())(shared)
+    if values is None:
+        values, unchecked = _recorded(steps)
+        record.write_bytes(pickling.dumps((shared, values)))
+        answer = {"unchecked": unchecked}
+    else:
+        answer = _first_difference(steps, values)
+    (folder / "answer").write_text(json.dumps(answer), encoding="utf-8")
+
+
+def _run(steps: Iterable[Step]) -> Iterator[tuple[Step, object]]:
+    """Each step with its value, up to the first one that raises."""
+    for step in steps:
+        try:
+            value = step.call()
+        except Exception as error:
+            yield step, _Raised(type(error).__name__, str(error))
+            return
+        yield step, value
+
+
+def _recorded(steps: Iterable[Step]) -> tuple[list[object], str]:
+    """A copy of each value, as later steps may change it; and why some cannot be compared."""
+    values: list[object] = []
+    unchecked = ""
+    for step, value in _run(steps):
+        try:
+            kept = copy.deepcopy(value)
+            is_comparable = bool(kept == value)
+        except Exception:
+            is_comparable = False
+        values.append(kept if is_comparable else _Incomparable)
+        if isinstance(value, _Raised):
+            unchecked = f"in a new process, computing {step.what} {value!r}"
+        elif not is_comparable and not unchecked:
+            unchecked = f"a copy of {step.what} cannot be made, or is not equal to the original"
+    return values, unchecked
+
+
+def _first_difference(steps: Iterable[Step], values: list[object]) -> dict[str, Any]:
+    for (step, value), recorded in zip(_run(steps), values, strict=False):
+        if recorded is not _Incomparable and recorded != value:
+            first, other = _excerpts(repr(recorded), repr(value))
+            return {"seed": step.seed, "what": step.what, "first": first, "other": other}
+    return {}
+
+
+def _excerpts(*texts: str) -> list[str]:
+    """The part of each text in which they begin to differ."""
+    same = len(os.path.commonprefix(texts))  # noqa: RUF071 - these are no paths
+    start = 0 if same < SHOWN_CHARS * 3 // 4 else same - SHOWN_CHARS // 2
+    end = start + SHOWN_CHARS
+    return ["..." * (start > 0) + text[start:end] + "..." * (len(text) > end) for text in texts]

@@ -1,0 +1,92 @@
+"""The steps that `sim.hash_seeds` compares for a user's state machine.
+
+No group is simulated here. One machine applies a list of commands, and its results and states are
+the values that are compared. Halfway, it is restored from the snapshot of the first process.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from random import Random
+from typing import Any
+
+from ringleader.consensus.log import Log
+from ringleader.consensus.ready import BytesSource
+from ringleader.sim.hash_seeds import Step
+
+#: Batches of commands for each seed. They hold about 1,000 commands, and a run answers about 600.
+BATCHES = 250
+BATCH_COMMANDS_MAX = 8
+#: The first batches have one command, and the state is compared after each: an early difference
+#: has a short explanation. Later, the state is compared once in so many batches.
+SINGLE_BATCHES = 25
+SHOWN_COMMANDS = 8
+SHOWN_COMMAND_BYTES = 60
+
+
+def draw(commands: Callable[[Random], bytes], seed: int) -> list[list[bytes]]:
+    """The batches of this seed."""
+    random = Random(f"{seed}:replay")
+    sizes = [1] * SINGLE_BATCHES
+    sizes += [random.randint(1, BATCH_COMMANDS_MAX) for _ in range(BATCHES - SINGLE_BATCHES)]
+    return [[bytes(commands(random)) for _ in range(size)] for size in sizes]
+
+
+@dataclass(frozen=True)
+class Replay:
+    """A `hash_seeds.Steps`. `batches` has the result of `draw` for each seed."""
+
+    make: Callable[[], Any]
+    of_state: Callable[[Any], object] | None
+    batches: dict[int, list[list[bytes]]]
+
+    def __call__(self, snapshots: dict[int, bytes]) -> Iterator[Step]:
+        for seed in self.batches:
+            yield from self._steps(seed, snapshots)
+
+    def _steps(self, seed: int, snapshots: dict[int, bytes]) -> Iterable[Step]:
+        machine: Any = None
+        log = Log(0, 0)
+        commands: list[bytes] = []
+
+        def start() -> None:
+            nonlocal machine
+            machine = self.make()
+
+        def apply(batch: list[bytes]) -> object:
+            first = len(commands) - len(batch) + 1
+            log.append(1, batch)
+            results = list(machine.apply(log.entries(first, first + len(batch))))
+            return results[0] if len(results) == 1 else results
+
+        def state() -> object:
+            return machine.snapshot() if self.of_state is None else self.of_state(machine)
+
+        def restore() -> None:
+            snapshot = snapshots.setdefault(seed, bytes(machine.snapshot()))
+            start()
+            machine.restore(BytesSource(snapshot))
+
+        name = "snapshot()" if self.of_state is None else "the state"
+        yield Step(seed, "a new machine", start)
+        for number, batch in enumerate(self.batches[seed], 1):
+            commands += batch
+            listed = _listed(commands)
+            last = "the last result" if len(batch) == 1 else f"the last {len(batch)} results"
+            yield Step(seed, f"{last} of {listed}", partial(apply, batch))
+            if number < SINGLE_BATCHES or number % SINGLE_BATCHES == 0:
+                yield Step(seed, f"{name} after {listed}", state)
+            if number == BATCHES // 2:
+                yield Step(seed, f"restore() after {listed}", restore)
+
+
+def _listed(commands: Sequence[bytes]) -> str:
+    """The number of commands, and the last ones."""
+    shown = ["..."] * (len(commands) > SHOWN_COMMANDS) + [
+        repr(command[:SHOWN_COMMAND_BYTES]) + "..." * (len(command) > SHOWN_COMMAND_BYTES)
+        for command in commands[-SHOWN_COMMANDS:]
+    ]
+    count = "1 command" if len(commands) == 1 else f"{len(commands):,} commands"
+    return f"{count} ({', '.join(shown)})"
