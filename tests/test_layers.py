@@ -150,10 +150,9 @@ OUTSIDE: dict[str, set[str]] = {
         "matplotlib",
         "msgspec",
         "hiredis",
-        "redis",
         "uvloop",
     },
-    "cli": {"numpy", "click", "rich", "pyarrow", "matplotlib", "hiredis", "redis", "uvloop"},
+    "cli": {"numpy", "click", "rich", "pyarrow", "matplotlib", "hiredis", "uvloop"},
 }
 #: Modules that import each other, if only in functions or for type checkers.  None may be added.
 CYCLES: list[tuple[str, str]] = [

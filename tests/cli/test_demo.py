@@ -6,7 +6,6 @@ import json
 import os
 import sys
 from collections.abc import Callable
-from contextlib import nullcontext
 from pathlib import Path
 
 import numpy as np
@@ -15,11 +14,19 @@ from click.testing import Result
 
 from ringleader import HashRing
 from ringleader.cli.cluster import demo, demo_cluster
-from ringleader.errors import LocalClusterError
+from ringleader.cli.cluster.demo import file_paths
+from ringleader.cli.cluster.demo_clients import Timeline, Write
 from ringleader.node.cluster import local
 
 Run = Callable[..., Result]
 Refused = Callable[..., str]
+
+
+@pytest.fixture(autouse=True)
+def few_paths(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Listing all files of the installation would be most of a short run."""
+    paths = sorted(map(os.fsencode, Path(os.__file__).parent.glob("*.py")))
+    monkeypatch.setattr(demo, "file_paths", lambda: paths[:100])
 
 
 def test_the_demo_tells_its_story(run: Run) -> None:
@@ -48,69 +55,87 @@ def test_the_demo_draws_when_asked(run: Run, refused: Refused) -> None:
     assert "--force" in refused(*args)
 
 
-@pytest.mark.skipif(sys.platform == "win32", reason="processes are run as on POSIX")
+@pytest.mark.skipif(sys.platform == "win32", reason="the node needs Linux")
 def test_the_cluster_loses_a_datacenter_and_no_write(
-    run: Run, monkeypatch: pytest.MonkeyPatch
+    run: Run, monkeypatch: pytest.MonkeyPatch, without: Callable[[str], None]
 ) -> None:
-    pytest.importorskip("redis")
     pytest.importorskip("matplotlib")
-    for name, value in (
-        ("LOADED_KEYS", 600),
-        ("ROUNDS", 2),
-        ("BEFORE_SECONDS", 1.0),
-        ("AFTER_SECONDS", 4.0),
-        ("HEALED_SECONDS", 0.5),
-    ):
+    without("redis")
+    for name, value in (("LOADED_KEYS", 60), ("ROUNDS", 1), ("OUTAGE_SECONDS", 0.0)):
         monkeypatch.setattr(demo_cluster, name, value)
     result = run("demo", "--keys", "1000", "--rounds", "1", "--nodes-per-dc", "1", "--json")
     assert result.exit_code == 0, result.output
     figures = json.loads(result.stdout)
     assert sum(node["keys"] for node in figures["load"]["integer keys"]) == 1000
-    assert 0 < figures["cluster"]["acknowledged"] <= figures["cluster"]["writes"]
-    text = " ".join(result.stderr.split())
-    assert "Loaded 600 file paths with redis-py" in text
-    assert "kill -9 of eu-1" in text
-    assert "Writes from us and ap go on" in text
-    assert text.count("all are there") == 3
-    assert "eu-1 > eu-2" in text
-    assert "eu-2 has its share of the shards" in text
-    assert "Stopped cleanly" in text
-    assert text.endswith(" -m ringleader up")
-    assert f"open http://{local.HOST}:{local.BASE_PORT + 200}/ " in text
+    store = figures["cluster"]
+    assert 0 < store["acknowledged"] < store["writes"]
+    assert (store["checked"], store["lost"]) == (60 + store["acknowledged"], 0)
+    assert len(store["pauses_s"]) == 6
+    assert {dc: list(kinds) for dc, kinds in store["latency_ms"].items()} == {
+        dc: ["write", "linearizable_read", "readonly_read"] for dc in ("eu", "us", "ap")
+    }
+    text = result.stderr
+    assert "places 1,000 keys on 12 nodes" in text
+    assert "kills eu-1 with kill -9" in text
+    assert text.count("all are correct") == 3
+    assert "eu-2, joins and takes over 4 of the shards" in text
+    assert "had to be killed" not in text
+    assert f"http://{local.HOST}:{local.BASE_PORT + 200}/" in text
+    assert text.endswith(f"none of the {store['checked']:,} acknowledged writes was lost.\n")
     assert os.listdir() == ["ringleader-demo.png"]
     assert Path("ringleader-demo.png").read_bytes().startswith(b"\x89PNG")
 
 
-def test_a_lost_write_fails_the_demo(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(demo_cluster, "_clients", lambda _: nullcontext({"us": None}))
-    monkeypatch.setattr(demo_cluster, "_piped", lambda *_: ["1", None])
-    story = demo_cluster.Story([], killed=1.0, healed=9.0)
-    with pytest.raises(LocalClusterError, match="1 are lost"):
-        demo_cluster._verify(None, None, "us", story, {"a": "1", "b": "2"}, "now")
+@pytest.mark.skipif(sys.platform == "win32", reason="the node needs Linux")
+def test_a_lost_write_is_the_verdict_and_the_exit_code(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """One key is missing and one is wrong at the first check.  Their return does not excuse it."""
+    kept, gone, unknown = (
+        Write("us", key, 0.0, 0.1, failure)
+        for key, failure in (("kept", ""), ("gone", ""), ("unknown", "UNCERTAIN"))
+    )
+    stored = {b"a": b"1", b"b": b"wrong", b"kept": kept.value}
+
+    async def pipeline(address, commands):
+        return [stored.get(key) for _, key in commands]
+
+    def check_twice(out, paths, nodes_per_dc):
+        outcome = demo_cluster.Outcome({b"a": b"1", b"b": b"2"}, Timeline([kept, gone, unknown]))
+        demo_cluster._check(out, ("", 0), outcome, "first")
+        stored.update({b"b": b"2", b"gone": gone.value})
+        demo_cluster._check(out, ("", 0), outcome, "again")
+        return outcome
+
+    monkeypatch.setattr(demo_cluster, "pipeline", pipeline)
+    monkeypatch.setattr(demo_cluster, "run", check_twice)
+    result = run("demo", "--keys", "1000", "--rounds", "1", "--latency-plot", "-", "--json")
+    assert result.exit_code == 1
+    assert json.loads(result.stdout)["cluster"]["lost"] == 2
+    assert "read back first: 2 are missing or wrong" in result.stderr
+    assert result.stderr.endswith("the store LOST 2 of the 4 acknowledged writes.\n")
+
+
+def test_a_picture_that_cannot_be_written_is_refused_at_the_start(refused: Refused) -> None:
+    pytest.importorskip("matplotlib")
+    assert "name another file with --latency-plot" in refused("demo", "--latency-plot", "no/a.png")
 
 
 def test_pauses_are_those_of_writes_begun_after_the_loss() -> None:
-    def write(dc: str, begun: float, ended: float, failure: str = "") -> demo_cluster.Write:
-        return demo_cluster.Write(dc, "key", begun, ended, failure)
-
-    story = demo_cluster.Story(
-        [
-            write("us", 0.9, 1.5),  # under way when it happened
-            write("us", 1.1, 1.9),
-            write("ap", 1.2, 1.7, "UNCERTAIN"),
-            write("eu", 1.0, 1.1),
-            write("ap", 1.3, 2.5),
-        ],
-        killed=1.0,
-        healed=9.0,
-    )
+    writes = [
+        Write("us", "key", 0.9, 1.5, ""),  # under way when it happened
+        Write("us", "key", 1.1, 1.9, ""),
+        Write("ap", "key", 1.2, 1.7, "UNCERTAIN"),
+        Write("eu", "key", 1.0, 1.1, ""),
+        Write("ap", "key", 1.3, 2.5, ""),
+    ]
     slots = [0] * 16384
-    slots[story.writes[0].slot] = 3
-    assert story.pauses(slots) == {3: pytest.approx(0.9)}
+    slots[writes[0].slot] = 3
+    assert Timeline(writes, killed=1.0, restarted=9.0).pauses(slots) == {3: pytest.approx(0.9)}
 
 
 def test_paths_are_real_and_many() -> None:
-    paths = demo.file_paths()
+    paths = file_paths()
     assert len(paths) > 1000
     assert len(set(paths)) == len(paths)
     assert os.fsencode(os.path.realpath(os.__file__)) in paths

@@ -1,7 +1,9 @@
-"""`ringleader demo`: shows load, movement and speed on this machine, without any input.
+"""`ringleader demo`: places keys, kills a datacenter of a store, and checks that nothing is lost.
 
-The timed implementations take turns in one process, with the same keys and equally large rings, for
-several rounds.  The median round is shown.
+This module has the command and its first step, placement.  `demo_cluster` has the store's steps.
+
+The timed implementations take turns in one process, with equally large rings, for several rounds.
+The slow ones get a sample of the keys.  The median round is shown.
 """
 
 from __future__ import annotations
@@ -9,6 +11,7 @@ from __future__ import annotations
 import hashlib
 import os
 import shlex
+import shutil
 import sys
 import sysconfig
 import time
@@ -25,18 +28,22 @@ from numpy.typing import NDArray
 from ringleader import kernels
 from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.progress import working
+from ringleader.errors import SettingError
 from ringleader.limits import BLOCK_KEYS
 from ringleader.placement import HashRing, Node
 
 if TYPE_CHECKING:
     from rich.console import Console
 
+EXIT_LOST = 1
 INT_KEYS = 10_000_000
 ROUNDS = 5
 #: The first node's console, with the defaults of `ringleader up`.
 PAGE = "http://127.0.0.1:7200/"
 #: Number of keys for the pure-Python ring, which takes about a microsecond per key.
 SAMPLE_KEYS = 50_000
+#: Number of keys for the NumPy ring, which takes about a tenth of that.
+NUMPY_SAMPLE_KEYS = 1_000_000
 #: Keys that NumPy works on at a time, so that its temporaries stay in the cache.
 NUMPY_BLOCK_KEYS = 64 * BLOCK_KEYS
 PLAIN_WIDTH = 96
@@ -261,7 +268,7 @@ def _int_contenders(
     ring: HashRing, python: PythonRing, ints: NDArray[np.uint64]
 ) -> list[Contender]:
     results = np.empty(len(ints), np.uint32)
-    numpy = NumpyRing(ring)
+    numpy, first = NumpyRing(ring), ints[:NUMPY_SAMPLE_KEYS]
     # Spread over the whole column; as bytes, which is what md5 takes.
     some = ints[:: max(1, len(ints) // SAMPLE_KEYS)]
     sample = [int(key).to_bytes(8, "little") for key in some]
@@ -269,7 +276,9 @@ def _int_contenders(
         Contender("ringleader, 1 thread", len(ints), lambda: ring.lookup(ints, results)),
         Contender("ringleader, 2 threads", len(ints), lambda: ring.lookup(ints, results, 2)),
         Contender(
-            "NumPy: splitmix64 + searchsorted", len(ints), lambda: numpy.lookup(ints, results)
+            "NumPy: splitmix64 + searchsorted",
+            len(first),
+            lambda: numpy.lookup(first, results[: len(first)]),
         ),
         Contender(
             f"pure Python: md5 + bisect, {len(sample):,} keys",
@@ -289,18 +298,17 @@ def _path_contenders(ring: HashRing, python: PythonRing, paths: list[bytes]) -> 
     ]
 
 
-def run(out: Console, int_count: int, rounds: int, plot: str | None) -> dict[str, Any]:
-    """The whole demo, printed to `out`.  Returns its figures."""
+def _show_placement(
+    out: Console, paths: list[bytes], int_count: int, rounds: int
+) -> dict[str, Any]:
+    """Measure load, movement and speed, and print their tables.  Returns the figures."""
 
     def heading(text: str) -> None:
         out.print()
         out.print(text, style="bold cyan")
 
-    if kernels.PURE:
-        out.print("RINGLEADER_PURE=1: these are the slow plain-Python twins.", style="bold yellow")
     ring = demo_ring()
     begun = time.perf_counter()
-    paths = file_paths()
     ints = np.arange(int_count, dtype=np.uint64)
     columns: dict[str, Any] = {"file paths": paths, "integer keys": ints}
     heading(f"1. Load: a ring of {len(ring)} nodes in 3 datacenters, {ring.point_count:,} points")
@@ -325,12 +333,60 @@ def run(out: Console, int_count: int, rounds: int, plot: str | None) -> dict[str
         f"Python {sys.version.split()[0]}, NumPy {np.__version__}, {os.cpu_count()} CPUs, "
         f"SIMD level {kernels.simd()}; {time.perf_counter() - begun:.0f} s in all."
     )
-    if plot is not None:
-        from ringleader.cli.plots import save_ring
-
-        save_ring(ring, plot, force=True)
-        out.print(f"The ring as a picture: {plot}")
     return {"load": load, "movement": moved, "speed": speed}
+
+
+def _summarize_placement(out: Console, figures: dict[str, Any]) -> None:
+    """Print the main figures of `_show_placement` as sentences."""
+    loads, moved, speeds = (figures[part]["integer keys"] for part in ("load", "movement", "speed"))
+    count, ours, python = moved["keys"], speeds[0]["ns_per_key"], speeds[-1]["ns_per_key"]
+    took_ms = count * ours / 1e6
+    out.print(f"A hash ring places {count:,} keys on {len(loads)} nodes in {took_ms:,.0f} ms.")
+    out.print(f"That is {ours:,.1f} ns for a key.  A ring in plain Python takes {python:,.0f} ns.")
+    out.print(
+        f"When a node is added, {moved['moved'] / count:.1%} of the keys move.  "
+        f"With hash(key) % n, {moved['moved_by_modulo'] / count:.1%} would."
+    )
+
+
+def _check_pictures(plot: str | None, force: bool, latency_plot: str | None) -> None:
+    """Refuse at the start a picture that could not be written at the end."""
+    from ringleader.cli.plots import check_output
+
+    for flag, path, replaces in (("--plot", plot, force), ("--latency-plot", latency_plot, True)):
+        if path is not None:
+            check_output(path, replaces)
+            folder = os.path.dirname(os.path.realpath(path))
+            if os.path.isdir(path) or not (os.path.isdir(folder) and os.access(folder, os.W_OK)):
+                raise SettingError(f"{path} cannot be written: name another file with {flag}")
+
+
+def _show_store(
+    out: Console, paths: list[bytes], nodes_per_dc: int, picture: str | None
+) -> dict[str, Any]:
+    """Run the store's steps, and end on the verdict.  Returns the figures."""
+    from ringleader.cli.cluster import demo_cluster
+
+    outcome = demo_cluster.run(out, paths, nodes_per_dc)
+    out.print()
+    if picture is not None:
+        from ringleader.cli.cluster.demo_plot import draw
+
+        draw(outcome.timeline, demo_cluster.HOME, outcome.verdict, picture)
+        out.print(f"The latency of every write is drawn in {picture}.", soft_wrap=True)
+    out.print(f"To run a store of your own, with its console at {PAGE}, type:")
+    out.print(f"    {_program()} up", soft_wrap=True)
+    out.print()
+    out.print(outcome.verdict, style="bold red" if outcome.lost else "bold green")
+    return outcome.figures()
+
+
+def _program() -> str:
+    """What starts this ringleader in the user's shell, where its environment may not be active."""
+    found = shutil.which("ringleader")
+    if found and os.path.dirname(found) == os.path.dirname(sys.executable):
+        return "ringleader"
+    return f"{shlex.quote(sys.executable)} -m ringleader"
 
 
 @click.command()
@@ -354,7 +410,7 @@ def run(out: Console, int_count: int, rounds: int, plot: str | None) -> dict[str
 @click.option(
     "--cluster/--no-cluster",
     default=True,
-    help="Also run a replicated store that loses a datacenter and gains a node.",
+    help="Run the replicated store.  --no-cluster shows only placement, with all its tables.",
 )
 @click.option(
     "--nodes-per-dc",
@@ -382,27 +438,39 @@ def demo(
     latency_plot: str,
     as_json: bool,
 ) -> None:
-    """Show load, movement, speed, and the loss of a datacenter, all on this machine.
+    """Place keys, kill a datacenter of a replicated store, and check that nothing is lost.
 
-    This needs no input files and no network.  With --json, the story goes to standard error.
+    Everything runs on this machine, and needs no input files.  With --json, the text goes to
+    standard error.
+
+    Exit codes: 0 no acknowledged write was lost; 1 one was lost; 2 the demo could not run.
     """
     from ringleader.cli.tables import console
 
     picture = None if latency_plot == "-" or not cluster else latency_plot
-    if plot is not None or picture is not None:
-        from ringleader.cli.plots import check_output
-
-        if plot is not None:
-            check_output(plot, force)
-        if picture is not None:
-            check_output(picture, True)
+    _check_pictures(plot, force, picture)
     out = console(stderr=as_json, width=PLAIN_WIDTH)
-    figures = run(out, int_count, rounds, plot)
+    if kernels.PURE:
+        out.print(
+            "RINGLEADER_PURE=1 is set, so everything runs as slow plain Python.", style="yellow"
+        )
     if cluster:
-        from ringleader.cli.cluster import demo_cluster
+        out.print("This demo places keys, kills a datacenter, and checks that no write is lost.")
+        out.print("\n1. Keys are placed", style="bold cyan")
+    paths = file_paths()
+    tables = console(stderr=as_json, width=PLAIN_WIDTH)
+    tables.quiet = cluster
+    figures = _show_placement(tables, paths, int_count, rounds)
+    if cluster:
+        _summarize_placement(out, figures)
+    if plot is not None:
+        from ringleader.cli.plots import save_ring
 
-        figures["cluster"] = demo_cluster.run(out, file_paths(), picture, nodes_per_dc)
-        out.print(f"\nTo look at a live cluster, run this, and open {PAGE}")
-        out.print(f"    {shlex.quote(sys.executable)} -m ringleader up", soft_wrap=True)
+        save_ring(demo_ring(), plot, force=True)
+        out.print(f"The ring is drawn in {plot}.", soft_wrap=True)
+    if cluster:
+        figures["cluster"] = _show_store(out, paths, nodes_per_dc, picture)
     if as_json:
         print_json(figures, indent=2)
+    if cluster and figures["cluster"]["lost"]:
+        raise click.exceptions.Exit(EXIT_LOST)

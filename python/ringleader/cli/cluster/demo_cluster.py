@@ -1,8 +1,8 @@
-"""The second half of `ringleader demo`: a replicated store in three datacenters, one of which dies.
+"""The store of `ringleader demo`: it runs in three datacenters, one of which is killed.
 
-The nodes are real processes on this machine, with simulated wide-area delays. The client is
-redis-py. All acknowledged writes are checked after the failure, after the restart, and after a node
-has joined.
+The nodes are real processes on this machine, with simulated delays between the datacenters.  Every
+acknowledged write is read back three times: while the datacenter is down, after its restart, and
+after a node has joined.
 """
 
 from __future__ import annotations
@@ -10,203 +10,129 @@ from __future__ import annotations
 import asyncio
 import itertools
 import os
-import shutil
 import signal
 import socket
 import tempfile
-import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from statistics import median
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from ringleader.cli.extras import needed
+from rich.console import Console
+
+from ringleader.cli.cluster.demo_clients import (
+    WRITERS_PER_DC,
+    Address,
+    Timeline,
+    Writers,
+    latency_ms,
+    pipeline,
+)
+from ringleader.cli.cluster.demo_growth import grow
+from ringleader.cli.files.atomic import signals_unwind
 from ringleader.cli.progress import working
+from ringleader.errors import LocalClusterError
 from ringleader.hashing import redis_slot
-
-if TYPE_CHECKING:
-    from matplotlib.axes import Axes
-    from rich.console import Console
-
-    from ringleader.node.cluster.local import LocalCluster
+from ringleader.node.cluster import local
+from ringleader.node.cluster.config import ClusterConfig
+from ringleader.node.monitor.watch import is_serving, watch
 
 DCS = ("eu", "us", "ap")
 HOME = "eu"  #: the leaders' datacenter, which is killed
 SHARDS = 6
-#: Most file paths to load as keys. Each value is the file's size.
+#: The most file paths to load as keys.  Each value is the file's size.
 LOADED_KEYS = 5_000
-BATCH = 500
-ROUNDS = 12
-WRITERS_PER_DC = 4
-BEFORE_SECONDS = 4.0
-AFTER_SECONDS = 6.0
-HEALED_SECONDS = 3.0
-SERVE_SECONDS = 60.0
-SOCKET_SECONDS = 6.0
-RETRY_SECONDS = 20.0
-NO_CONNECTION = "no connection"
-
-_COLOURS = {"eu": "#0072B2", "us": "#E69F00", "ap": "#009E73"}
-
-
-@dataclass(frozen=True)
-class Write:
-    """One write of the outage's load.
-
-    Attributes:
-        begun, ended: seconds since the load began.
-        failure: the error, or "" if the write was acknowledged.
-    """
-
-    dc: str
-    key: str
-    begun: float
-    ended: float
-    failure: str
-
-    @property
-    def slot(self) -> int:
-        return redis_slot(self.key.encode())
+#: The number of commands of each kind whose median latency is shown.
+ROUNDS = 5
+#: How long the clients go on writing without the datacenter, once all shards have new leaders.
+OUTAGE_SECONDS = 2.0
+#: How long the store may take to start, to elect leaders, or to catch up.
+WAIT_SECONDS = 60.0
+POLL_SECONDS = 0.2
+#: The base ports to choose from.  They are below those that the system gives out.
+BASE_PORTS = range(21_000, 32_000, 500)
 
 
 @dataclass
-class Story:
-    """The timeline, in seconds since the load began."""
+class Outcome:
+    """What the store acknowledged, and what was found again.
 
-    writes: list[Write] = field(default_factory=list)
-    killed: float = 0.0
-    healed: float = 0.0
-    joined: float = 0.0
-    ended: float = 0.0
+    Attributes:
+        loaded: the keys and values that were stored before the clients began.
+        checked: the number of acknowledged writes that the last check read back.
+        lost: the keys that any check found missing, or with a wrong value.
+        pauses_s: for each shard, the seconds from the kill until it acknowledged a new write.
+    """
 
-    def acknowledged(self) -> list[Write]:
-        return [write for write in self.writes if not write.failure]
+    loaded: dict[bytes, bytes] = field(default_factory=dict)
+    timeline: Timeline = field(default_factory=Timeline)
+    latency_ms: dict[str, dict[str, float]] = field(default_factory=dict)
+    pauses_s: list[float] = field(default_factory=list)
+    checked: int = 0
+    lost: set[bytes] = field(default_factory=set)
 
-    def pauses(self, shard_of_slot: Sequence[int]) -> dict[int, float]:
-        """Seconds from the kill until each shard acknowledged a new write from elsewhere."""
-        found: dict[int, float] = {}
-        for write in self.acknowledged():
-            if write.dc != HOME and self.killed < write.begun < self.healed:
-                shard = shard_of_slot[write.slot]
-                found[shard] = min(found.get(shard, float("inf")), write.ended - self.killed)
-        return found
+    @property
+    def verdict(self) -> str:
+        if self.lost:
+            share = f"{len(self.lost):,} of the {self.checked:,}"
+            return f"A datacenter died, and the store LOST {share} acknowledged writes."
+        return f"A datacenter died, and none of the {self.checked:,} acknowledged writes was lost."
 
-
-class Writers:
-    """Clients in each datacenter that write one key at a time, and record the outcomes."""
-
-    def __init__(self, connect: Callable[[str], Any]) -> None:
-        self._connect = connect
-        self._stop = threading.Event()
-        self._numbers = itertools.count()
-        self._begun = time.perf_counter()
-        self.story = Story()
-        self._threads = [
-            threading.Thread(target=self._run, args=(dc,), daemon=True)
-            for dc in DCS
-            for _ in range(WRITERS_PER_DC)
-        ]
-
-    def now(self) -> float:
-        """Seconds since the beginning."""
-        return time.perf_counter() - self._begun
-
-    def start(self) -> None:
-        for thread in self._threads:
-            thread.start()
-
-    def stop(self) -> None:
-        self._stop.set()
-        for thread in self._threads:
-            thread.join(2 * SOCKET_SECONDS)
-        self.story.ended = self.now()
-
-    def _run(self, dc: str) -> None:
-        import redis
-
-        client = self._connect(dc)
-        while not self._stop.is_set():
-            key = f"demo:{next(self._numbers)}"
-            begun = self.now()
-            try:
-                client.set(key, f"written in {dc}")
-                failure = ""
-            except redis.exceptions.ConnectionError:
-                failure = NO_CONNECTION
-            except redis.exceptions.TimeoutError:
-                failure = "no answer"
-            except redis.exceptions.RedisError as error:
-                failure = str(error)[:60] or type(error).__name__
-            self.story.writes.append(Write(dc, key, begun, self.now(), failure))
-            if failure:
-                self._stop.wait(0.1)
-        client.close()
+    def figures(self) -> dict[str, Any]:
+        """What --json prints."""
+        return {
+            "latency_ms": self.latency_ms,
+            "pauses_s": self.pauses_s,
+            "writes": len(self.timeline.writes),
+            "acknowledged": len(self.timeline.acknowledged()),
+            "checked": self.checked,
+            "lost": len(self.lost),
+        }
 
 
-def run(
-    out: Console, paths: Sequence[bytes], picture: str | None, nodes_per_dc: int
-) -> dict[str, Any]:
-    """Run the cluster demo, and print to `out`.  Returns its figures.
+def run(out: Console, paths: Sequence[bytes], nodes_per_dc: int) -> Outcome:
+    """Start the store, take it through all steps, and remove it.  Each step prints to `out`.
 
     Args:
-        paths: the keys to load.
-        picture: a .png or .svg file for latency over time, or None.
+        paths: the files whose paths are loaded as keys.
 
     Raises:
-        MissingExtra: a package is missing.
-        LocalClusterError: the cluster cannot be started.
+        LocalClusterError: the store did not start, or it stopped serving.
     """
-    with needed("node", "the demo's cluster"):
-        import redis  # noqa: F401  only looked for
-
-        from ringleader.cli.cluster.demo_growth import grow
-        from ringleader.node.cluster import local
-
-    directory = Path(tempfile.mkdtemp(prefix="ringleader-demo-"))
-    begun = time.perf_counter()
-    try:
-        options = local.Options(
-            dcs=DCS, nodes_per_dc=nodes_per_dc, shards=SHARDS, leaders=("eu", "us"),
-            wan="default", base_port=_free_base_port(len(DCS) * nodes_per_dc + 1),
-        )  # fmt: skip
-        config = local.prepared(directory / "cluster", options)
-        with local.LocalCluster(config, directory / "cluster") as cluster:
-            _heading(
-                out, f"4. Agreement: a store of {len(config.nodes)} processes in 3 datacenters"
-            )
+    options = local.Options(
+        dcs=DCS,
+        nodes_per_dc=nodes_per_dc,
+        shards=SHARDS,
+        leaders=(HOME, "us"),
+        wan="default",
+        base_port=_free_base_port(len(DCS) * nodes_per_dc + 1),
+    )
+    outcome = Outcome()
+    with signals_unwind(), tempfile.TemporaryDirectory(prefix="ringleader-demo-") as temporary:
+        directory = Path(temporary, "cluster")
+        config = local.prepared(directory, options)
+        with local.LocalCluster(config, directory) as cluster:
+            _heading(out, "2. A replicated store starts in three datacenters")
             _start(out, cluster)
-            sizes = _load(out, cluster, paths)
-            latencies = _show_latencies(out, cluster)
-            _heading(out, f"5. Availability: datacenter {HOME}, where all leaders are, dies")
-            writers = _outage(out, cluster)
-            _heal(out, cluster, writers, sizes)
-            _heading(out, f"6. Growth: a larger machine joins in {HOME}, while the clients write")
-            writers.story.joined = writers.now()
-            grow(out, cluster, HOME)
-            writers.stop()
-            _verify(out, cluster, HOME, writers.story, sizes, "after the move")
-            _show_failures(out, writers.story)
-            with working("stopping"):
+            outcome.loaded = _load(out, config, paths)
+            with Writers({dc: _address(config, dc) for dc in DCS}) as writers:
+                outcome.timeline = writers.timeline
+                outcome.latency_ms = _measure(out, config)
+                _heading(out, f"3. Datacenter {HOME} dies, and with it the leader of every shard")
+                outcome.pauses_s = _kill(out, cluster, writers)
+                _check(out, _address(config, "us"), outcome, f"without {HOME}")
+                _heading(out, f"4. Datacenter {HOME} returns and grows, while the clients write")
+                _restart(out, cluster, writers)
+                _check(out, _address(config, HOME), outcome, f"in {HOME}")
+                _add_node(out, cluster, writers)
+            _check(out, _address(config, HOME), outcome, "after the move")
+            with working("stopping the store"):
                 slow = cluster.stop()
-            out.print(
-                f"Stopped{f', by force: {slow}' if slow else ' cleanly'}; "
-                f"{time.perf_counter() - begun:.0f} s for the cluster in all."
-            )
-        if picture is not None:
-            draw(writers.story, picture)
-            out.print(f"Latency over time as a picture: {picture}")
-    finally:
-        shutil.rmtree(directory, ignore_errors=True)
-    story = writers.story
-    return {
-        "latency_ms": latencies,
-        "pauses_s": sorted(story.pauses(config.layout.shard_of_slot).values()),
-        "writes": len(story.writes),
-        "acknowledged": len(story.acknowledged()),
-    }
+            if slow:
+                out.print(f"{', '.join(slow)} did not stop in time, and had to be killed.")
+    return outcome
 
 
 def _heading(out: Console, text: str) -> None:
@@ -215,350 +141,153 @@ def _heading(out: Console, text: str) -> None:
 
 
 def _free_base_port(nodes: int) -> int:
-    """A base port whose ports are free, below the ephemeral range."""
-    for base in range(21_000 + os.getpid() % 20 * 500, 32_000, 500):
-        ports = [base + offset + at for offset in range(0, 500, 100) for at in range(nodes)]
-        try:
-            for port in ports:
+    """A base port for which all ports of the nodes are free."""
+    bases = list(BASE_PORTS)
+    first = os.getpid() % len(bases)  # two demos at once should not choose the same
+    for base in bases[first:] + bases[:first]:
+        with suppress(OSError):
+            for offset, at in itertools.product(range(0, 500, 100), range(nodes)):
                 with socket.socket() as probe:
-                    probe.bind(("127.0.0.1", port))
-        except OSError:
-            continue
-        return base
-    return 7000
-
-
-def _client(cluster: LocalCluster, dc: str, *, readonly: bool = False) -> Any:
-    """A redis-py client without retries, for a node of this datacenter."""
-    import redis
-    from redis.backoff import NoBackoff
-    from redis.retry import Retry
-
-    node = next(node for node in cluster.config.nodes if node.dc == dc)
-    client = redis.Redis(
-        host=node.host,
-        port=node.port,
-        socket_timeout=SOCKET_SECONDS,
-        socket_connect_timeout=1.0,
-        retry=Retry(NoBackoff(), 0),
-        decode_responses=True,
-        single_connection_client=readonly,
+                    probe.bind((local.HOST, base + offset + at))
+            return base
+    raise LocalClusterError(
+        f"the demo finds no free ports on {local.HOST} from {BASE_PORTS.start} to {BASE_PORTS.stop}"
     )
-    if readonly:
-        client.readonly()
-    return client
 
 
-def _retried(call: Callable[[], Any]) -> Any:
-    """Retry an idempotent call until it works, since leaders may change at any time.
+def _address(config: ClusterConfig, dc: str) -> Address:
+    """Where the clients of a datacenter connect: to its first node."""
+    return next((node.host, node.port) for node in config.nodes if node.dc == dc)
+
+
+def _wait_until(cluster: local.LocalCluster, what: str, is_so: Callable[[], bool]) -> float:
+    """Wait until `is_so()`, and return the seconds that this took.
 
     Raises:
-        LocalClusterError: it still fails after `RETRY_SECONDS`.
+        LocalClusterError: it took too long, or a node ended that was not killed.
     """
-    import redis
-
-    from ringleader.errors import LocalClusterError
-
-    deadline = time.perf_counter() + RETRY_SECONDS
-    while True:
-        try:
-            return call()
-        except redis.exceptions.RedisError as error:
-            if time.perf_counter() > deadline:
-                raise LocalClusterError(f"the cluster does not answer: {error}") from error
-        time.sleep(0.2)
-
-
-def _piped(client: Any, commands: Sequence[tuple[str, ...]]) -> list[Any]:
-    """The replies to commands that are sent together."""
-
-    def send() -> Any:
-        pipe = client.pipeline(transaction=False)
-        for command in commands:
-            pipe.execute_command(*command)
-        return pipe.execute()
-
-    replies: list[Any] = _retried(send)
-    return replies
-
-
-@contextmanager
-def _clients(cluster: LocalCluster) -> Iterator[dict[str, Any]]:
-    clients = {dc: _client(cluster, dc) for dc in DCS}
-    try:
-        yield clients
-    finally:
-        for client in clients.values():
-            client.close()
-
-
-@working("waiting for the cluster")
-def _wait_until(cluster: LocalCluster, is_so: Callable[[dict[str, Any]], bool]) -> float:
-    """Wait until `is_so(status)`, and return the seconds waited.
-
-    Raises:
-        LocalClusterError: it took too long, or a node ended.
-    """
-    from ringleader.errors import LocalClusterError
-    from ringleader.node.monitor.watch import watch
-
     begun = time.perf_counter()
-    while time.perf_counter() - begun < SERVE_SECONDS:
-        if ended := cluster.ended():
-            last = "\n".join(cluster.tail(next(iter(ended))))
-            raise LocalClusterError(
-                f"{', '.join(ended)} ended; the log of the first ends with:\n{last}"
-            )
-        seen = asyncio.run(watch(cluster.config))
-        if is_so(seen):
-            return time.perf_counter() - begun
-        time.sleep(0.1)
-    logs = "\n".join(line for name in cluster.processes for line in cluster.tail(name)[-3:])
-    raise LocalClusterError(f"the cluster does not serve after {SERVE_SECONDS:.0f} s:\n{logs}")
-
-
-def _all_at_home(seen: dict[str, Any]) -> bool:
-    dc_of = {node["name"]: node["dc"] for node in seen["nodes"]}
-    return all(dc_of.get(shard["leader"]) == HOME for shard in seen["shards"])
-
-
-def _start(out: Console, cluster: LocalCluster) -> None:
-    from ringleader.node.monitor.watch import is_serving
-
-    config = cluster.config
-    cluster.start()
-    took = _wait_until(cluster, lambda seen: is_serving(seen) and _all_at_home(seen))
-    wan = ", ".join(f"{'-'.join(sorted(pair))} {ms:g} ms" for pair, ms in config.wan.items())
-    out.print(
-        f"{config.shards} shards, a replica of each in every datacenter, by {config.consensus}.\n"
-        f"All serve after {took:.1f} s."
-    )
-    out.print(f"Round trips between datacenters: {wan}.\nEvery write is on disk at a majority.")
-
-
-def _load(out: Console, cluster: LocalCluster, paths: Sequence[bytes]) -> dict[str, str]:
-    """Store file paths and their sizes through redis-py."""
-    step = max(1, len(paths) // LOADED_KEYS)
-    sizes: dict[str, str] = {}
-    for path in paths[::step][:LOADED_KEYS]:
-        try:
-            sizes[path.decode()] = str(os.stat(path).st_size)
-        except (OSError, UnicodeDecodeError):
-            continue
-    begun = time.perf_counter()
-    with _clients(cluster) as clients, working("loading") as bar:
-        items = list(sizes.items())
-        for at in range(0, len(items), BATCH):
-            bar.update(at, len(items))
-            some = items[at : at + BATCH]
-            _piped(clients[HOME], [("SET", name, size) for name, size in some])
-    took = time.perf_counter() - begun
-    out.print(
-        f"Loaded {len(sizes):,} file paths with redis-py, {BATCH} in a pipeline: {took:.1f} s, "
-        f"{len(sizes) / took:,.0f} durable writes/s."
-    )
-    return sizes
-
-
-def _show_latencies(out: Console, cluster: LocalCluster) -> dict[str, dict[str, float]]:
-    """Show the latency of single commands from each datacenter."""
-    from rich.box import SIMPLE_HEAD
-    from rich.table import Table
-
-    found: dict[str, list[float]] = {}
-
-    def measure(dc: str) -> None:
-        client, stale = _client(cluster, dc), _client(cluster, dc, readonly=True)
-        calls: list[Callable[[str], object]] = [lambda key: client.set(key, "x"), client.get]
-        calls += [stale.get, stale.get]
-        medians = []
-        for call in calls:
-            times = []
-            for key in _keys_held(cluster, dc):
-                times.append(_retried(lambda: _timed(call, key)))  # noqa: B023  used at once
-            medians.append(median(times) * 1e3)
-        del medians[2]  # warm-up: the first stale read asks the leader for the replica's lag
-        found[dc] = medians
-        client.close()
-        stale.close()
-
-    threads = [threading.Thread(target=measure, args=(dc,)) for dc in DCS]
-    for thread in threads:
-        thread.start()
-    with working("measuring latency"):
-        for thread in threads:
-            thread.join()
-    table = Table(box=SIMPLE_HEAD, pad_edge=False, show_edge=False)
-    table.add_column("a client in")
-    for header in ("write, ms", "linearizable read, ms", "READONLY read, ms"):
-        table.add_column(header, justify="right")
-    for dc in DCS:
-        if dc in found:
-            table.add_row(dc, *(f"{ms:,.1f}" for ms in found[dc]))
-    out.print()
-    out.print(table)
-    kinds = ("write", "linearizable_read", "readonly_read")
-    return {dc: dict(zip(kinds, found[dc], strict=True)) for dc in DCS if dc in found}
-
-
-def _timed(call: Callable[[str], object], key: str) -> float:
-    begun = time.perf_counter()
-    call(key)
+    with working(f"waiting until {what}"):
+        while not is_so():
+            for name, code in cluster.ended().items():
+                if code != -signal.SIGKILL:
+                    last = "\n".join(cluster.tail(name))
+                    raise LocalClusterError(f"node {name} ended.  Its log ends with:\n{last}")
+            if time.perf_counter() - begun > WAIT_SECONDS:
+                logs = "\n".join(line for name in cluster.names for line in cluster.tail(name)[-3:])
+                raise LocalClusterError(
+                    f"the demo gave up waiting until {what}, after {WAIT_SECONDS:.0f} s.  "
+                    f"The nodes' logs end with:\n{logs}"
+                )
+            time.sleep(POLL_SECONDS)
     return time.perf_counter() - begun
 
 
-def _keys_held(cluster: LocalCluster, dc: str) -> list[str]:
-    """Keys held by this datacenter's first node, so that reads are local, as with a cluster
-    client."""
-    layout = cluster.config.layout
-    node = next(node for node in cluster.config.nodes if node.dc == dc)
+def _is_led_from_home(config: ClusterConfig) -> bool:
+    seen = asyncio.run(watch(config))
+    dc_of = {node["name"]: node["dc"] for node in seen["nodes"]}
+    return is_serving(seen) and all(dc_of.get(shard["leader"]) == HOME for shard in seen["shards"])
+
+
+# --- the steps ----------------------------------------------------------------------------------
+
+
+def _start(out: Console, cluster: local.LocalCluster) -> None:
+    config = cluster.config
+    delays = f"{min(config.wan.values()):g} to {max(config.wan.values()):g} ms"
+    out.print(f"{len(config.nodes)} nodes run on this machine, in the datacenters eu, us and ap.")
+    out.print(f"Round trips of {delays} between the datacenters are simulated.")
+    out.print(f"Raft keeps a replica of each of the {config.shards} shards in every datacenter.")
+    cluster.start()
+    _wait_until(cluster, "all nodes serve", lambda: _is_led_from_home(config))
+
+
+def _load(out: Console, config: ClusterConfig, paths: Sequence[bytes]) -> dict[bytes, bytes]:
+    """Store file paths with their sizes, and return them."""
+    sizes = {}
+    for path in paths[:: max(1, len(paths) // LOADED_KEYS)][:LOADED_KEYS]:
+        with suppress(OSError):  # a broken link, or a file that is gone
+            sizes[path] = b"%d" % os.stat(path).st_size
+    with working("storing keys"):
+        asyncio.run(pipeline(_address(config, HOME), [(b"SET", *item) for item in sizes.items()]))
+    clients = len(DCS) * WRITERS_PER_DC
+    out.print(f"{len(sizes):,} keys are stored, and {clients} clients keep writing more.")
+    out.print("A write is acknowledged once it is on disk in two datacenters.")
+    return sizes
+
+
+def _measure(out: Console, config: ClusterConfig) -> dict[str, dict[str, float]]:
+    """Measure the latency of single commands from each datacenter."""
+
+    async def measure_all() -> list[dict[str, float]]:
+        return await asyncio.gather(
+            *(latency_ms(_address(config, dc), _keys_held(config, dc)) for dc in DCS)
+        )
+
+    with working("measuring latency"):
+        found = dict(zip(DCS, asyncio.run(measure_all()), strict=True))
+    eu, us, ap = (found[dc]["write"] for dc in DCS)
+    out.print(f"That takes {eu:.0f} ms from eu, {us:.0f} ms from us and {ap:.0f} ms from ap.")
+    return found
+
+
+def _keys_held(config: ClusterConfig, dc: str) -> list[bytes]:
+    """Keys that this datacenter's first node holds, so that READONLY reads stay on that node."""
+    layout = config.layout
+    node = next(node for node in config.nodes if node.dc == dc)
     held = {shard.number for shard in layout.of(node.name)}
-    keys = (f"latency:{dc}:{at}" for at in itertools.count())
-    there = (key for key in keys if layout.shard_of_slot[redis_slot(key.encode())] in held)
+    keys = (f"latency:{dc}:{at}".encode() for at in itertools.count())
+    there = (key for key in keys if layout.shard_of_slot[redis_slot(key)] in held)
     return list(itertools.islice(there, ROUNDS))
 
 
-# --- the loss -----------------------------------------------------------------------------------
-
-
-def _outage(out: Console, cluster: LocalCluster) -> Writers:
-    """Kill a datacenter under load."""
-    writers = Writers(lambda dc: _client(cluster, dc))
-    story = writers.story
-    writers.start()
-    with working("clients write", seconds=BEFORE_SECONDS):
-        time.sleep(BEFORE_SECONDS)
-    doomed = [node.name for node in cluster.config.nodes if node.dc == HOME]
-    story.killed = writers.now()
-    for name in doomed:
+def _kill(out: Console, cluster: local.LocalCluster, writers: Writers) -> list[float]:
+    """Kill the home datacenter.  Returns for how many seconds each shard took no writes."""
+    timeline, config = writers.timeline, cluster.config
+    names = [node.name for node in config.nodes if node.dc == HOME]
+    for name in names:
         cluster.signal(name, signal.SIGKILL)
-    with working(f"clients write, without {HOME}", seconds=AFTER_SECONDS):
-        time.sleep(AFTER_SECONDS)
-    story.healed = writers.now()  # provisional: `_heal` sets the real time
-    before = [w for w in story.acknowledged() if w.ended <= story.killed]
-    after = [w for w in story.acknowledged() if w.begun > story.killed]
-    pauses = story.pauses(cluster.config.layout.shard_of_slot)
+    timeline.killed = writers.now()
+    out.print(f"The demo kills {', '.join(names)} with kill -9, in the middle of the writes.")
+
+    def pauses() -> list[float]:
+        return sorted(timeline.pauses(config.layout.shard_of_slot).values())
+
+    _wait_until(cluster, "all shards take writes again", lambda: len(pauses()) == config.shards)
     out.print(
-        f"{len(DCS) * WRITERS_PER_DC} clients write.  kill -9 of {', '.join(doomed)} after "
-        f"{story.killed:.1f} s and {len(before):,} acknowledged writes."
+        f"New leaders are elected.  After {max(pauses()):.1f} s, all shards take writes again."
     )
-    if pauses:
-        out.print(
-            f"Writes from us and ap go on: the first one {min(pauses.values()):.2f} s after the "
-            f"kill, on all {len(pauses)} shards after {max(pauses.values()):.2f} s; {len(after):,} "
-            f"acknowledged in the {story.healed - story.killed:.0f} s after it.",
-            style="bold",
-        )
-    else:
-        out.print("No write succeeded after the kill.", style="bold red")
-    return writers
+    with working(f"the clients write without {HOME}", seconds=OUTAGE_SECONDS):
+        time.sleep(OUTAGE_SECONDS)
+    return pauses()
 
 
-def _heal(out: Console, cluster: LocalCluster, writers: Writers, sizes: dict[str, str]) -> None:
-    """Verify, bring the datacenter back, verify again."""
-    from ringleader.node.monitor.watch import is_serving
-
-    story = writers.story
-    _verify(out, cluster, "us", story, sizes, "with the datacenter gone")
-    story.healed = writers.now()
+def _restart(out: Console, cluster: local.LocalCluster, writers: Writers) -> None:
+    writers.timeline.restarted = writers.now()
     for node in cluster.config.nodes:
         if node.dc == HOME:
             cluster.start_node(node.name)
-    took = _wait_until(cluster, lambda seen: is_serving(seen) and _all_at_home(seen))
+    took = _wait_until(cluster, f"{HOME} has caught up", lambda: _is_led_from_home(cluster.config))
+    out.print(f"{HOME} restarts.  After {took:.1f} s, it has caught up and leads all shards again.")
+
+
+def _add_node(out: Console, cluster: local.LocalCluster, writers: Writers) -> None:
+    writers.timeline.joined = writers.now()
+    name, shards = grow(cluster, HOME)
+    took = writers.now() - writers.timeline.joined
+    out.print(f"A new node, {name}, joins and takes over {shards} of the shards in {took:.1f} s.")
+
+
+def _check(out: Console, address: Address, outcome: Outcome, when: str) -> None:
+    """Read back every write that was acknowledged so far, and note those that are lost."""
+    wanted = outcome.loaded | {w.key.encode(): w.value for w in outcome.timeline.acknowledged()}
+    with working("reading every acknowledged write"):
+        values = asyncio.run(pipeline(address, [(b"GET", key) for key in wanted]))
+    lost = {key for key, value in zip(wanted, values, strict=True) if value != wanted[key]}
+    outcome.checked = len(wanted)
+    outcome.lost |= lost
+    result = f"{len(lost):,} are missing or wrong" if lost else "all are correct"
     out.print(
-        f"{HOME} is started again: {took:.1f} s later it has caught up, and leads all shards again."
+        f"{len(wanted):,} acknowledged writes are read back {when}: {result}.",
+        style="bold red" if lost else "green",
     )
-    with working("clients write", seconds=HEALED_SECONDS):
-        time.sleep(HEALED_SECONDS)
-    _verify(out, cluster, HOME, story, sizes, "in it after its return")
-
-
-def _show_failures(out: Console, story: Story) -> None:
-    lost = [w for w in story.writes if w.failure]
-    by_kind: dict[str, int] = {}
-    for write in lost:
-        words = write.failure.split()
-        kind = words[0] if words[0].isupper() else write.failure
-        by_kind[kind] = by_kind.get(kind, 0) + 1
-    told = ", ".join(f"{count} x {kind}" for kind, count in sorted(by_kind.items())) or "none"
-    out.print(f"Writes without an acknowledgement, which may or may not be there: {told}.")
-    out.print(
-        f"Of those, since the new node was invited: {sum(w.begun > story.joined for w in lost)}."
-    )
-
-
-def _verify(
-    out: Console, cluster: LocalCluster, dc: str, story: Story, sizes: dict[str, str], when: str
-) -> None:
-    """Check that every acknowledged write can be read."""
-    from ringleader.errors import LocalClusterError
-
-    wanted = {w.key: f"written in {w.dc}" for w in story.acknowledged()} | sizes
-    missing = 0
-    items = list(wanted.items())
-    with _clients(cluster) as clients, working("reading every write") as bar:
-        for at in range(0, len(items), BATCH):
-            bar.update(at, len(items))
-            some = items[at : at + BATCH]
-            got = _piped(clients[dc], [("GET", key) for key, _ in some])
-            missing += sum(
-                value != expected for (_, expected), value in zip(some, got, strict=True)
-            )
-    looked = f"{len(wanted):,} acknowledged writes looked for {when}"
-    if missing:
-        raise LocalClusterError(f"{looked}: {missing:,} are lost")
-    out.print(f"{looked}: all are there.", style="bold green")
-
-
-# --- the picture --------------------------------------------------------------------------------
-
-
-@working("drawing")
-def draw(story: Story, path: str) -> None:
-    """Latency over time, a dot for each write.
-
-    Raises:
-        MissingExtra: matplotlib is not installed.
-    """
-    with needed("plot", "a picture"):
-        from matplotlib.backends.backend_agg import FigureCanvasAgg
-        from matplotlib.figure import Figure
-    figure = Figure(figsize=(10, 5), layout="constrained")
-    FigureCanvasAgg(figure)
-    axes: Axes = figure.add_subplot()
-    axes.axvspan(story.killed, story.healed, color="#c0392b", alpha=0.08, linewidth=0)
-    for dc in DCS:
-        own = [write for write in story.acknowledged() if write.dc == dc]
-        axes.plot(
-            [write.ended for write in own],
-            [max(1e-2, (write.ended - write.begun) * 1e3) for write in own],
-            ".",
-            markersize=3,
-            color=_COLOURS[dc],
-            label=f"a client in {dc}",
-        )
-    # Failed connections have no latency to show.
-    lost = [write for write in story.writes if write.failure not in {"", NO_CONNECTION}]
-    axes.plot(
-        [write.ended for write in lost],
-        [max(1e-2, (write.ended - write.begun) * 1e3) for write in lost],
-        "x",
-        markersize=4,
-        color="#c0392b",
-        label="outcome not known",
-    )
-    axes.set_yscale("log")
-    top = axes.get_ylim()[1]
-    for at, words in (
-        (story.killed, f" kill -9 of {HOME}"),
-        (story.healed, f" {HOME} restarted"),
-        (story.joined, " a node joins"),
-    ):
-        axes.axvline(at, color="#222831", linewidth=1)
-        axes.text(at, top, words, va="top", fontsize=9)
-    axes.set_xlabel("seconds")
-    axes.set_ylabel("a write's latency, ms")
-    axes.set_title("Writes from three datacenters while one of them dies, comes back, and grows")
-    axes.legend(loc="lower right", fontsize=8)
-    axes.grid(alpha=0.25)
-    figure.savefig(path, dpi=110)

@@ -1,0 +1,55 @@
+"""The picture of `ringleader demo`: the latency of every write, over time."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from matplotlib.figure import Figure
+from matplotlib.ticker import LogLocator, NullFormatter, StrMethodFormatter
+
+from ringleader.cli.cluster.demo_clients import NO_CONNECTION, Timeline, Write
+from ringleader.cli.files.atomic import replacing
+from ringleader.cli.progress import working
+
+_COLOURS = {"eu": "#0072B2", "us": "#E69F00", "ap": "#009E73"}
+_INK, _ALERT = "#222831", "#c0392b"
+
+
+@working("drawing")
+def draw(timeline: Timeline, killed_dc: str, title: str, path: str) -> None:
+    """Draw a dot for each write into a PNG or SVG file."""
+    figure = Figure(figsize=(10, 5), layout="constrained")
+    axes = figure.add_subplot()
+
+    def plot(writes: list[Write], marker: str, size: int, colour: str, label: str) -> None:
+        ends = [write.ended for write in writes]
+        latencies = [(write.ended - write.begun) * 1e3 for write in writes]
+        axes.plot(ends, latencies, marker, markersize=size, color=colour, label=label)
+
+    for dc, colour in _COLOURS.items():
+        own = [write for write in timeline.acknowledged() if write.dc == dc]
+        plot(own, ".", 4, colour, f"acknowledged to a client in {dc}")
+    # A write that found no connection was never sent, so it has no latency.
+    failed = [write for write in timeline.writes if write.failure not in ("", NO_CONNECTION)]
+    plot(failed, "x", 4, _ALERT, "not acknowledged")
+
+    axes.axvspan(timeline.killed, timeline.restarted, color=_ALERT, alpha=0.08, linewidth=0)
+    for at, words, side in (
+        (timeline.killed, f"{killed_dc} is killed", "right"),
+        (timeline.restarted, f"{killed_dc} is restarted", "center"),
+        (timeline.joined, "a node is added", "left"),
+    ):
+        axes.axvline(at, color=_INK, linewidth=1)
+        axes.text(at, 1.01, words, transform=axes.get_xaxis_transform(), ha=side, va="bottom")
+    axes.set_yscale("log")
+    axes.yaxis.set_major_locator(LogLocator(subs=(1, 2, 5)))
+    axes.yaxis.set_major_formatter(StrMethodFormatter("{x:,g}"))
+    axes.yaxis.set_minor_formatter(NullFormatter())
+    axes.set_xlim(left=0)
+    axes.set_xlabel("seconds since the clients began to write")
+    axes.set_ylabel("latency of a write, ms")
+    axes.grid(alpha=0.25)
+    figure.suptitle(title, fontweight="bold")
+    figure.legend(loc="outside lower center", ncols=4, frameon=False, markerscale=2, fontsize=9)
+    with replacing(path) as file:
+        figure.savefig(file, format=Path(path).suffix[1:].lower(), dpi=110)
