@@ -16,11 +16,11 @@
     ringleader wal dump|verify DIR                  show or check a node's log
     ringleader lock PATH -- COMMAND                 run a command while holding a lock
     ringleader cell ls|get|set|holders|...          show or change the lock service's tree
-    ringleader demo                                 show placement, and the loss of a datacenter
+    ringleader demo                                 place keys, kill a datacenter, lose no write
     ringleader completion bash|zsh|fish             print the completion script of a shell
 
-Exit codes: 0 success; 1 `simulate` or `wal verify` found an error, or a node has a problem; 2
-refused, with the reason on stderr and nothing changed; 130 interrupted; 141 the reader of the
+Exit codes: 0 success; 1 `simulate`, `demo` or `wal verify` found an error, or a node has a problem;
+2 refused, with the reason on stderr and nothing changed; 130 interrupted; 141 the reader of the
 output closed it.  `lock` and `cell` have more: see their help.
 
 Only this package imports click and rich, so `import ringleader` needs only NumPy.
@@ -31,7 +31,7 @@ from __future__ import annotations
 import sys
 from typing import NoReturn
 
-from ringleader.cli.extras import needed
+from ringleader.cli.extras import UnsupportedSystem, needed_by
 from ringleader.errors import MissingExtra
 
 __all__ = ["main"]
@@ -40,9 +40,9 @@ __all__ = ["main"]
 def main() -> NoReturn:
     """Run the command line on `sys.argv` and exit."""
     try:
-        with needed("cli", "the ringleader command"):
+        with needed_by(sys.argv[1:]):
             from ringleader.cli.app import app
-    except MissingExtra as error:
+    except (MissingExtra, UnsupportedSystem) as error:
         print(f"Error: {error}", file=sys.stderr)
         sys.exit(2)
     except KeyboardInterrupt:  # while it was still importing

@@ -12,6 +12,7 @@ import click
 import rich  # noqa: F401  the commands print with it; a missing one is reported at the start
 
 from ringleader import __version__
+from ringleader.cli.extras import needed_by
 from ringleader.cli.overview import write_commands
 from ringleader.cli.words import OneOf
 from ringleader.errors import RingleaderError
@@ -26,7 +27,8 @@ class Refusal(click.ClickException):
 
 
 #: The module of each command.  It is imported on demand, so that a node does not load the plotting
-#: code.
+#: code.  Help and completion import all of them, so at their top they may import only what the
+#: extra `cli` installs.  `extras.extra_for` knows what each command needs in order to run.
 MODULES = {
     "assign": "rings.assign",
     "availability": "rings.availability",
@@ -86,9 +88,14 @@ class App(click.Group):
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         write_commands(self, ctx, formatter)
 
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        ctx.meta["ringleader.words"] = list(args)
+        return super().parse_args(ctx, args)
+
     def invoke(self, ctx: click.Context) -> Any:
         try:
-            result = super().invoke(ctx)
+            with needed_by(ctx.meta["ringleader.words"]):
+                result = super().invoke(ctx)
             sys.stdout.flush()  # a closed pipe shows itself here, not in the interpreter's exit
             return result
         except BrokenPipeError:

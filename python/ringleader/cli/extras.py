@@ -1,22 +1,161 @@
-"""Packages that only some commands need."""
+"""What a command line needs beyond NumPy: one extra, and for the node also Linux.
+
+A missing package is reported with the one extra that is enough for the whole command line, so that
+nobody has to install twice.  This module works without click, which may be the missing package.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import glob
+import os
+import re
+import sys
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from importlib.util import find_spec
+from itertools import islice
 
-from ringleader.errors import MissingExtra
+from ringleader.errors import MissingExtra, RingleaderError
+
+#: If one command can need two of these extras, the later one includes the earlier one.
+EXTRAS = ("cli", "arrow", "xlsx", "plot", "node", "demo")
+#: The packages that the extra `node` adds to `cli`.
+NODE_PACKAGES = ("uvloop", "hiredis", "msgspec", "cryptography", "prometheus_client", "structlog")
+
+#: The commands that start nodes.  They are checked in advance, because a node imports some packages
+#: late, and in a process of its own.
+_START_NODES = {"demo", "join", "serve", "up"}
+#: The commands that run nodes, or work with their directories.
+_NEED_LINUX = _START_NODES | {"backup", "cluster", "restore", "status"}
+_POSIX_MODULES = {"fcntl", "grp", "pwd", "resource", "termios"}
+
+_WORKBOOK = re.compile(r"\.xlsx(\.(gz|zstd?|bz2|xz))?$", re.IGNORECASE)
+_TYPED_OR_ZSTD = re.compile(r"\.(parquet|arrow|feather)(\.(gz|bz2|xz))?$|\.zstd?$", re.IGNORECASE)
+_TEXT_TABLE = re.compile(r"\.(csv|tsv|json|jsonl|ndjson)(\.(gz|bz2|xz))?$", re.IGNORECASE)
+#: The most files of a folder or a glob whose names are looked at to choose an extra.
+_FILES_MAX = 10_000
+
+
+class UnsupportedSystem(RingleaderError):
+    """The command cannot run on this operating system, whatever is installed."""
+
+
+class _MissingPackage(MissingExtra):
+    def __init__(self, purpose: str, package: str, extra: str) -> None:
+        super().__init__(
+            f'{purpose} needs {package}, which is not installed: pip install "ringleader[{extra}]"'
+        )
+        self.purpose, self.package, self.extra = purpose, package, extra
 
 
 @contextmanager
 def needed(extra: str, purpose: str) -> Iterator[None]:
-    """Turn a failed import into a `MissingExtra` that names the extra."""
+    """Turn a failed import into an error that says what to do.
+
+    Raises:
+        MissingExtra: a package is missing.  The message names `extra`.
+        UnsupportedSystem: a module is missing that only POSIX systems have.
+    """
     try:
         yield
     except ModuleNotFoundError as error:
         package = (error.name or "a package").partition(".")[0]
-        if package == "ringleader":
-            raise
-        raise MissingExtra(
-            f'{purpose} needs {package}, which is not installed: pip install "ringleader[{extra}]"'
-        ) from error
+        if package in _POSIX_MODULES:
+            raise _needs_linux(purpose) from error
+        if package == "ringleader" or package in sys.stdlib_module_names:
+            raise  # no extra installs these
+        raise _MissingPackage(purpose, package, extra) from error
+
+
+@contextmanager
+def needed_by(words: Sequence[str]) -> Iterator[None]:
+    """Like `needed`, around everything that a command line does.
+
+    Args:
+        words: what the user typed after `ringleader`.
+    """
+    command = words[0] if words and not words[0].startswith("-") else ""
+    purpose = f"ringleader {command}" if command else "the ringleader command"
+    flags = _flags(words)
+    uses_nodes = command in _NEED_LINUX and not flags & {"-h", "--help", "--no-cluster"}
+    try:
+        if uses_nodes and find_spec("fcntl") is None:
+            raise _needs_linux(purpose)
+        if uses_nodes and command in _START_NODES:
+            for package in NODE_PACKAGES:
+                if find_spec(package) is None:
+                    raise _MissingPackage(purpose, package, "node")
+        with needed("cli", purpose):
+            yield
+    except _MissingPackage as error:
+        extra = max(error.extra, extra_for(words), key=EXTRAS.index)
+        raise _MissingPackage(error.purpose, error.package, extra) from error
+
+
+def extra_for(words: Sequence[str]) -> str:
+    """The extra that is enough for the words after `ringleader`."""
+    command, flags = words[0] if words else "", _flags(words)
+    if command == "assign":
+        return _extra_for_files(words[1:])
+    if command == "demo" and "--no-cluster" not in flags:
+        return "demo"
+    if command == "plot" or list(words[:2]) == ["ring", "plot"] or "--plot" in flags:
+        return "plot"
+    if command in ("cell", "lock"):  # without --hosts, they read the cluster's own files
+        return "cli" if "--hosts" in flags else "node"
+    if command == "simulate":  # all other machines are parts of the node
+        return "cli" if _values(words, "--machine") <= {"map"} else "node"
+    return "node" if command in {*_NEED_LINUX, "bench"} - {"demo"} else "cli"
+
+
+def _extra_for_files(arguments: Sequence[str]) -> str:
+    """The extra for `assign`, judged by its options and by the names of its files."""
+    flags, formats = _flags(arguments), _values(arguments, "--format")
+    outputs = _values(arguments, "-o") | _values(arguments, "--output")
+    others = outputs | _values(arguments, "--ring") | _values(arguments, "--separator")
+    inputs = [
+        name
+        for word in arguments
+        if word not in others and not word.startswith("-")
+        for name in _with_its_files(word)
+    ]
+    names = [*inputs, *outputs]
+    if "xlsx" in formats or "--sheet" in flags or any(map(_WORKBOOK.search, names)):
+        return "xlsx"
+    reads_table = formats - {"lines"} or flags & {"--column", "--separator"}
+    if (
+        reads_table
+        or any(map(_TEXT_TABLE.search, inputs))
+        or any(map(_TYPED_OR_ZSTD.search, names))
+    ):
+        return "arrow"
+    return "cli"
+
+
+def _with_its_files(word: str) -> list[str]:
+    """A word, and the files that it stands for if it is a folder or a glob."""
+    pattern = os.path.join(glob.escape(word), "**") if os.path.isdir(word) else word
+    return [word, *islice(glob.iglob(pattern, recursive=True), _FILES_MAX)]
+
+
+def _flags(words: Sequence[str]) -> set[str]:
+    """The options among the words.  What follows `--` is no option."""
+    own = words[: words.index("--")] if "--" in words else words
+    return {word.partition("=")[0] for word in own if word.startswith("-")}
+
+
+def _values(words: Sequence[str], flag: str) -> set[str]:
+    """The values of an option, written as `--flag value`, `--flag=value` or `-fvalue`."""
+    joined = f"{flag}=" if flag.startswith("--") else flag
+    return {
+        following if word == flag else word.removeprefix(joined)
+        for word, following in zip(words, [*words[1:], ""], strict=False)
+        if word == flag or word.startswith(joined)
+    }
+
+
+def _needs_linux(purpose: str) -> UnsupportedSystem:
+    return UnsupportedSystem(
+        f"{purpose} cannot run on this system: the node needs Linux.  On Windows, use WSL or a "
+        "container.  Placement works here: try `ringleader demo --no-cluster`."
+    )

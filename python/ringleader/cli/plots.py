@@ -79,7 +79,7 @@ def check_output(path: str, force: bool) -> None:
         raise FormatError(f"{path}: {suffix!r} is not one of {', '.join(SUFFIXES)}")
     if Path(path).exists() and not force:
         raise OutputExists(f"{path} exists; use --force to replace it")
-    with needed("plot", "drawing a ring"):
+    with needed("plot", "drawing a picture"):
         import matplotlib  # noqa: F401
 
 
