@@ -5,10 +5,11 @@ from __future__ import annotations
 import gc
 import os
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from functools import lru_cache
 from pathlib import Path
+from random import Random
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -70,12 +71,19 @@ SLOW: dict[str, set[str]] = {
         "runner",
         "seeds",
         "twins",
+        "hash_seeds",
         "user",
     },
     "storage": {"crashes", "wal"},
     "": {"availability", "bench", "docs"},
 }
 SLOW_FOLDERS = {"cellsim", "cli", "cluster", "elasticsim", "engines"}
+
+# No test sees the terminal or the cluster of whoever runs it.
+for name in ("COLUMNS", "LINES", "NO_COLOR", "FORCE_COLOR", "RINGLEADER_DIR"):
+    os.environ.pop(name, None)
+# NumPy's idle threads would cost each process that a test starts a tenth of a second.
+os.environ["OPENBLAS_NUM_THREADS"] = "1"
 
 LEVELS = kernels.SIMD_LEVELS[: kernels.SIMD_LEVELS.index(kernels.simd_supported()) + 1]
 
@@ -117,23 +125,38 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    is_asked_for = SOAK or "soak" in item.config.option.markexpr
+    is_asked_for = SOAK or SANITIZED or "soak" in item.config.option.markexpr
     if item.get_closest_marker("soak") and not is_asked_for:
-        pytest.skip("Long runs, benchmarks, the browser and Java belong to `make soak`.")
+        pytest.skip("Further cases, long runs, benchmarks, Chromium and Java: make soak")
     for mark in item.iter_markers("needs"):
         needs(*mark.args)
 
 
+def sample_cases(items: list[pytest.Item]) -> None:
+    """Of a test that is marked `sampled(N)`, leave all but N cases to the soak."""
+    cases: dict[tuple[str, int], list[pytest.Item]] = defaultdict(list)
+    for item in items:
+        mark = item.get_closest_marker("sampled")
+        if mark and not item.get_closest_marker("soak"):
+            cases[item.nodeid.partition("[")[0], mark.args[0]].append(item)
+    for (test, count), group in cases.items():
+        Random(test).shuffle(group)
+        for item in group[count:]:
+            item.add_marker("soak")
+
+
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     scale_examples(items)
+    sample_cases(items)
     tests = Path(__file__).parent
     for item in items:
         folder = item.path.parent.relative_to(tests).as_posix().removeprefix(".")
         name = item.path.stem.removeprefix("test_")
         if folder in SLOW_FOLDERS or name in SLOW.get(folder, ()):
             item.add_marker("slow")
-    # Tests that start servers mostly wait. They go first, so that no core idles at the end.
-    items.sort(key=lambda item: item.path.parent != tests / "cluster")
+    # The longest files go first, so that no core idles at the end.
+    items.sort(key=lambda item: item.path.parent.name not in ("cluster", "sim", "shards"))
     gc.freeze()  # or each collection in a test walks through 11,000 tests: half a second
 
 

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from functools import cache
 from itertools import cycle
 
-#: Linux gives ports from 32,768 on to outgoing connections.
-PORT_MIN, PORT_MAX = 12_000, 32_000
-RANGE_PORTS = 2_000
+#: The demo takes ports from 21,000 on, and Linux gives those from 32,768 on to clients.
+PORT_MIN, PORT_MAX = 10_000, 21_000
+RANGE_PORTS = 1_375
 
 
 @cache

@@ -14,7 +14,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
     The test's name selects the algorithm, so that about half of the tests run on each.
     """
-    own = [mark.args[0] for mark in metafunc.definition.iter_markers("parametrize")]
+    own = str([mark.args[0] for mark in metafunc.definition.iter_markers("parametrize")])
     if "consensus" in metafunc.fixturenames and "consensus" not in own:
         is_odd = zlib.crc32(metafunc.function.__name__.encode()) % 2
         usual, other = ("raft", "paxos") if is_odd else ("paxos", "raft")

@@ -98,6 +98,7 @@ def test_a_backup_survives_a_leader_and_opens_elsewhere(
         assert call(new, "us-3", "MGET", "new", "k1") == [b"v", DATA["k1"]]
 
 
+@pytest.mark.soak
 def test_restored_nodes_mix_with_no_others(tmp_path: Path) -> None:
     file = tmp_path / "backup"
     with CellCluster(tmp_path / "c", settings={"limits": {"patience_ms": 1000}}) as cluster:

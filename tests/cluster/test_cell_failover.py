@@ -41,6 +41,7 @@ def cell(shared: CellCluster) -> Iterator[CellCluster]:
         assert "Traceback" not in node.log.read_text()
 
 
+@pytest.mark.sampled(1)
 def test_the_death_of_the_leader_disturbs_no_client_of_another_node(cell: CellCluster) -> None:
     leader, *others = cell.whole()
     clients = [cell.client(others[number % 2]) for number in range(100)]
@@ -84,6 +85,7 @@ def test_every_node_tells_a_valid_sequencer_from_a_stale_one(cell: CellCluster) 
         assert not any(service.holds(sequencer) for service in services)
 
 
+@pytest.mark.soak
 @once
 def test_a_rolling_restart_keeps_locks(cell: CellCluster) -> None:
     names = cell.whole()
@@ -123,6 +125,7 @@ def test_no_session_expires_early(cell: CellCluster) -> None:
         assert time.monotonic() - sent_s >= 1.5
 
 
+@pytest.mark.soak
 @once
 def test_time_without_nodes_counts_for_no_session(cell: CellCluster) -> None:
     names = cell.whole()

@@ -36,6 +36,7 @@ def wait_until_well(cluster: CellCluster) -> None:
     wait_until(lambda: cluster.run("status", "--check")[0] == 0, "all is well", step=0.2)
 
 
+@pytest.mark.soak
 def test_the_first_release_gets_a_cell_by_one_rolling_restart(tmp_path: Path) -> None:
     first = release(FIRST, tmp_path / "first")
     with CellCluster(tmp_path / "c") as cluster:
@@ -58,6 +59,7 @@ def test_the_first_release_gets_a_cell_by_one_rolling_restart(tmp_path: Path) ->
         load.verify()
 
 
+@pytest.mark.soak
 def test_files_that_name_different_cells_make_none(tmp_path: Path) -> None:
     with CellCluster(tmp_path / "c", settings={"locks": {"replicas": 1}}) as cluster:
         (alone,) = cluster.replicas()
@@ -88,6 +90,7 @@ def test_files_that_name_different_cells_make_none(tmp_path: Path) -> None:
         assert "restore the cluster file" in said
 
 
+@pytest.mark.soak
 def test_a_lost_disk_never_votes_in_the_cell(tmp_path: Path) -> None:
     with CellCluster(tmp_path / "c", settings={"consensus": "paxos", "locks": {}}) as cluster:
         a, b, c = cluster.whole()
@@ -108,6 +111,7 @@ def test_a_lost_disk_never_votes_in_the_cell(tmp_path: Path) -> None:
         assert cluster.client(b).holds(sequencer)
 
 
+@pytest.mark.soak
 def test_either_of_two_nodes_can_lose_its_disk(tmp_path: Path) -> None:
     with CellCluster(tmp_path / "c", dcs={"eu": 2}, settings={"locks": {}}) as cluster:
         names = cluster.whole()
@@ -119,6 +123,7 @@ def test_either_of_two_nodes_can_lose_its_disk(tmp_path: Path) -> None:
             assert cluster.client(name).holds(sequencer)
 
 
+@pytest.mark.soak
 def test_a_refetch_without_the_table_makes_no_voter(tmp_path: Path) -> None:
     """With a map, the node would learn of the cell, and fetch it at once."""
     with CellCluster(tmp_path / "c", has_map=False) as cluster:
@@ -140,6 +145,7 @@ def test_a_refetch_without_the_table_makes_no_voter(tmp_path: Path) -> None:
         assert cluster.client(b).holds(sequencer)
 
 
+@pytest.mark.soak
 def test_nodes_that_refetched_before_there_was_a_cell_found_it(tmp_path: Path) -> None:
     with CellCluster(tmp_path / "c") as cluster:
         cluster.start()

@@ -20,6 +20,7 @@ def add_second_ports(cluster: Cluster) -> list[int]:
     return ports
 
 
+@pytest.mark.soak
 def test_each_key_once(tmp_path: Path) -> None:
     keys = sorted(b"%d" % number for number in range(50))
     with Cluster(tmp_path) as cluster:
@@ -55,6 +56,7 @@ def test_each_key_once(tmp_path: Path) -> None:
             assert cluster.call("eu-2", "DBSIZE") == 0
 
 
+@pytest.mark.soak
 def test_django_redis_loses_no_count(cluster: Cluster) -> None:
     settings = pytest.importorskip("django.conf").settings
     if not settings.configured:

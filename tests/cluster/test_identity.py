@@ -42,6 +42,7 @@ def swap(first: Path, second: Path) -> None:
     spare.rename(second)
 
 
+@pytest.mark.soak
 def test_the_directory_of_another_node(stopped: Cluster) -> None:
     first, second = (stopped.nodes[name].directory for name in ("eu-1", "eu-2"))
     swap(first, second)
@@ -53,6 +54,7 @@ def test_the_directory_of_another_node(stopped: Cluster) -> None:
     assert str(first) in said
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("changes", "named"),
     [

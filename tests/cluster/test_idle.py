@@ -7,6 +7,7 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
+import pytest
 from cluster.processes import Cluster, wait_until
 
 
@@ -18,6 +19,7 @@ def replicas(cluster: Cluster) -> list[dict[str, Any]]:
     return found
 
 
+@pytest.mark.soak
 def test_idle_shards_rest(tmp_path: Path, consensus: str) -> None:
     def rest_with(keys: int) -> bool:
         return all(it["rests"] and it["keys"] == keys for it in replicas(cluster))

@@ -278,6 +278,7 @@ def test_a_join_with_tls_needs_a_certificate_for_its_name(tmp_path: Path) -> Non
         assert msgspec.msgpack.decode(answer)["epoch"] == epoch == cluster.seen().epoch
 
 
+@pytest.mark.soak
 def test_a_wrong_address_can_be_corrected(tmp_path: Path) -> None:
     settings = {"shards": 1, "limits": {"patience_ms": 500}}
     with (
@@ -303,6 +304,7 @@ def test_a_wrong_address_can_be_corrected(tmp_path: Path) -> None:
         wait_until(lambda: not cluster.seen().problems, "it is back")
 
 
+@pytest.mark.soak
 def test_nodes_that_were_away_find_the_cluster_or_learn_that_they_are_out(tmp_path: Path) -> None:
     with Growing(tmp_path / "c", {"eu": 1}, {"shards": 1}) as cluster:
         cluster.begin()
@@ -338,6 +340,7 @@ def test_nodes_that_were_away_find_the_cluster_or_learn_that_they_are_out(tmp_pa
         assert sorted(home.residents(load_config(cluster.config))) == ["away", "eu-2"]
 
 
+@pytest.mark.soak
 def test_a_wiped_disk_and_another_cluster_get_no_say(tmp_path: Path) -> None:
     """The only founder is told to begin anew: it founds a cluster of the same name."""
     with Growing(tmp_path / "c", {"eu": 1}, {"shards": 1}) as cluster:

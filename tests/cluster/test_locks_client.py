@@ -128,6 +128,7 @@ def test_the_python_of_the_manual(hosts: str, capsys: pytest.CaptureFixture[str]
     assert " ".join(said) == "leading: report leading: index stored: block 1 b'100' b'200' cache-1"
 
 
+@pytest.mark.soak
 def test_everyday_jobs_on_five_nodes(tmp_path: Path) -> None:
     with cell_of(tmp_path, 5) as hosts, locks.connect(hosts, timeout=PATIENCE_S) as cell:
         everyday_jobs(cell)

@@ -70,6 +70,7 @@ def test_what_two_of_three_acknowledged_survives_a_lost_disk(
         assert read_all(cluster, b, KEYS[:5]) == [f"v of {key}".encode() for key in KEYS[:5]]
 
 
+@pytest.mark.soak
 def test_a_disk_that_is_lost_in_a_healthy_cluster(tmp_path: Path, consensus: str) -> None:
     with Cluster(tmp_path / "c", settings={"consensus": consensus, "shards": 2}) as cluster:
         a, b, c = cluster.nodes
@@ -115,6 +116,7 @@ def test_a_disk_that_is_lost_in_a_healthy_cluster(tmp_path: Path, consensus: str
         write(cluster, b, ["more"])
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("consensus", "has_map"), [("raft", True), ("paxos", True), ("raft", False)]
 )
@@ -147,6 +149,7 @@ def test_one_of_two_replicas(tmp_path: Path, consensus: str, has_map: bool) -> N
         assert read_all(cluster, a, KEYS) == [f"v of {key}".encode() for key in KEYS]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("count", [2, 3])
 def test_the_only_replica(tmp_path: Path, count: int) -> None:
     """What it had is gone, as there is no other copy: the others say so, and all goes on."""

@@ -19,8 +19,9 @@ import click
 import openpyxl
 import pytest
 from click.testing import CliRunner
-from cluster.processes import ROOT, free_ports, wait_until
+from cluster.processes import ROOT, wait_until
 from markdown_it import MarkdownIt
+from ports import free_ports
 
 import ringleader
 from ringleader.cli.app import app

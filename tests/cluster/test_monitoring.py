@@ -130,6 +130,7 @@ def test_a_pause_is_a_slow_turn(well: CellCluster) -> None:
     wait_for_line(well, "eu-1", '"slow turn"', "mostly waiting")
 
 
+@pytest.mark.soak
 def test_leaders_and_the_end_of_a_refetch_are_logged(well: CellCluster) -> None:
     wait_for_line(well, "eu-1", '"new leader"', "locks")
     wait_for_line(well, "eu-1", '"debug"', '"term"')

@@ -29,6 +29,7 @@ def test_kills_and_stops(tmp_path: Path, consensus: str) -> None:
         load.verify()
 
 
+@pytest.mark.soak
 def test_kills_stops_and_cuts(tmp_path: Path, consensus: str) -> None:
     """A network namespace for each node, and a router that cuts single directions between them."""
     if reason := wan.missing():

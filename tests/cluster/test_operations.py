@@ -81,6 +81,7 @@ def steps(page: str) -> Iterator[tuple[str, str]]:
             yield "eu-1", f"ringleader status --config {CLUSTER_FILE} --wait 60"
 
 
+@pytest.mark.soak
 def test_the_page_on_fresh_machines(tmp_path: Path) -> None:
     need("ip", "openssl", "redis-cli", "useradd", "runuser", "setpriv")
     install(tmp_path / "stand-ins", STAND_INS)
@@ -111,6 +112,7 @@ def test_the_page_on_fresh_machines(tmp_path: Path) -> None:
     assert done.stdout.endswith("\nhello\n")
 
 
+@pytest.mark.soak
 def test_a_week(tmp_path: Path) -> None:
     need("ip", "openssl", "redis-cli", "mkfs.ext4")
     if not os.access("/dev/loop-control", os.W_OK):

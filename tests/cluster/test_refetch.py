@@ -26,6 +26,7 @@ def damage(directory: Path) -> str:
     return path.name
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize(
     ("loss", "has_map"),
@@ -73,6 +74,7 @@ def test_a_node_that_lost_its_log_becomes_a_voter_again(
         assert cluster.call("eu-3", "GET", "k49") == b"v49"
 
 
+@pytest.mark.soak
 def test_where_there_is_nobody_to_fetch_from(tmp_path: Path) -> None:
     with Cluster(tmp_path / "c", dcs={"eu": 1}) as cluster:
         cluster.start()
@@ -99,6 +101,7 @@ def waits_for(cluster: Cluster, name: str, other: str) -> None:
     assert not (cluster.nodes[name].directory / "refetch.json").exists()
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("is_mounted", [True, False])
 def test_two_of_three_at_once_give_up_nothing(tmp_path: Path, is_mounted: bool) -> None:
     with Cluster(tmp_path / "c", settings={"shards": 2, "locks": {}}) as cluster:

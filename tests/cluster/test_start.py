@@ -70,6 +70,7 @@ def open_to_others(node: Node) -> list[Path]:
     return [path for path in paths if path.stat().st_mode & 0o077]
 
 
+@pytest.mark.soak
 def test_a_node_keeps_its_data_to_itself(begun: Cluster) -> None:
     """A new one from the first byte on; of an older release's, it says once that it was open."""
     node = begun.nodes["eu-1"]
@@ -83,6 +84,7 @@ def test_a_node_keeps_its_data_to_itself(begun: Cluster) -> None:
     assert node.log.read_text().count("other users of this machine had access") == 1
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("trouble", "code", "words"),
     [

@@ -55,6 +55,7 @@ def test_no_command_is_refused_for_a_move() -> None:
     sound(settings(recorded()["paxos-refuses-writes-during-a-change"], faults="membership"))
 
 
+@pytest.mark.sampled(10)
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("role", ROLES)
 @pytest.mark.parametrize("step", Step, ids=lambda step: step.name)
@@ -76,6 +77,7 @@ def test_orders_of_an_old_term_change_nothing(seed: int) -> None:
     assert coverage["old orders repeated"]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", [1, 4])
 @pytest.mark.parametrize("step", ["step 4: catch up", "step 6: swap"])
 def test_a_map_without_a_majority_stops_no_command(

@@ -31,6 +31,7 @@ class Splitting(Elastic):
             self.clock.after(self.settings.end_us // 20, self._split)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_splits_hold(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     random, bear = Random(seed), Process.bear

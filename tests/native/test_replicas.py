@@ -97,6 +97,7 @@ def ring_of(twin: Twin, counts: list[int], seed: int = 0) -> Any:
     return twin.ring.Table(0, seed, 0, named(len(counts)), counts)
 
 
+@pytest.mark.sampled(60)
 @pytest.mark.parametrize("by_dc", [False, True])
 @pytest.mark.parametrize("spread", range(5))
 @pytest.mark.parametrize("seed", range(12))
@@ -130,6 +131,7 @@ def test_twins_on_rings(simd: str, seed: int, spread: int, by_dc: bool) -> None:
     assert [want.names(plain, key) for key in texts] == names
 
 
+@pytest.mark.sampled(10)
 @pytest.mark.parametrize("total", [1, 2, 3, 4, 5, 8, 9, 16, 17, 40, 255])
 def test_rows_of_every_width(simd: str, total: int) -> None:
     one, two = TWINS["native"], TWINS["reference"]
@@ -152,6 +154,7 @@ def test_rows_of_every_width(simd: str, total: int) -> None:
     assert (out[9:] == 77).all()
 
 
+@pytest.mark.sampled(1)
 def test_positions_beyond_16_bits(simd: str) -> None:
     one = TWINS["native"]
     node_count = 70_000
@@ -196,6 +199,7 @@ def rows_on_a_placer(name: str, seed: int, spread: int, by_dc: bool) -> list[Any
 reference_rows = cache(partial(rows_on_a_placer, "reference"))
 
 
+@pytest.mark.sampled(30)
 @pytest.mark.parametrize("by_dc", [False, True])
 @pytest.mark.parametrize("spread", range(5))
 @pytest.mark.parametrize("seed", range(6))

@@ -71,6 +71,7 @@ def test_ketama_hashes_as_published() -> None:
     assert ring.space.bits == 32
 
 
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("weights", [[1] * 10, [1] * 3, [3, 1, 4, 1, 5], [100, 300, 25]])
 def test_ketama_is_what_uhashring_says(weights: list[int], sized: Callable[[int], int]) -> None:
     uhashring = pytest.importorskip("uhashring")
@@ -578,6 +579,7 @@ def braced_keys(count: int) -> list[bytes]:
     ]
 
 
+@pytest.mark.sampled(1)
 def test_slots_of_random_keys_are_redis_pys(simd: str, sized: Callable[[int], int]) -> None:
     key_slot = pytest.importorskip("redis.crc").key_slot
     keys = random_keys(sized(100_000)) + braced_keys(sized(20_000))

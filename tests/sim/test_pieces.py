@@ -26,6 +26,7 @@ BUGS = {
 }
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("seed", range(4))
 def test_all_faults_between_slices(consensus: str, seed: int) -> None:

@@ -12,6 +12,7 @@ from dataclasses import replace
 import pytest
 from click.testing import CliRunner, Result
 from mutants import Broken
+from scale import SOAK
 
 from ringleader.cli.app import app
 from ringleader.errors import SettingError
@@ -49,6 +50,7 @@ def test_the_same_seed_gives_the_same_run(consensus: str) -> None:
     assert first.digest != other.digest
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("consensus", FAMILIES)
 def test_the_same_in_another_process(consensus: str) -> None:
     """Whatever the hashes of texts are there."""
@@ -90,7 +92,9 @@ def test_a_broken_core_is_caught_and_the_failure_shrunk() -> None:
     )
     assert failed.failure is not None
     tried: list[int] = []
-    small = shrink(failed, core, runs_max=60, progress=lambda _, count: tried.append(count))
+    small = shrink(
+        failed, core, runs_max=60 if SOAK else 6, progress=lambda _, count: tried.append(count)
+    )
     assert small.failure is not None
     assert small.failure.number == failed.failure.number
     assert len(small.settings.decisions()) <= len(failed.settings.decisions())
@@ -190,6 +194,7 @@ class TestCommand:
         assert "two processes disagree on the snapshot of node" in failure["text"]
         assert failure["command"].startswith("ringleader simulate --first 1 --seeds 1 ")
 
+    @pytest.mark.soak
     def test_a_failure_is_shrunk_and_ends_with_1(self, monkeypatch: pytest.MonkeyPatch) -> None:
         from ringleader.cli import simulate
 

@@ -9,8 +9,12 @@ from ringleader.sim.runner import Settings, Total, run, run_many
 
 #: How many new seeds of Raft a soak runs. Multi-Paxos gets half as many.
 SOAK_SEEDS = 400
-#: These seeds run on every profile in `make test`. Together they reach all states below.
-RECORDED = range(1, 6)
+#: The seeds of `make test`. Together they reach all states below. If a change of the simulator
+#: loses a state, add a seed that reaches it.
+RECORDED = {
+    "raft": {"wan-3dc": [1, 2, 3], "wan-5dc": [1], "lan-3": [1], "lan-5": [1, 8]},
+    "paxos": {"wan-3dc": [1, 2, 8], "wan-5dc": [1, 6], "lan-3": [1], "lan-5": [1]},
+}
 
 #: How the seeds are shared out: the wide-area profile is what this is for, and the cheapest.
 SHARES = {"wan-3dc": 0.5, "wan-5dc": 0.2, "lan-3": 0.2, "lan-5": 0.1}
@@ -75,7 +79,7 @@ def test_seeds(consensus: str) -> None:
     for profile, share in SHARES.items():
         more = round(SOAK_SEEDS * share * (PAXOS_SHARE if consensus == "paxos" else 1))
         settings = Settings(1, profile, duration_us=DURATION_US[profile], consensus=consensus)
-        for report in run_many(settings, seeds(RECORDED, soak=more), jobs=1):
+        for report in run_many(settings, seeds(RECORDED[consensus][profile], soak=more), jobs=1):
             failure = report.failure
             assert failure is None, "\n".join(
                 [report.settings.command, failure.text, *failure.story]

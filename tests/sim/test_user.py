@@ -8,6 +8,7 @@ from random import Random
 from typing import Any
 
 import pytest
+from scale import SOAK
 
 from ringleader.consensus import Entries
 from ringleader.consensus.ready import SnapshotSource
@@ -56,6 +57,7 @@ def broken(findings: Findings) -> int:
     return findings.smallest.failure.number
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_a_sound_machine_passes(consensus: str) -> None:
     findings = find(
@@ -73,7 +75,7 @@ def test_a_snapshot_that_forgets_is_found_by_results() -> None:
             super().restore(source)
             self.total -= self.count % 2
 
-    findings = find(Forgets)
+    findings = find(Forgets, shrinks=bool(SOAK))  # shrinking this takes 20 s
     assert broken(findings) == 5
     assert "gives" in str(findings)
 
@@ -84,7 +86,9 @@ def test_a_snapshot_that_forgets_is_found_by_the_state() -> None:
             super().restore(source)
             self.count = 0
 
-    findings = find(Forgets, state=lambda machine: (machine.total, machine.count))
+    findings = find(
+        Forgets, state=lambda machine: (machine.total, machine.count), shrinks=bool(SOAK)
+    )
     assert broken(findings) == 5
     assert "its state differs" in str(findings)
 

@@ -353,6 +353,7 @@ class Lives:
             model.check(wal.group(number).load())
 
 
+@pytest.mark.sampled(33)
 @pytest.mark.parametrize("seed", range(200 if not kernels.PURE else 3))
 def test_what_any_group_was_acknowledged_survives_every_crash(seed: int) -> None:
     lives = Lives(seed, HARSH)
@@ -360,6 +361,7 @@ def test_what_any_group_was_acknowledged_survives_every_crash(seed: int) -> None
     lives.check()
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize("seed", range(40 if not kernels.PURE else 2))
 def test_what_failed_is_never_acknowledged_to_any_group(seed: int) -> None:
     lives = Lives(seed, replace(HARSH, sync_error_rate=0.02))
@@ -382,6 +384,7 @@ def test_spoiled_bytes_of_a_shared_log_are_refused_or_harmless() -> None:
     assert refused > seeds // 3
 
 
+@pytest.mark.sampled(50)
 @pytest.mark.parametrize("seed", range(300 if not kernels.PURE else 3))
 def test_what_was_acknowledged_survives_every_crash(seed: int) -> None:
     disk, model = lives(seed, HARSH)

@@ -267,6 +267,7 @@ def wander(seed):
     assert not cluster.wish(ask.Rebalance()).changes
 
 
+@pytest.mark.sampled(13)
 @pytest.mark.parametrize("seed", range(40))
 def test_any_wishes_come_to_an_end(seed):
     wander(seed)

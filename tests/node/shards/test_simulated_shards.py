@@ -71,7 +71,7 @@ def test_seeds(consensus: str) -> None:
     reached = set()
     for profile, share in SHARES.items():
         settings = Settings(1, profile, duration_us=DURATION_US[profile], consensus=consensus)
-        chosen = seeds(range(1, 1 + round(8 * share)), soak=round(40 * share))
+        chosen = seeds(range(1, 1 + round(16 * share)), soak=round(20 * share))
         reached.update(sound(settings, chosen).coverage)
     assert not MUST_REACH - reached
 

@@ -125,6 +125,7 @@ COMMANDS = (
 OVER_ALL_KEYS = ("DBSIZE", "FLUSHDB", "KEYS {x}", "CLUSTER COUNTKEYSINSLOT {slot}")
 
 
+@pytest.mark.sampled(6)
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("seed", range(12))
 def test_pipelines_get_the_replies_of_a_shard_that_is_not_split(seed: int, consensus: str) -> None:
