@@ -33,14 +33,14 @@ def library() -> None:
         alone.advance(alone.ready())
     assert (alone.role, alone.last_applied) == ("leader", 2), alone
     assert run(Settings(1, "lan-3", "network")).failure is None
-    done = subprocess.run([COMMAND, "demo"], capture_output=True, text=True)
+    done = subprocess.run([COMMAND, "demo"], capture_output=True, encoding="utf-8")
     assert done.returncode == 2, done
-    assert 'pip install "ringleader[cli]"' in done.stderr, done
+    assert 'pip install "ringleader[demo]"' in done.stderr, done
 
 
 def free_base_port() -> int:
     """Below the ports that the system gives out, and those that tests beside this one take."""
-    for base in range(11_000, 15_000, 500):
+    for base in range(8_000, 10_000, 500):
         try:
             for port in range(base, base + 500, 100):
                 socket.create_server(("127.0.0.1", port)).close()
@@ -53,14 +53,14 @@ def free_base_port() -> int:
 def commands() -> None:
     """`assign` gives the known owners.  `up` starts a node that stores a value, and stops."""
     assign = [COMMAND, "assign", "-", "--nodes", "a,b,c", "-o", "-"]
-    done = subprocess.run(assign, input="user:1\nuser:42\n", capture_output=True, text=True)
+    done = subprocess.run(assign, input="user:1\nuser:42\n", capture_output=True, encoding="utf-8")
     assert (done.returncode, done.stdout) == (0, "key,node\nuser:1,a\nuser:42,a\n"), done
 
     port = free_base_port()
     up = [COMMAND, "up", "--dcs", "eu", "--replicas", "1", "--base-port", str(port)]
     with (
         tempfile.TemporaryDirectory() as folder,
-        subprocess.Popen(up, cwd=folder, stdout=subprocess.PIPE, text=True) as process,
+        subprocess.Popen(up, cwd=folder, stdout=subprocess.PIPE, encoding="utf-8") as process,
     ):
         try:
             assert process.stdout is not None
