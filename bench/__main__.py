@@ -48,7 +48,7 @@ def run_suites(names: Sequence[str], small: bool, only_page: bool) -> dict[str, 
         done = subprocess.run(command, cwd=ROOT, env=environment, check=False)
         if done.returncode != 0:
             return None
-        return json.loads(output.read_text())  # type: ignore[no-any-return]
+        return json.loads(output.read_text("utf-8"))  # type: ignore[no-any-return]
 
 
 def slim(benchmark: dict[str, Any]) -> dict[str, Any]:
@@ -61,7 +61,7 @@ def commit() -> str:
     """The commit that was measured, marked when the tree had changes; "" outside a repository."""
     command = ["git", "-C", str(ROOT), "describe", "--always", "--dirty", "--abbrev=12"]
     try:
-        asked = subprocess.run(command, capture_output=True, text=True, check=False)
+        asked = subprocess.run(command, capture_output=True, encoding="utf-8", check=False)
     except OSError:
         return ""
     return asked.stdout.strip() if asked.returncode == 0 else ""
@@ -103,7 +103,7 @@ def main() -> int:
         run["machine"] = run["machine"] or measured["machine_info"]
         run["benchmarks"] += [slim(benchmark) for benchmark in measured["benchmarks"]]
         # After each suite, so that an interrupted run keeps what it has.
-        path.write_text(json.dumps(run, indent=1) + "\n")
+        path.write_text(json.dumps(run, indent=1) + "\n", encoding="utf-8")
     if run["benchmarks"]:
         print(report.as_text(run))
         print(f"\nwritten: {path}")

@@ -35,7 +35,7 @@ def cpu_name() -> str:
     cpuinfo = Path("/proc/cpuinfo")
     if cpuinfo.exists():
         fields: dict[str, str] = {}
-        for line in cpuinfo.read_text().splitlines():
+        for line in cpuinfo.read_text("utf-8").splitlines():
             key, _, value = line.partition(":")
             fields.setdefault(key.strip(), value.strip())
         if "model name" in fields:
@@ -48,5 +48,7 @@ def compiler_version() -> str:
     command = yardstick.compiler()
     if command is None:
         return "none"
-    asked = subprocess.run([*command, "--version"], capture_output=True, text=True, check=False)
+    asked = subprocess.run(
+        [*command, "--version"], capture_output=True, encoding="utf-8", check=False
+    )
     return (asked.stdout.splitlines() or ["unknown"])[0]

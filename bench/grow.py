@@ -31,7 +31,7 @@ CONNECTIONS_MAX = 256
 
 
 def memory_mb(pid: int, field: str) -> float:
-    lines = Path(f"/proc/{pid}/status").read_text().splitlines()
+    lines = Path(f"/proc/{pid}/status").read_text("utf-8").splitlines()
     return next(int(line.split()[1]) for line in lines if line.startswith(field)) * 1024 / 1e6
 
 
@@ -71,7 +71,9 @@ def measure(store: Growing, directory: Path, rate: int, calm_s: float) -> dict[s
         time.sleep(calm_s)
         pids = store.pids()
         memory = [(memory_mb(pids[at], "VmHWM"), memory_mb(pids[at], "VmRSS")) for at in NEW]
-    for line, count in Counter((directory / "errors").read_text().splitlines()).most_common(5):
+    for line, count in Counter((directory / "errors").read_text("utf-8").splitlines()).most_common(
+        5
+    ):
         print(f"{store.name}: {count} x {line}", file=sys.stderr)
     if load.returncode:
         raise RuntimeError(f"the load on {store.name} broke off")

@@ -253,7 +253,7 @@ def cpu_seconds() -> CpuSeconds | None:
     statistics = Path("/proc/stat")
     if not statistics.exists():
         return None
-    ticks = [int(field) for field in statistics.read_text().split("\n", 1)[0].split()[1:9]]
+    ticks = [int(field) for field in statistics.read_text("utf-8").split("\n", 1)[0].split()[1:9]]
     idle = ticks[3] + ticks[4]
     own = os.times()
     per_second = os.sysconf("SC_CLK_TCK")

@@ -20,7 +20,7 @@ from cluster.processes import Cluster
 
 def cpu_s(cluster: Cluster) -> float:
     pids = [node.process.pid for node in cluster.up() if node.process]
-    times = [int(Path(f"/proc/{pid}/schedstat").read_text().split()[0]) for pid in pids]
+    times = [int(Path(f"/proc/{pid}/schedstat").read_text("utf-8").split()[0]) for pid in pids]
     return sum(times) / len(times) / 1e9
 
 

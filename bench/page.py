@@ -255,7 +255,9 @@ def main() -> int:
         raise SystemExit("one of the files is of a small run, which measures nothing")
     drawn = [run for run in runs if draw(run, chosen.plot)]
     plot = chosen.plot.name if drawn else None
-    chosen.page.write_text(rewrite(chosen.page.read_text(), as_markdown(runs, plot)))
+    chosen.page.write_text(
+        rewrite(chosen.page.read_text("utf-8"), as_markdown(runs, plot)), encoding="utf-8"
+    )
     print(f"{chosen.page} is now what {', '.join(path.name for path in paths)} say")
     return 0
 

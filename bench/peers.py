@@ -547,7 +547,7 @@ def essential_paxos() -> ModuleType:
         ImportError: it is not installed, or another version whose text does not have these places.
     """
     found = importlib.import_module(MODULES["essential-paxos"])
-    text = Path(str(found.__file__)).read_text()
+    text = Path(str(found.__file__)).read_text("utf-8")
     for place, repaired in ESSENTIAL_PAXOS_REPAIRS.items():
         if text.count(place) != 1:
             raise ImportError(f"essential-paxos is not as 2.0 is: {place!r} is not in it")

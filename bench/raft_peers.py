@@ -51,7 +51,7 @@ class Program:
                     self.command,
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
-                    text=True,
+                    encoding="utf-8",
                     env=self.environment,
                 )
             assert self._process.stdin is not None
@@ -104,7 +104,7 @@ def _compiled(name: str, sources: Sequence[Path], command: Callable[[Path], list
     done = subprocess.run(
         command(fresh),
         capture_output=True,
-        text=True,
+        encoding="utf-8",
         check=False,
         env={**os.environ, "GO111MODULE": "off", "GOPATH": str(GO_PATH)},
     )
@@ -124,7 +124,7 @@ def libraft() -> Built:
         [*compiler, "-E", "-x", "c", "-"],
         input="#include <raft.h>\n",
         capture_output=True,
-        text=True,
+        encoding="utf-8",
         check=False,
     )
     if probe.returncode != 0:

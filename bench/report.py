@@ -53,7 +53,7 @@ SERVICES = {
 
 
 def load(path: Path) -> dict[str, Any]:
-    run: dict[str, Any] = json.loads(path.read_text())
+    run: dict[str, Any] = json.loads(path.read_text("utf-8"))
     if run.get("format") != FORMAT:
         raise SystemExit(f"{path} has format {run.get('format')!r}; this reads {FORMAT}")
     return run

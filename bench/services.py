@@ -132,7 +132,7 @@ def run_redis_benchmark(port: int, work: Work, count: int, *extra: str) -> Sampl
             *("-d", str(VALUE_BYTES), "-r", str(KEYS), *extra),
         ],
         capture_output=True,
-        text=True,
+        encoding="utf-8",
         check=False,
         timeout=300,
     )
@@ -228,7 +228,7 @@ class Members(Service):
 
 def resident_bytes(pid: int) -> int:
     """What a process holds in memory (VmRSS)."""
-    for line in Path(f"/proc/{pid}/status").read_text().splitlines():
+    for line in Path(f"/proc/{pid}/status").read_text("utf-8").splitlines():
         if line.startswith("VmRSS:"):
             return int(line.split()[1]) * 1024
     return 0
@@ -536,7 +536,10 @@ class Etcd(Members):
 
 def mode_of(port: int) -> str:
     """The role of a server of ZooKeeper's protocol; "" if it does not serve."""
-    with socket.create_connection(("127.0.0.1", port), 2) as sock, sock.makefile() as answer:
+    with (
+        socket.create_connection(("127.0.0.1", port), 2) as sock,
+        sock.makefile(encoding="utf-8") as answer,
+    ):
         sock.sendall(b"srvr")
         return answer.read().partition("Mode: ")[2].partition("\n")[0]
 
@@ -560,7 +563,7 @@ class ZooKeeper(Members):
         for member in range(self.member_count):
             folder = directory / f"member-{member}"
             folder.mkdir(parents=True)
-            (folder / "myid").write_text(f"{member + 1}\n")
+            (folder / "myid").write_text(f"{member + 1}\n", encoding="utf-8")
             servers = "\n".join(
                 f"server.{number + 1}=127.0.0.1:{ports[3 + number]}:{ports[6 + number]}"
                 for number in range(self.member_count)
@@ -568,7 +571,8 @@ class ZooKeeper(Members):
             (folder / "zoo.cfg").write_text(
                 f"tickTime=500\ninitLimit=20\nsyncLimit=10\ndataDir={folder}\n"
                 f"clientPort={self.ports[member]}\n{servers}\nadmin.enableServer=false\n"
-                "maxClientCnxns=0\n4lw.commands.whitelist=*\n"
+                "maxClientCnxns=0\n4lw.commands.whitelist=*\n",
+                encoding="utf-8",
             )
             self.launch(member)
         wait_until(lambda: self.leader() is not None, "ZooKeeper serves", START_SECONDS_MAX)
@@ -675,7 +679,7 @@ def on_real_disk(directory: Path) -> bool:
     said = subprocess.run(
         ["stat", "--file-system", "--format=%T", str(directory)],
         capture_output=True,
-        text=True,
+        encoding="utf-8",
         check=False,
     )
     return said.stdout.strip() not in {"tmpfs", "ramfs"}

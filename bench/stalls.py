@@ -49,7 +49,9 @@ class Servers:
     terms: Callable[[], int] = lambda: 0
 
     def megabytes(self) -> int:
-        pages = (Path(f"/proc/{pid}/statm").read_text().split()[1] for pid in self.pids.values())
+        pages = (
+            Path(f"/proc/{pid}/statm").read_text("utf-8").split()[1] for pid in self.pids.values()
+        )
         return max(map(int, pages)) * 4096 // 10**6
 
 
@@ -88,10 +90,10 @@ def ping(pids: dict[int, int], pipe: Any) -> None:
         wait = cpu = 0
         with connect(port) as connection:
             while not pipe.poll(0.005):
-                cpu_ns, began_ns = int(used.read_text().split()[0]), time.monotonic_ns()
+                cpu_ns, began_ns = int(used.read_text("utf-8").split()[0]), time.monotonic_ns()
                 assert connection.call("PING") == b"PONG"
                 wait = max(wait, time.monotonic_ns() - began_ns)
-                cpu = max(cpu, int(used.read_text().split()[0]) - cpu_ns)
+                cpu = max(cpu, int(used.read_text("utf-8").split()[0]) - cpu_ns)
         return wait / 1e6, cpu / 1e6
 
     with ThreadPoolExecutor(len(pids)) as pool:

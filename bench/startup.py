@@ -46,8 +46,8 @@ def main() -> None:
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # an installed package has its bytecode
     with tempfile.TemporaryDirectory() as folder:
         keys = "".join(f"user:{number}\n" for number in range(KEYS))
-        Path(folder, "keys.txt").write_text(keys)
-        Path(folder, "keys.csv").write_text("key\n" + keys)
+        Path(folder, "keys.txt").write_text(keys, encoding="utf-8")
+        Path(folder, "keys.csv").write_text("key\n" + keys, encoding="utf-8")
         rounds = [[measure(each, folder) for each in COMMANDS.values()] for _ in range(1 + runs)]
     for at, name in enumerate(COMMANDS):
         cpu, clock = zip(*(each[at] for each in rounds[1:]), strict=True)  # the first warms up

@@ -66,7 +66,7 @@ def library() -> ctypes.CDLL | str:
             built = subprocess.run(
                 [*command, *FLAGS, f"-I{HEADERS}", str(SOURCE), "-o", str(fresh)],
                 capture_output=True,
-                text=True,
+                encoding="utf-8",
                 check=False,
             )
             if built.returncode != 0:

@@ -27,7 +27,7 @@ _NEW = ("-newkey", "ed25519", "-nodes")
 def openssl(folder: Path, *args: str) -> None:
     """Run the command there; a test that has none is skipped."""
     needs("openssl")
-    done = subprocess.run(["openssl", *args], cwd=folder, capture_output=True, text=True)
+    done = subprocess.run(["openssl", *args], cwd=folder, capture_output=True, encoding="utf-8")
     assert done.returncode == 0, done.stderr
 
 
@@ -43,7 +43,7 @@ class Authority:
         folder.mkdir(parents=True, exist_ok=True)
         self.folder, self.name = folder, name
         self.pem = folder / f"{name}.pem"
-        (folder / "ca.cnf").write_text(_CONFIG)
+        (folder / "ca.cnf").write_text(_CONFIG, encoding="utf-8")
         (folder / "index.txt").touch()
         openssl(
             folder,
@@ -71,7 +71,7 @@ class Authority:
             self.folder,
             *("req", *_NEW, "-subj", f"/CN={name}", "-keyout", f"{file}.key", "-out", "csr"),
         )
-        (self.folder / "extensions").write_text("\n".join(extensions) + "\n")
+        (self.folder / "extensions").write_text("\n".join(extensions) + "\n", encoding="utf-8")
         now = datetime.now(UTC)
         begin, end = (
             f"{now + timedelta(days=days):%Y%m%d%H%M%SZ}" for days in (from_days, to_days)

@@ -45,7 +45,6 @@ settings.load_profile("ringleader")
 if not SOAK:
     # Hypothesis draws constants from all modules that are imported, so its examples would depend
     # on which tests the worker ran before. It has no setting for this, so its version is pinned.
-    assert callable(providers._get_local_constants)
     providers._get_local_constants = lambda: providers._local_constants
 
 # The twins hash the same points and keys again for each ring, and slowly.

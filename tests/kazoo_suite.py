@@ -106,7 +106,7 @@ class Plugin:
             with servers.plain:
                 yield
                 for node in servers.plain.nodes.values():
-                    assert not node.lives or "Traceback" not in node.log.read_text()
+                    assert not node.lives or "Traceback" not in node.log.read_text("utf-8")
 
 
 if __name__ == "__main__":

@@ -27,7 +27,7 @@ class _Loader(SourceFileLoader):
         self.changes = changes
 
     def get_code(self, fullname: str) -> Any:
-        source = Path(self.path).read_text()
+        source = Path(self.path).read_text("utf-8")
         for old, new in self.changes:
             source = source.replace(old, new)
         return compile(source, f"<broken {Path(self.path).name}>", "exec")
@@ -36,7 +36,7 @@ class _Loader(SourceFileLoader):
 def load(*changes: tuple[str, str]) -> ModuleType:
     """The Raft core as plain Python, each text of `changes` replaced by another."""
     for old, _ in changes:
-        count = sum((FOLDER / file).read_text().count(old) for file in SOURCES.values())
+        count = sum((FOLDER / file).read_text("utf-8").count(old) for file in SOURCES.values())
         assert count == 1, f"{count} times in {list(SOURCES.values())}: {old}"
     base = importlib.import_module(BASE)
     try:

@@ -30,7 +30,7 @@ def flags(name, command):
             flags(f"{name} {each}", command.get_command(context, each))
 
 
-released = json.loads((Path(__file__).parent / "vectors" / "released.json").read_text())
+released = json.loads((Path(__file__).parent / "vectors" / "released.json").read_text("utf-8"))
 for module, names in released["names"].items():
     for name in names:
         thing = getattr(importlib.import_module(module), name)

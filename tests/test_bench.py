@@ -52,7 +52,7 @@ def run_module(*arguments: str) -> subprocess.CompletedProcess[str]:
         cwd=ROOT,
         env=environment,
         capture_output=True,
-        text=True,
+        encoding="utf-8",
         check=False,
     )
 
@@ -81,7 +81,7 @@ def test_each_suite_runs(results: Path, suite: str) -> None:
         pytest.skip(reason)
     measured = [
         benchmark
-        for benchmark in json.loads(results.read_text())["benchmarks"]
+        for benchmark in json.loads(results.read_text("utf-8"))["benchmarks"]
         if benchmark["suite"] == suite
     ]
     assert measured, f"{suite} is missing from SUITES of bench/__main__.py"
@@ -93,7 +93,7 @@ def test_each_suite_runs(results: Path, suite: str) -> None:
 
 
 def test_peers_are_measured_or_named_with_a_reason(results: Path) -> None:
-    run = json.loads(results.read_text())
+    run = json.loads(results.read_text("utf-8"))
     cases = [benchmark["extra_info"].get("paired") for benchmark in run["benchmarks"]]
     (case,) = [case for case in cases if case and case["title"].startswith("get_nodes(key, 3),")]
     entered = {score["name"] for score in case["scores"]}
@@ -105,7 +105,7 @@ def test_peers_are_measured_or_named_with_a_reason(results: Path) -> None:
 
 
 def test_results_name_no_host_and_no_folder(results: Path) -> None:
-    text = results.read_text()
+    text = results.read_text("utf-8")
     assert str(ROOT) not in text
     assert str(Path.home()) + "/" not in text
     assert platform.node() not in text
@@ -113,13 +113,13 @@ def test_results_name_no_host_and_no_folder(results: Path) -> None:
 
 def test_results_become_a_page(results: Path, tmp_path: Path) -> None:
     page, plot = tmp_path / "page.md", tmp_path / "plot.svg"
-    written = (ROOT / "docs" / "performance.md").read_text()
-    page.write_text(written)
+    written = (ROOT / "docs" / "performance.md").read_text("utf-8")
+    page.write_text(written, encoding="utf-8")
     pages, plots = [], []
     for _ in range(2):
         done = run_module("bench.page", str(results), "--page", str(page), "--plot", str(plot))
         assert done.returncode == 0, done.stderr
-        pages.append(page.read_text())
+        pages.append(page.read_text("utf-8"))
         plots.append(plot.read_bytes())
     assert pages[0] == pages[1]
     assert plots[0] == plots[1]
@@ -195,7 +195,7 @@ def test_answers_that_change_are_refused(harness: Any) -> None:
 @pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
 def test_large_requests_get_their_answers() -> None:
     command = [sys.executable, "-m", "bench.stalls", "--scale", "0.01", "--no-redis"]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, encoding="utf-8", check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert len(done.stdout.splitlines()) == 2 + 11
 
@@ -204,7 +204,7 @@ def test_large_requests_get_their_answers() -> None:
 def test_a_split_under_load_loses_nothing() -> None:
     command = [sys.executable, "-m", "bench.split", "--keys=20000", "--election-ms=1000"]
     done = subprocess.run(
-        [*command, "--settle=0.3"], cwd=ROOT, capture_output=True, text=True, check=False
+        [*command, "--settle=0.3"], cwd=ROOT, capture_output=True, encoding="utf-8", check=False
     )
     assert done.returncode == 0, done.stdout + done.stderr
     assert "1 > 2 shards" in done.stdout

@@ -93,7 +93,9 @@ def test_the_programs_of_a_page(page: str, tmp_path: Path) -> None:
     for source, name, shown in programs:
         (tmp_path / name).write_text(source, encoding="utf-8")
         command = [sys.executable, name]
-        done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+        done = subprocess.run(
+            command, cwd=tmp_path, capture_output=True, encoding="utf-8", check=False
+        )
         assert done.stdout == shown, done.stderr
 
 
@@ -145,7 +147,7 @@ def listed(path: Path, title: str) -> list[str]:
 def functions(path: Path) -> set[str]:
     return {
         node.name
-        for node in ast.walk(ast.parse(path.read_text()))
+        for node in ast.walk(ast.parse(path.read_text("utf-8")))
         if isinstance(node, ast.FunctionDef | ast.ClassDef)
     }
 

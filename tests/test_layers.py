@@ -210,7 +210,7 @@ MODULES = {module_of(path) for path in SOURCES}
 
 @cache
 def parsed(path: Path) -> ast.Module:
-    return ast.parse(path.read_text())
+    return ast.parse(path.read_text("utf-8"))
 
 
 @cache
@@ -333,14 +333,14 @@ def test_no_file_grows_too_long() -> None:
 
 @pytest.mark.parametrize("path", sorted((ROOT / "csrc").iterdir()), ids=lambda path: path.name)
 def test_c_knows_nothing_of_python(path: Path) -> None:
-    assert not C_MAY_KNOW_PYTHON.search(path.read_text())
+    assert not C_MAY_KNOW_PYTHON.search(path.read_text("utf-8"))
 
 
 @pytest.mark.parametrize("path", sorted((ROOT / "pyx").glob("*.pyx")), ids=lambda path: path.name)
 def test_the_border_names_no_sibling(path: Path) -> None:
     """Kernels share through C: none cimports or includes another's .pyx."""
     siblings = {other.stem for other in (ROOT / "pyx").glob("*.pyx")} - {path.stem}
-    for line in path.read_text().splitlines():
+    for line in path.read_text("utf-8").splitlines():
         if line.startswith("from csrc."):
             continue
         if re.match(r"\s*(cimport|include)\b|\s*from\s+\S+\s+cimport\b", line):

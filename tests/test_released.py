@@ -20,7 +20,7 @@ import pytest
 from cluster.releases import FIRST, release
 
 RELEASED: dict[str, Any] = json.loads(
-    (Path(__file__).parent / "vectors" / "released.json").read_text()
+    (Path(__file__).parent / "vectors" / "released.json").read_text("utf-8")
 )
 
 
@@ -49,7 +49,7 @@ def test_methods_arguments_and_flags_stay(tmp_path: Path) -> None:
     def surface(source: Path) -> set[str]:
         environment = os.environ | {"PYTHONPATH": str(source), "RINGLEADER_PURE": "1"}
         command = [sys.executable, "-P", str(tests / "surface.py")]
-        return set(subprocess.check_output(command, env=environment, text=True).splitlines())
+        return set(subprocess.check_output(command, env=environment, encoding="utf-8").splitlines())
 
     released = surface(release(FIRST, tmp_path))
     assert {"ringleader.HashRing.lookup(threads=)", "ringleader serve --refetch"} <= released

@@ -20,7 +20,7 @@ from ringleader.errors import FormatError
 from ringleader.locks import jute
 from ringleader.locks.jute import Code, Op
 
-VECTORS = json.loads((Path(__file__).parent.parent / "vectors/cell.json").read_text())
+VECTORS = json.loads((Path(__file__).parent.parent / "vectors/cell.json").read_text("utf-8"))
 SNAPSHOT = bytes.fromhex(VECTORS["snapshot"])
 BATCHES = [bytes.fromhex(each) for each in VECTORS["batches"]]
 MESSAGES = [bytes.fromhex(each) for each in VECTORS["messages"]]

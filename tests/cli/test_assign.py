@@ -309,7 +309,7 @@ def test_a_file_without_keys(run: Run, origin: str, target: str) -> None:
 
 
 def test_without_output_only_the_table_is_shown(run: Run) -> None:
-    Path("k.txt").write_text("".join(f"{i}\n" for i in range(3500)))
+    Path("k.txt").write_text("".join(f"{i}\n" for i in range(3500)), encoding="utf-8")
     result = run("assign", "k.txt", "--nodes", NODES, "--threads", "2")
     assert result.exit_code == 0
     assert os.listdir() == ["k.txt"]
@@ -341,7 +341,8 @@ def test_a_ring_file_or_a_saved_ring(run: Run) -> None:
     ring = HashRing([Node("x", 2, dc="eu"), Node("y", dc="us")], vnodes=40, hash="xxh64", seed=9)
     Path("ring.toml").write_text(
         '[ring]\nvnodes = 40\nhash = "xxh64"\nseed = 9\n'
-        '[[node]]\nname = "x"\nweight = 2\ndc = "eu"\n[[node]]\nname = "y"\ndc = "us"\n'
+        '[[node]]\nname = "x"\nweight = 2\ndc = "eu"\n[[node]]\nname = "y"\ndc = "us"\n',
+        encoding="utf-8",
     )
     Path("ring.bin").write_bytes(ring.to_bytes())
     text = b"".join(b"%d\n" % i for i in range(100))
@@ -359,7 +360,7 @@ def test_a_ring_file_or_a_saved_ring(run: Run) -> None:
 
 
 def test_force_replaces_a_file_and_keeps_a_link(run: Run) -> None:
-    Path("real.csv").write_text("old")
+    Path("real.csv").write_text("old", encoding="utf-8")
     os.symlink("real.csv", "o.csv")
     assert (
         run("assign", "-", "--nodes", NODES, "-o", "o.csv", "--force", input=b"k\n").exit_code == 0
@@ -452,9 +453,9 @@ def test_a_node_without_a_name(text: str) -> None:
     ],
 )
 def test_refusals(run: Run, refused: Refused, args: list[str], words: str | None) -> None:
-    Path("there.csv").write_text("p,q\n1,2\n")
+    Path("there.csv").write_text("p,q\n1,2\n", encoding="utf-8")
     Path("odd.xml").touch()
-    Path("r.toml").write_text('[[node]]\nname = "a"\n')
+    Path("r.toml").write_text('[[node]]\nname = "a"\n', encoding="utf-8")
     Path("folder.csv").mkdir()
     for suffix in ("parquet", "arrow"):
         write_column(f"t.{suffix}", ["a", "b"])
@@ -479,7 +480,7 @@ def test_refusals(run: Run, refused: Refused, args: list[str], words: str | None
     ],
 )
 def test_bad_ring_files_are_named(refused: Refused, ring: str, words: str) -> None:
-    Path("bad.toml").write_text(ring)
+    Path("bad.toml").write_text(ring, encoding="utf-8")
     told = refused("assign", "-", "--ring", "bad.toml", input=b"k\n")
     assert "bad.toml: " in told
     assert words in told
@@ -613,7 +614,7 @@ def test_a_full_disk_leaves_what_was_there(
     def fail(descriptor: int) -> None:
         raise OSError(28, "No space left on device")
 
-    Path(f"o.{target}").write_text("precious")
+    Path(f"o.{target}").write_text("precious", encoding="utf-8")
     monkeypatch.setattr(os, "fsync", fail)
     args = ["assign", "-", "--nodes", "a", "-o", f"o.{target}", "--force"]
     assert f"o.{target}: No space left" in refused(*args, input=b"k\n")
@@ -673,7 +674,7 @@ def test_an_interrupt_leaves_nothing_half_done(start: Start, tmp_path: Path, tar
     import signal
     import time
 
-    (tmp_path / f"o.{target}").write_text("precious")
+    (tmp_path / f"o.{target}").write_text("precious", encoding="utf-8")
     args = ["assign", "-", "--nodes", NODES, "-o", f"o.{target}", "--force"]
     process = start("-m", "ringleader", *args)
     assert process.stdin is not None
@@ -688,7 +689,7 @@ def test_an_interrupt_leaves_nothing_half_done(start: Start, tmp_path: Path, tar
     assert process.returncode == 130
     assert err == b"Interrupted.\n"
     assert os.listdir(tmp_path) == [f"o.{target}"]
-    assert (tmp_path / f"o.{target}").read_text() == "precious"
+    assert (tmp_path / f"o.{target}").read_text("utf-8") == "precious"
 
 
 PEAK = """

@@ -217,7 +217,7 @@ def test_a_number_in_a_folder_name_gets_a_note(run: Run) -> None:
 
 def test_numbers_on_the_ring_of_another_system(run: Run) -> None:
     Path("k.parquet").write_bytes(parquet([7]))
-    Path("k.csv").write_text("id\n7\n")
+    Path("k.csv").write_text("id\n7\n", encoding="utf-8")
     Path("r").write_bytes(KetamaRing(RING.names).to_bytes())
     assert "--key-type text agrees" in run("assign", "--ring", "r", "k.parquet").stderr
     ring = KetamaRing(RING.names, int_keys="text")
@@ -360,8 +360,8 @@ def test_a_partitioned_data_set(run: Run) -> None:
 
 
 def test_several_files_must_agree(run: Run, refused: Refused) -> None:
-    Path("a.csv").write_text("id,n\n1,x\n")
-    Path("b.csv").write_text("n;id\ny;2\n")
+    Path("a.csv").write_text("id,n\n1,x\n", encoding="utf-8")
+    Path("b.csv").write_text("n;id\ny;2\n", encoding="utf-8")
     Path("c.parquet").write_bytes(parquet([3]))
     assert placed(run, "*.csv --column id --keep-columns")[1] == ["2", "y", RING["2"]]
     assert placed(run, ". --column id --key-type int") == expected([1, 2, 3])

@@ -81,12 +81,12 @@ def test_mode_and_owner_stay(tmp_path: Path) -> None:
 @pytest.mark.parametrize(("stream", "args"), [("stdin", "- -o k.csv"), ("stdout", "k.csv -o -")])
 def test_a_redirection_hides_no_input(start: Start, tmp_path: Path, stream: str, args: str) -> None:
     path = tmp_path / "k.csv"
-    path.write_text("id\n1\n")
+    path.write_text("id\n1\n", encoding="utf-8")
     with path.open("r+") as file:
         command = f"-m ringleader assign {args} --nodes a --force"
         process = start(*command.split(), **{stream: file})
     assert b"is also the input file" in process.communicate()[1]
-    assert path.read_text() == "id\n1\n"
+    assert path.read_text("utf-8") == "id\n1\n"
 
 
 @pytest.mark.parametrize("arrow", [True, False])

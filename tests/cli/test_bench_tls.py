@@ -66,7 +66,8 @@ def bench(run: Run, server: Listener, tmp_path: Path) -> Callable[..., Result]:
             'name = "x"\nshards = 1\nreplicas = 1\npassword_file = "password"\n'
             f'tls = {{ clients = true, cert = "password", key = "password"{tls} }}\n'
             f'[[nodes]]\nname = "eu-1"\nhost = "127.0.0.1"\nport = {server.port}\n'
-            "peer_port = 1\nhttp_port = 2\n"
+            "peer_port = 1\nhttp_port = 2\n",
+            encoding="utf-8",
         )
         options = ("--config", "cluster.toml", "--requests", "1", "--clients", "1", "--mix", "set")
         return run("bench", *options, *args)

@@ -207,7 +207,7 @@ def test_up_runs_shows_and_stops(
     assert process.returncode == 0, error
     assert b"Stopped." in out
     assert not error
-    assert (tmp_path / "c" / "logs" / "eu-1.log").read_text() == "stopped well\n"
+    assert (tmp_path / "c" / "logs" / "eu-1.log").read_text("utf-8") == "stopped well\n"
     ours = [path for path in (tmp_path / "c").rglob("*") if path.name != "data"]
     assert len(ours) > 10
     assert [path for path in (tmp_path / "c", *ours) if path.stat().st_mode & 0o077] == []
@@ -251,13 +251,13 @@ def test_the_directory_of_an_earlier_up_gets_no_lock_service(
 ) -> None:
     lines = local.written(local.Options(base_port=base_port)).splitlines(keepends=True)
     earlier = "".join(line for line in lines if "locks" not in line)
-    (tmp_path / "cluster.toml").write_text(earlier)
+    (tmp_path / "cluster.toml").write_text(earlier, encoding="utf-8")
     env = {**os.environ, "PYTHONPATH": f"{FAKE}:{Path(local.__file__).parents[3]}"}
     process = start("-m", "ringleader", "up", "--dir", ".", env=env)
     assert "kazoo" not in "".join(greeting(process))
     result = run("status", "--dir", ".", "--check", "--json", "--timeout", "60")
     assert (result.exit_code, json.loads(result.stdout)["locks"]) == (0, None)
-    assert (tmp_path / "cluster.toml").read_text() == earlier
+    assert (tmp_path / "cluster.toml").read_text("utf-8") == earlier
     process.terminate()
     assert process.wait(60) == 0
 
@@ -353,7 +353,7 @@ def test_serve_checks_before_it_starts(
         *("serve", "--config", file, "--node", "us-1", "--check"),
         *("--dir", str(config.directory("eu-1"))),
     )
-    with open(file, "a") as added:
+    with open(file, "a", encoding="utf-8") as added:
         added.write('[tls]\ncert = "cluster.toml"\nkey = "cluster.toml"\nclients = true\n')
     assert "cannot be used" in refused("serve", "--config", file, "--node", "eu-1", "--check")
 
@@ -519,9 +519,9 @@ def test_another_node_at_the_port_is_told(
     cluster: tuple[local.LocalCluster, Path],
 ) -> None:
     _, directory = cluster
-    text = (directory / "cluster.toml").read_text().replace('"us-1"', '"us-9"')
+    text = (directory / "cluster.toml").read_text("utf-8").replace('"us-1"', '"us-9"')
     moved = directory / "moved.toml"
-    moved.write_text(text)
+    moved.write_text(text, encoding="utf-8")
     seen = asyncio.run(watch(load_config(moved)))
     assert "is another node, 'us-1'" in seen["nodes"][1]["trouble"]
 
@@ -735,7 +735,7 @@ def test_children_run_this_ringleader() -> None:
 
     found = subprocess.run(
         [sys.executable, "-c", "import ringleader; print(ringleader.__file__)"],
-        env=child.environment(), capture_output=True, text=True, check=True, cwd="/",
+        env=child.environment(), capture_output=True, encoding="utf-8", check=True, cwd="/",
     )  # fmt: skip
     import ringleader
 

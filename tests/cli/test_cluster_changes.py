@@ -66,7 +66,7 @@ def test_a_node_comes_and_another_goes(cluster, world):
 def test_the_key_of_a_local_cluster_is_found(refused, tmp_path):
     directory = local.prepared(tmp_path, local.Options()).directory("us-1")
     directory.mkdir(parents=True)
-    (directory / admin.FILE_NAME).write_text("{}")
+    (directory / admin.FILE_NAME).write_text("{}", encoding="utf-8")
     assert "us-1/admin.key: damaged" in refused("cluster", "status", "--dir", ".")
 
 

@@ -68,7 +68,7 @@ def test_every_question_is_answered(found: Comparison) -> None:
 
 
 def test_the_figures_are_as_json_says(figures: Path) -> None:
-    data = json.loads(figures.read_text())
+    data = json.loads(figures.read_text("utf-8"))
     assert sorted(data) == [
         *("compiled", "costs", "gaps", "latencies", "lines"),
         *("quick", "recoveries", "seed", "throughputs"),
@@ -151,13 +151,13 @@ def test_figures_are_shown_again_and_drawn(run: Run, figures: Path, tmp_path: Pa
     result = run("compare", "consensus", "--from", str(figures), "--plot", "pictures")
     assert result.exit_code == 0, result.output
     for name in PICTURES:
-        text = (tmp_path / "pictures" / name).read_text()
+        text = (tmp_path / "pictures" / name).read_text("utf-8")
         assert text.count("<svg") == 1
         assert "Multi-Paxos" in text or "<path" in text
     assert "How long a commit takes" in result.stdout
     assert "Which, when?" in result.stdout
     again = run("compare", "consensus", "--from", str(figures), "--json", "-")
-    assert json.loads(again.stdout) == json.loads(figures.read_text())
+    assert json.loads(again.stdout) == json.loads(figures.read_text("utf-8"))
     once = {name: (tmp_path / "pictures" / name).read_bytes() for name in PICTURES}
     forced = run("compare", "consensus", "--from", str(figures), "--plot", "pictures", "--force")
     assert forced.exit_code == 0
@@ -165,11 +165,11 @@ def test_figures_are_shown_again_and_drawn(run: Run, figures: Path, tmp_path: Pa
 
 
 def test_what_exists_is_not_replaced(refused: Refused, figures: Path, tmp_path: Path) -> None:
-    (tmp_path / "old.json").write_text("old")
+    (tmp_path / "old.json").write_text("old", encoding="utf-8")
     words = refused("compare", "consensus", "--quick", "--json", "old.json")
     assert "old.json exists; use --force to replace it" in words
     (tmp_path / "pictures").mkdir()
-    (tmp_path / "pictures" / next(iter(PICTURES))).write_text("old")
+    (tmp_path / "pictures" / next(iter(PICTURES))).write_text("old", encoding="utf-8")
     words = refused("compare", "consensus", "--quick", "--plot", "pictures")
     assert "exists; use --force" in words
     words = refused("compare", "consensus", "--quick", "--plot", "old.json")
@@ -194,7 +194,7 @@ def test_misuse_is_refused(refused: Refused, args: list[str], hint: str) -> None
 def test_figures_of_something_else_are_refused(
     run: Run, refused: Refused, tmp_path: Path, text: str
 ) -> None:
-    (tmp_path / "bad.json").write_text(text)
+    (tmp_path / "bad.json").write_text(text, encoding="utf-8")
     assert "not " in refused("compare", "consensus", "--from", "bad.json")
 
 

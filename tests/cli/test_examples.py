@@ -27,7 +27,7 @@ def test_there_are_examples() -> None:
     assert len(EXAMPLES) >= 9
     room = {"replicated_machine": 85, "decide_one_value": 65}  # with a network of their own
     for path in EXAMPLES:
-        assert len(path.read_text().splitlines()) <= room.get(path.stem, 50)
+        assert len(path.read_text("utf-8").splitlines()) <= room.get(path.stem, 50)
 
 
 def test_the_planted_mistake_is_found(start: Callable[..., subprocess.Popen[bytes]]) -> None:

@@ -38,8 +38,10 @@ def nodes_of(*dcs: str, each: int = 3) -> list[Node]:
 def files(run: Run) -> None:
     """old.toml -> new.toml: eu-9 joins, us-2 leaves."""
     nodes = nodes_of("eu", "us")
-    Path("old.toml").write_text(toml(nodes))
-    Path("new.toml").write_text(toml([*nodes[:-1], Node("eu-9", 2.0, dc="eu", zone="eu-1")]))
+    Path("old.toml").write_text(toml(nodes), encoding="utf-8")
+    Path("new.toml").write_text(
+        toml([*nodes[:-1], Node("eu-9", 2.0, dc="eu", zone="eu-1")]), encoding="utf-8"
+    )
 
 
 # --- amounts --------------------------------------------------------------------------------------
@@ -175,10 +177,10 @@ def test_plan_writes_json_and_pictures(run: Run) -> None:
     result = run("plan", "old.toml", "new.toml", "--json", "plan.json", "--plot", "plan.svg")
     assert result.exit_code == 0, result.output
     assert result.stdout.endswith("plan.json\nplan.svg\n")
-    assert json.loads(Path("plan.json").read_text())["format"] == "ringleader movement plan"
+    assert json.loads(Path("plan.json").read_text("utf-8"))["format"] == "ringleader movement plan"
     assert b"<svg" in Path("plan.svg").read_bytes()[:1000]
     again = run("plan", "old.toml", "new.toml", "--json", "-", "--plot", "other.png")
-    assert again.stdout == Path("plan.json").read_text()
+    assert again.stdout == Path("plan.json").read_text("utf-8")
     assert again.stderr == "other.png\n"
     first = Path("plan.svg").read_bytes()
     run("plan", "old.toml", "new.toml", "--plot", "plan.svg", "--force")
@@ -187,7 +189,7 @@ def test_plan_writes_json_and_pictures(run: Run) -> None:
 
 def test_nothing_moves(run: Run) -> None:
     pytest.importorskip("matplotlib")
-    Path("a.toml").write_text(toml(nodes_of("eu")))
+    Path("a.toml").write_text(toml(nodes_of("eu")), encoding="utf-8")
     result = run("plan", "a.toml", "a.toml", "--bytes", "1TB", "--plot", "a.png")
     assert result.exit_code == 0
     assert result.stdout == "a.toml -> a.toml\nNothing moves.\na.png\n"
@@ -228,10 +230,12 @@ def test_refusals_of_plan(refused: Refused) -> None:
     assert "'eu=x' is not a policy" in told("--policy", "eu=x")
     assert "'mars'" in told("--policy", "mars=1")
     assert "'.gif' is not one of" in told("--plot", "o.gif")
-    Path("there.json").write_text("precious")
+    Path("there.json").write_text("precious", encoding="utf-8")
     assert "--force" in told("--json", "there.json")
     assert "none.toml: No such file" in refused("plan", "old.toml", "none.toml")
-    Path("other.toml").write_text('[ring]\nhash = "xxh64"\n[[node]]\nname = "a"\n')
+    Path("other.toml").write_text(
+        '[ring]\nhash = "xxh64"\n[[node]]\nname = "a"\n', encoding="utf-8"
+    )
     assert "different hashes: 'xxh3' and 'xxh64'" in refused("plan", "old.toml", "other.toml")
     Path("empty.bin").write_bytes(HashRing().to_bytes())
     assert "no nodes" in refused("plan", "old.toml", "empty.bin")
@@ -367,6 +371,6 @@ def test_bins() -> None:
 def test_refusals_of_balance(run: Run, refused: Refused) -> None:
     Path("empty.bin").write_bytes(HashRing({"a": 0}).to_bytes())
     assert "no node has a positive weight" in refused("balance", "empty.bin")
-    Path("ring.toml").write_text(toml(nodes_of("eu")))
+    Path("ring.toml").write_text(toml(nodes_of("eu")), encoding="utf-8")
     assert "'us'" in refused("balance", "ring.toml", "--policy", "us=1")
     assert "--spread needs --policy" in refused("balance", "ring.toml", "--spread", "dc")

@@ -48,7 +48,7 @@ weight = 0
 
 @pytest.fixture
 def ring(run: Run) -> HashRing:
-    Path("ring.toml").write_text(TOML)
+    Path("ring.toml").write_text(TOML, encoding="utf-8")
     return load_ring("ring.toml")
 
 
@@ -105,7 +105,7 @@ def test_a_ring_without_nodes(run: Run, refused: Refused) -> None:
 
 @pytest.mark.parametrize("command", [["show"], ["plot", "-o", "o.png"]])
 def test_files_that_are_no_ring(refused: Refused, command: list[str]) -> None:
-    Path("bad.toml").write_text('[[node]]\nname = ""\n')
+    Path("bad.toml").write_text('[[node]]\nname = ""\n', encoding="utf-8")
     assert "bad.toml: " in refused("ring", command[0], "bad.toml", *command[1:])
     assert "none.toml: No such file" in refused("ring", command[0], "none.toml", *command[1:])
 
@@ -208,7 +208,7 @@ def test_names_are_no_formulas(run: Run) -> None:
 
 
 def test_refusals_of_plot(refused: Refused, ring: HashRing, without: Callable[[str], None]) -> None:
-    Path("there.png").write_text("precious")
+    Path("there.png").write_text("precious", encoding="utf-8")
     assert "'.gif' is not one of .png, .svg" in refused("ring", "plot", "ring.toml", "-o", "o.gif")
     assert "--force" in refused("ring", "plot", "ring.toml", "-o", "there.png")
     assert "no/o.png: No such file" in refused("ring", "plot", "ring.toml", "-o", "no/o.png")

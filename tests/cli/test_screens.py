@@ -81,8 +81,8 @@ def _surroundings(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("TERM", "xterm-256color")
     monkeypatch.setenv("COLUMNS", "80")
-    (tmp_path / "ring.toml").write_text(RING)
-    (tmp_path / "keys.csv").write_text("user,city\nada,Rome\nbob,Oslo\n")
+    (tmp_path / "ring.toml").write_text(RING, encoding="utf-8")
+    (tmp_path / "keys.csv").write_text("user,city\nada,Rome\nbob,Oslo\n", encoding="utf-8")
 
 
 @pytest.mark.parametrize(
@@ -274,7 +274,7 @@ def test_a_wrong_name_suggests_the_right_one(refused: Refused, line: str, right:
     [('hash = "xx3"', "xxh3"), ('algorithm = "maglve"', "maglev"), ("vnode = 3", "vnodes")],
 )
 def test_a_wrong_name_in_a_ring_file(refused: Refused, line: str, right: str) -> None:
-    Path("ring.toml").write_text(f"[ring]\n{line}\n{RING}")
+    Path("ring.toml").write_text(f"[ring]\n{line}\n{RING}", encoding="utf-8")
     assert is_suggested(right, refused("ring", "show", "ring.toml"))
 
 
@@ -323,7 +323,7 @@ def test_the_shell_completes_every_word(run: Run, shell: str) -> None:
             '_ringleader; echo "${COMPREPLY[@]}"\n',
             "fish": f"echo (complete -C {shlex.quote(line)} | string split -f1 \\t)\n",
         }[shell]
-    done = subprocess.run([shell], input=script, capture_output=True, text=True, check=True)
+    done = subprocess.run([shell], input=script, capture_output=True, encoding="utf-8", check=True)
     assert done.stderr == ""
     offered = [set(line.split()) for line in done.stdout.splitlines()]
     assert dict(zip(lines, offered, strict=True)) == lines
@@ -335,4 +335,4 @@ def test_every_script_has_every_word(run: Run, shell: str) -> None:
     for words in expectations().values():
         assert not [word for word in words if word.lstrip("-") not in script]
     if os.name == "posix" and shutil.which(shell):
-        subprocess.run([shell, "-n"], input=script, text=True, check=True)
+        subprocess.run([shell, "-n"], input=script, encoding="utf-8", check=True)

@@ -22,7 +22,7 @@ def imported_by(code: str, folder: Path) -> set[str]:
         "print(*(name for name, module in list(sys.modules.items()) "
         "if name not in before and getattr(module, '__file__', None)))"
     )
-    said = subprocess.check_output([sys.executable, "-c", program], cwd=folder, text=True)
+    said = subprocess.check_output([sys.executable, "-c", program], cwd=folder, encoding="utf-8")
     return set(said.splitlines()[-1].split())
 
 
@@ -41,7 +41,7 @@ def test_the_import_loads_only_what_a_ring_needs(tmp_path: Path) -> None:
     "keys", [["keys.txt"], ["keys.csv", "--column", "key"]], ids=["txt", "csv"]
 )
 def test_assign_loads_only_what_a_small_file_needs(tmp_path: Path, keys: list[str]) -> None:
-    (tmp_path / keys[0]).write_text("key\na\nb\n")
+    (tmp_path / keys[0]).write_text("key\na\nb\n", encoding="utf-8")
     arguments = ["assign", *keys, "--nodes", "a,b,c", "-o", "owners.csv"]
     code = f"from ringleader.cli.app import app; app({arguments}, standalone_mode=False)"
     modules = imported_by(code, tmp_path)

@@ -24,10 +24,10 @@ def cell_of(directory: Path, count: int, **settings: object) -> Iterator[str]:
     """The hosts of a cell that is starting."""
     with Cluster(directory, {"eu": count}, {"shards": 1, "locks": {}, **settings}) as cluster:
         ports = free_ports(count)
-        lines = cluster.config.read_text().splitlines(keepends=True)
+        lines = cluster.config.read_text("utf-8").splitlines(keepends=True)
         top, *nodes = "".join(x for x in lines if not x.startswith("locks_port")).split("[[nodes]]")
         nodes = [f"\nlocks_port = {port}{node}" for port, node in zip(ports, nodes, strict=True)]
-        cluster.config.write_text("[[nodes]]".join([top, *nodes]))
+        cluster.config.write_text("[[nodes]]".join([top, *nodes]), encoding="utf-8")
         cluster.launch()
         yield ",".join(f"127.0.0.1:{port}" for port in ports)
 
@@ -44,7 +44,8 @@ def zookeeper_in(directory: Path) -> Iterator[str]:
     (port,) = free_ports(1)
     (directory / "zoo.cfg").write_text(
         f"tickTime=1000\ndataDir={directory}\nclientPort={port}\nclientPortAddress=127.0.0.1\n"
-        "admin.enableServer=false\n"
+        "admin.enableServer=false\n",
+        encoding="utf-8",
     )
     command = [*inside(), "java", "-Xmx128m", "-XX:TieredStopAtLevel=1", "-cp", str(JAR)]
     command += ["org.apache.zookeeper.server.ZooKeeperServerMain", "zoo.cfg"]

@@ -32,7 +32,7 @@ LATER_MS = 4_102_444_800_000
 def unpack(name: str, folder: Path) -> dict[str, Any]:
     """The directories of an archive into `folder`; what they hold."""
     releases.unpack((DATA / f"{name}.tar.xz").read_bytes(), folder)
-    expected: dict[str, Any] = json.loads((folder / "expected.json").read_text())
+    expected: dict[str, Any] = json.loads((folder / "expected.json").read_text("utf-8"))
     return expected
 
 

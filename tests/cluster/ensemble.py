@@ -34,7 +34,7 @@ class Ensemble(Cluster):
     def _serves(self, name: str) -> bool:
         assert self.nodes[name].is_running, self.logs()
         if "tls" in self.settings:  # clients try until there is a leader
-            return "the lock service begins" in self.nodes[name].log.read_text()
+            return "the lock service begins" in self.nodes[name].log.read_text("utf-8")
         modes = (word(self.ports[node.name], b"srvr") for node in self.up())
         has_leader = any(re.search(b"leader|standalone", mode) for mode in modes)
         return has_leader and word(self.ports[name], b"isro") == b"rw"
@@ -54,7 +54,8 @@ def zookeeper(folder: Path) -> Iterator[int]:
     (port,) = free_ports(1)
     (folder / "zoo.cfg").write_text(
         f"dataDir={folder}\nclientPortAddress=127.0.0.1\nclientPort={port}\nforceSync=no\n"
-        "admin.enableServer=false\nextendedTypesEnabled=true\nenforceQuota=true\n"
+        "admin.enableServer=false\nextendedTypesEnabled=true\nenforceQuota=true\n",
+        encoding="utf-8",
     )
     main = "org.apache.zookeeper.server.ZooKeeperServerMain"
     command = [*java(), "-Dznode.container.checkIntervalMs=86400000", main, "zoo.cfg"]

@@ -234,7 +234,7 @@ class Cluster:
             lines += ["", "[[nodes]]"]
             for key in ("name", "dc", "host", "port", "peer_port", "http_port", *newer):
                 lines.append(f"{key} = {_toml(getattr(node, key))}")
-        self.config.write_text("\n".join(lines) + "\n")
+        self.config.write_text("\n".join(lines) + "\n", encoding="utf-8")
 
     # --- processes -------------------------------------------------------------------------------
 
@@ -445,7 +445,9 @@ class Cluster:
         """The last lines that each node wrote, for a failure's report."""
         parts = []
         for node in self.nodes.values():
-            text = node.log.read_text(errors="replace") if node.log.exists() else ""
+            text = (
+                node.log.read_text(errors="replace", encoding="utf-8") if node.log.exists() else ""
+            )
             lines = [line[:LOG_LINE_SHOWN] for line in text.splitlines()[-LOG_LINES_SHOWN:]]
             state = "runs" if node.is_running else f"exited {node.process and node.process.poll()}"
             parts.append("\n".join([f"--- {node.name} ({state}): {node.log}", *lines]))

@@ -42,7 +42,9 @@ def call(cluster: Cluster, name: str, *command: object) -> Any:
 
 def logs(cluster: Cluster, name: str, words: str) -> None:
     log = cluster.nodes[name].log
-    wait_until(lambda: words in log.read_text().rpartition("--- life")[2], f"{name}: {words}")
+    wait_until(
+        lambda: words in log.read_text("utf-8").rpartition("--- life")[2], f"{name}: {words}"
+    )
 
 
 def generation(sequencer: str) -> int:
@@ -138,7 +140,7 @@ def test_restored_nodes_mix_with_no_others(tmp_path: Path) -> None:
 def test_tls_and_passwords(tmp_path: Path) -> None:
     Authority(tmp_path).issue("node", "subjectAltName=DNS:eu-1,IP:127.0.0.1")
     for name in ("password", "super", "wrong"):
-        (tmp_path / name).write_text(name)
+        (tmp_path / name).write_text(name, encoding="utf-8")
     tls = {"cert": "node.pem", "key": "node.key", "ca": "ca.pem", "clients": True}
     settings = {"password_file": "password", "locks": {"super_file": "super"}, "tls": tls}
     with CellCluster(tmp_path, dcs={"eu": 1}, settings=settings) as cluster:

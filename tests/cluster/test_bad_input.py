@@ -43,7 +43,7 @@ BROKEN = {
 
 def resident_bytes(node: Node) -> int:
     assert node.process is not None
-    for line in Path(f"/proc/{node.process.pid}/status").read_text().splitlines():
+    for line in Path(f"/proc/{node.process.pid}/status").read_text("utf-8").splitlines():
         if line.startswith("VmRSS:"):
             return int(line.split()[1]) * 1024
     raise AssertionError("no VmRSS")
@@ -294,7 +294,7 @@ def test_a_peer_of_another_cluster(
         node = stranger.nodes["eu-1"]
 
         def said() -> bool:
-            return words in node.log.read_text()
+            return words in node.log.read_text("utf-8")
 
         wait_until(said, "it says that its peers are of another cluster", SECONDS_MAX)
         assert node.is_running

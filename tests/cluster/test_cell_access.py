@@ -25,8 +25,8 @@ def cell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CellCluster]:
     for name in ("ann", "bob"):
         ca.issue(name, "extendedKeyUsage=clientAuth")
     Authority(folder, "other").issue("ann", "extendedKeyUsage=clientAuth", file="foreign")
-    (folder / "password").write_text("common\n")
-    (folder / "super").write_text("mighty\n")
+    (folder / "password").write_text("common\n", encoding="utf-8")
+    (folder / "super").write_text("mighty\n", encoding="utf-8")
     settings = {
         "password_file": "password",
         "locks": {"super_file": "super"},

@@ -38,7 +38,7 @@ def cell(shared: CellCluster) -> Iterator[CellCluster]:
     yield shared
     shared.end_clients()
     for node in shared.nodes.values():
-        assert "Traceback" not in node.log.read_text()
+        assert "Traceback" not in node.log.read_text("utf-8")
 
 
 @pytest.mark.sampled(1)

@@ -83,7 +83,9 @@ def test_files_that_name_different_cells_make_none(tmp_path: Path) -> None:
                 cluster.dial(name)
 
         log = cluster.nodes[others[0]].log
-        wait_until(lambda: "the lock service begins" in log.read_text(), "it has recorded the cell")
+        wait_until(
+            lambda: "the lock service begins" in log.read_text("utf-8"), "it has recorded the cell"
+        )
         cluster.write_config(locks={"replicas": 3})
         code, said = cluster.run("serve", "--node", others[0], "--check")
         assert code == 2

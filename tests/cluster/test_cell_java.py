@@ -51,7 +51,7 @@ def test_zkcli(nodes: Ensemble) -> None:
         input="".join(f"{command}\n" for command, _ in DIALOG) + "sync /\nquit\n",
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
-        text=True,
+        encoding="utf-8",
         timeout=300,
     ).stdout
     assert not [each for each in DIALOG if each[1] not in printed], printed

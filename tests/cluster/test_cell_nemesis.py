@@ -189,4 +189,4 @@ def test_kills_stops_and_cuts(cell: CellCluster, network: wan.Wan) -> None:
     work.verify(steady)
     assert steady.holds(sequencer)
     for node in cell.nodes.values():
-        assert "Traceback" not in node.log.read_text()
+        assert "Traceback" not in node.log.read_text("utf-8")

@@ -293,7 +293,9 @@ class TestLock:
 @pytest.mark.needs("redis-cli")
 class TestRedisTools:
     def run(self, *command: str) -> str:
-        done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+        done = subprocess.run(
+            command, capture_output=True, encoding="utf-8", timeout=120, check=False
+        )
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 

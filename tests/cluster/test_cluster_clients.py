@@ -13,10 +13,10 @@ from ports import free_ports
 
 
 def add_second_ports(cluster: Cluster) -> list[int]:
-    top, *nodes = cluster.config.read_text().split("[[nodes]]")
+    top, *nodes = cluster.config.read_text("utf-8").split("[[nodes]]")
     ports = free_ports(len(nodes))
     nodes = [f"\nsecond_port = {port}{node}" for port, node in zip(ports, nodes, strict=True)]
-    cluster.config.write_text("[[nodes]]".join([top, *nodes]))
+    cluster.config.write_text("[[nodes]]".join([top, *nodes]), encoding="utf-8")
     return ports
 
 

@@ -29,7 +29,7 @@ def disk(tmp_path: Path) -> Iterator[Path]:
     done = subprocess.run(
         ["mount", "-t", "tmpfs", "-o", f"size={DISK_MIB}m", "tmpfs", str(folder)],
         capture_output=True,
-        text=True,
+        encoding="utf-8",
         check=False,
     )
     if done.returncode != 0:
@@ -77,13 +77,13 @@ def test_one_node_with_a_full_disk(tmp_path: Path, disk: Path) -> None:
             leave_free(disk, 0)
             with cluster.connect("eu-1") as connection:  # never refused, and it fills the log
                 connection.call("DEL", *["x" * 1000] * 1000)
-            return "the disk failed" in cluster.nodes["eu-1"].log.read_text()
+            return "the disk failed" in cluster.nodes["eu-1"].log.read_text("utf-8")
 
         wait_until(has_failed, "the reserve is used up", step=0)
         # Still nothing is acknowledged, whether the process lives on or not.
         for _ in range(3):
             assert not write(cluster, "eu-1", "later", VALUE)
-        said = cluster.nodes["eu-1"].log.read_text().lower()
+        said = cluster.nodes["eu-1"].log.read_text("utf-8").lower()
         assert "no space left" in said
         cluster.kill()
         make_space(disk)
@@ -103,7 +103,7 @@ def test_a_full_disk_of_one_of_three(tmp_path: Path, disk: Path) -> None:
         full = time.monotonic() + FILL_SECONDS_MAX
         log = cluster.nodes["eu-1"].log
         number = 0
-        while "no space left" not in log.read_text().lower():
+        while "no space left" not in log.read_text("utf-8").lower():
             assert time.monotonic() < full, "the disk never fills up"
             for _ in range(20):
                 number += 1
@@ -135,7 +135,7 @@ def test_writes_are_refused_while_a_majority_needs_a_nearly_full_disk(
         cluster.start()
         log = cluster.nodes["eu-1"].log
         leave_free(disk, 100 * 2**20)
-        wait_until(lambda: "the disk is nearly full" in log.read_text(), "it notices")
+        wait_until(lambda: "the disk is nearly full" in log.read_text("utf-8"), "it notices")
         wait_until(lambda: replies("eu-1") == {"b'OK'"}, "two disks with room are enough")
         cluster.kill("eu-3")
         wait_until(lambda: replies("eu-1") == replies("eu-2") == refused, "writes are refused")
@@ -143,7 +143,7 @@ def test_writes_are_refused_while_a_majority_needs_a_nearly_full_disk(
         wait_until(lambda: cluster.call("eu-1", "DEL", "k0") in (0, 1), "so do deletions")
         (disk / "ballast").unlink()
         wait_until(lambda: replies("eu-2") == {"b'OK'"}, "space helps, without a restart")
-        assert "the disk failed" not in log.read_text()
+        assert "the disk failed" not in log.read_text("utf-8")
 
 
 def write(cluster: Cluster, name: str, key: str, value: str) -> bool:

@@ -120,7 +120,7 @@ class Hunt:
             cluster.launch(node.name)
         else:
             time.sleep(self._rng.choice(STOPPED_S))
-            assert ") T " in Path(f"/proc/{node.process.pid}/stat").read_text()
+            assert ") T " in Path(f"/proc/{node.process.pid}/stat").read_text("utf-8")
             cluster.resume(node.name)
 
         def is_back() -> bool:
@@ -143,7 +143,7 @@ class Hunt:
     def _see_off(self, node: Node) -> None:
         assert node.process is not None
         status = node.process.wait(LONG_S)
-        said = node.log.read_text()
+        said = node.log.read_text("utf-8")
         assert "Traceback" not in said
         assert status == 0 or (status == 2 and "was removed" in said)  # if it was killed just then
         if node.name not in self.overdue:
@@ -240,5 +240,5 @@ def test_all_nodes_are_replaced(tmp_path: Path, consensus: str) -> None:
         load.verify()
         for node in cluster.nodes.values():
             assert [*node.directory.rglob("*snap*")], "removed nodes are searched for this name"
-            assert "Traceback" not in node.log.read_text()
+            assert "Traceback" not in node.log.read_text("utf-8")
         assert read_all(cluster, node.name, [*VALUES]) == [*VALUES.values()]

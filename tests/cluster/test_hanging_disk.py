@@ -106,18 +106,18 @@ def test_the_lead_leaves_a_disk_that_hangs(tmp_path: Path, disks: Disks, consens
                 *("--config", str(cluster.config), "--check"),
             ],
             capture_output=True,
-            text=True,
+            encoding="utf-8",
             check=False,
             env=os.environ | {"COLUMNS": "200"},
         )
         assert shown.returncode == 1
         assert "disk hangs" in shown.stdout
         assert f"{name}: " in shown.stdout
-        assert said in leader.log.read_text()
+        assert said in leader.log.read_text("utf-8")
 
         disks.go_on(leader)
         wait_until(lambda: get(cluster, name, "/health")[0] == 200, "the disk is back")
-        assert "the disk answers again" in leader.log.read_text()
+        assert "the disk answers again" in leader.log.read_text("utf-8")
         # It counts again: with another one down, it is needed.
         cluster.kill(others[0])
         wait_until(lambda: writes(cluster, others[1], "after"), "it takes part again")

@@ -91,7 +91,9 @@ class Growing(Cluster):
         return run("join", address, *options, *more)
 
     def says(self, name: str, words: str) -> None:
-        wait_until(lambda: words in self.nodes[name].log.read_text(), f"{name} says {words!r}")
+        wait_until(
+            lambda: words in self.nodes[name].log.read_text("utf-8"), f"{name} says {words!r}"
+        )
 
 
 @pytest.fixture(scope="module")
@@ -131,7 +133,7 @@ def test_a_bad_join_changes_nothing(one: Growing, tmp_path: Path) -> None:
     refused(one.enter("eu-2", made, "--dir", tmp_path / "other"), "used by another machine")
     one.says("eu-1", "used by another machine")
     assert one.seen().epoch == epoch
-    assert made not in first.log.read_text()
+    assert made not in first.log.read_text("utf-8")
 
 
 def test_a_bad_wish_changes_nothing(one: Growing, tmp_path: Path) -> None:
@@ -211,22 +213,22 @@ def test_a_join_goes_on_after_a_crash_at_each_write(one: Growing, monkeypatch: A
     with one.connect("eu-3") as client:
         assert "NOAUTH" in str(client.call("GET", "k"))
         assert client.call("AUTH", "open sesame") == client.call("SET", "k", "v") == b"OK"
-    (directory / "password").write_text("another\n")
+    (directory / "password").write_text("another\n", encoding="utf-8")
     one.grant(requests.SetPolicy(moves=3))
     one.signal("eu-3", signal.SIGHUP)
     one.says("eu-3", '"reloaded"')
     assert one.call("eu-3", "AUTH", "another") == b"OK"
-    assert "need a restart" not in one.nodes["eu-3"].log.read_text()
+    assert "need a restart" not in one.nodes["eu-3"].log.read_text("utf-8")
     one.kill("eu-3")
 
     assert "eu-3 holds 0" in run("serve", "--dir", directory, "--check").output
-    text = (directory / "node.toml").read_text()
+    text = (directory / "node.toml").read_text("utf-8")
     for edited, words in (
         ("shards = 9\n" + text, "cluster split"),
         (text.replace("election_ms", "#"), "must be a number"),
         ("bnid = 1\n" + text, "bnid"),
     ):
-        (directory / "node.toml").write_text(edited)
+        (directory / "node.toml").write_text(edited, encoding="utf-8")
         refused(run("serve", "--dir", directory, "--check"), words)
 
 
@@ -256,7 +258,7 @@ def test_a_join_with_tls_needs_a_certificate_for_its_name(tmp_path: Path) -> Non
         # The commands follow a certificate that is renewed under another path.
         cluster.door, file = "eu-2", cluster.nodes["eu-2"].directory / "node.toml"
         (tmp_path / "ca").rename(tmp_path / "renewed")
-        file.write_text(file.read_text().replace("/ca/", "/renewed/"))
+        file.write_text(file.read_text("utf-8").replace("/ca/", "/renewed/"), encoding="utf-8")
         cluster.signal("eu-2", signal.SIGHUP)
         cluster.says("eu-2", '"reloaded"')
         assert cluster.seen().epoch
@@ -299,7 +301,7 @@ def test_a_wrong_address_can_be_corrected(tmp_path: Path) -> None:
         cluster.launch("eu-3")
         assert node.process is not None
         assert node.process.wait(30) == 1
-        assert "start it again" in node.log.read_text()
+        assert "start it again" in node.log.read_text("utf-8")
         cluster.start("eu-3")
         wait_until(lambda: not cluster.seen().problems, "it is back")
 
@@ -364,5 +366,5 @@ def test_a_wiped_disk_and_another_cluster_get_no_say(tmp_path: Path) -> None:
         cluster.nodes["eu-2"] = second
         cluster.grant(requests.Pause())
         cluster.says("eu-1", "belongs to another cluster")
-        assert '"connected"' not in second.log.read_text()
+        assert '"connected"' not in second.log.read_text("utf-8")
         assert home.load(second.directory)[0].epoch == before < cluster.seen().epoch

@@ -208,7 +208,9 @@ print(member.announced, flush=True)
 def test_fork_and_exit(nodes: CellCluster, hosts: str, path: str, keep: Keep) -> None:
     port = str(nodes.nodes["eu-1"].port)
     command = [*inside(), sys.executable, "-c", FORKER, hosts, path, port]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=3 * LONG_S, check=False)
+    done = subprocess.run(
+        command, capture_output=True, encoding="utf-8", timeout=3 * LONG_S, check=False
+    )
     assert done.stdout == "[('child',), ('child', 'parent')]\nFalse\nTrue\n", done.stderr
     assert keep(live.from_cell(hosts, path)).names == ()
 

@@ -84,7 +84,7 @@ def python() -> Iterator[Start]:
             [*inside(), sys.executable, "-u", *args],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            text=True,
+            encoding="utf-8",
             env={**os.environ, "PYTHONPATH": str(Path(ringleader.__file__).parent.parent)},
             start_new_session=True,
         )
@@ -140,7 +140,7 @@ def test_everyday_jobs_on_one_node_with_password_and_tls(tmp_path: Path) -> None
     cert = ca.issue("eu-1", "subjectAltName=DNS:eu-1,IP:127.0.0.1")
     files = {"cert": str(cert), "key": str(cert.with_suffix(".key")), "ca": str(ca.pem)}
     (secret := tmp_path / "password").touch(0o600)
-    secret.write_text("sesame")
+    secret.write_text("sesame", encoding="utf-8")
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     tls.load_verify_locations(ca.pem)
     with cell_of(tmp_path, 1, tls={**files, "clients": True}, password_file=str(secret)) as hosts:

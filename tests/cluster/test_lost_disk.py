@@ -90,7 +90,7 @@ def test_a_disk_that_is_lost_in_a_healthy_cluster(tmp_path: Path, consensus: str
         assert "--refetch" in page
         assert health(cluster, a)[0] == 200
         for name, event in ((b, "this node takes part in no shard"), (a, "a peer lost its disk")):
-            lines = cluster.nodes[name].log.read_text().splitlines()
+            lines = cluster.nodes[name].log.read_text("utf-8").splitlines()
             (line,) = [each for each in lines if event in each]
             assert "--refetch" in line
         shown = CliRunner().invoke(app, ["status", "--config", str(cluster.config), "--check"])
@@ -163,7 +163,9 @@ def test_the_only_replica(tmp_path: Path, count: int) -> None:
         cluster.kill(b)
         shutil.rmtree(cluster.nodes[b].directory)
         cluster.start(b)
-        wait_until(lambda: "a peer lost its disk" in cluster.nodes[a].log.read_text(), "it is told")
+        wait_until(
+            lambda: "a peer lost its disk" in cluster.nodes[a].log.read_text("utf-8"), "it is told"
+        )
         left = read_all(cluster, b, KEYS)
         assert 0 < left.count(None) < len(KEYS)
         write(cluster, b, KEYS)

@@ -49,7 +49,7 @@ def test_a_wiped_founder_founds_no_second_cluster(tmp_path: Path, founders: int)
     with Cluster(tmp_path / "c", {"eu": founders}, SETTINGS) as cluster:
         grow(cluster)
         founder, others = cluster.nodes[FOUNDER], ("eu-2", "eu-3")
-        assert "serve --dir" in founder.log.read_text()
+        assert "serve --dir" in founder.log.read_text("utf-8")
 
         # All others are down.  Only the mark beside its directory tells.
         cluster.kill(*others)

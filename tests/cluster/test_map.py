@@ -42,9 +42,11 @@ def test_new_addresses_and_a_lock_service_for_a_cluster_that_has_grown(tmp_path:
         assert wait_until(lambda: cluster.call("eu-3", "GET", "k"), "it forwards") == b"v"
         assert cluster.client("eu-3").holds(cluster.client("eu-1").take("/job"))
 
-        cluster.config.write_text(f'leaders = ["eu"]\n{cluster.config.read_text()}')
+        cluster.config.write_text(
+            f'leaders = ["eu"]\n{cluster.config.read_text("utf-8")}', encoding="utf-8"
+        )
         cluster.signal("eu-1", signal.SIGHUP)
         log = cluster.nodes["eu-1"].log
-        wait_until(lambda: "reloaded" in log.read_text(), "it reads the file")
-        assert "ringleader cluster set leaders eu" in log.read_text()
-        assert "need a restart" not in log.read_text()
+        wait_until(lambda: "reloaded" in log.read_text("utf-8"), "it reads the file")
+        assert "ringleader cluster set leaders eu" in log.read_text("utf-8")
+        assert "need a restart" not in log.read_text("utf-8")

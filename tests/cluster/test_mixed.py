@@ -38,8 +38,8 @@ def with_fast_crc(code: Path) -> Path:
     """The first release runs uncompiled.  Its own CRC would stall it for seconds at each start."""
     twin = code / "ringleader/_reference/hashing.py"
     command = ["cc", "-O2", "-shared", "-fPIC", "-xc", "-", "-o", f"{twin}.so"]
-    subprocess.run(command, input=CRC_IN_C, text=True, check=True)
-    twin.write_text(twin.read_text() + CRC_IN_PYTHON)
+    subprocess.run(command, input=CRC_IN_C, encoding="utf-8", check=True)
+    twin.write_text(twin.read_text("utf-8") + CRC_IN_PYTHON, encoding="utf-8")
     return code
 
 

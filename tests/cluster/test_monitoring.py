@@ -71,7 +71,7 @@ def wait_for_line(cluster: CellCluster, name: str, *words: str) -> None:
     """Until one line of the node's current life has all these words."""
 
     def is_there() -> bool:
-        lines = cluster.nodes[name].log.read_text().rpartition("--- life")[2].splitlines()
+        lines = cluster.nodes[name].log.read_text("utf-8").rpartition("--- life")[2].splitlines()
         return any(all(each in line for each in words) for line in lines)
 
     wait_until(is_there, f"{name} logs {words}")
@@ -83,7 +83,7 @@ def test_the_end_of_the_certificate_is_known(well: CellCluster) -> None:
 
 @pytest.mark.needs("promtool")
 def test_each_alert_fires_for_its_cause_alone(well: CellCluster, tmp_path: Path) -> None:
-    rules = RULES.read_text()
+    rules = RULES.read_text("utf-8")
     assert set(re.findall(r"alert: Ringleader(\w+)", rules)) == {each[0] for each in ALERTS}
 
     def scrape() -> dict[str, str]:
@@ -116,8 +116,10 @@ def test_each_alert_fires_for_its_cause_alone(well: CellCluster, tmp_path: Path)
     cases = [case({}), case(RESTART)]
     cases += [case({metric: values}, alert) for alert, metric, values in ALERTS]
     path = tmp_path / "cases.yml"
-    path.write_text(json.dumps({"rule_files": [str(RULES)], "tests": cases}))
-    done = subprocess.run(["promtool", "test", "rules", path], capture_output=True, text=True)
+    path.write_text(json.dumps({"rule_files": [str(RULES)], "tests": cases}), encoding="utf-8")
+    done = subprocess.run(
+        ["promtool", "test", "rules", path], capture_output=True, encoding="utf-8"
+    )
     assert done.returncode == 0, done.stdout + done.stderr
 
 

@@ -58,7 +58,7 @@ def need(*programs: str) -> None:
 def install(folder: Path, scripts: dict[str, str]) -> None:
     folder.mkdir()
     for name, text in scripts.items():
-        (folder / name).write_text(f"#!/bin/bash -eu\n{text}\n")
+        (folder / name).write_text(f"#!/bin/bash -eu\n{text}\n", encoding="utf-8")
         (folder / name).chmod(0o755)
 
 
@@ -102,7 +102,9 @@ def test_the_page_on_fresh_machines(tmp_path: Path) -> None:
         *(("on", *step) for step in (*steps(page), ("eu-2", afterwards))),
     ]
     command = [*PRIVATE, "bash", "-c", "\n".join(map(shlex.join, lines))]
-    done = subprocess.run(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True, timeout=300)
+    done = subprocess.run(
+        command, cwd=tmp_path, stdout=subprocess.PIPE, encoding="utf-8", timeout=300
+    )
     print(done.stdout)
     if done.returncode == NO_OVERLAY:
         pytest.skip("The kernel does not let root mount an overlay file system.")
@@ -120,8 +122,8 @@ def test_a_week(tmp_path: Path) -> None:
     install(tmp_path / "bin", {"ringleader": RINGLEADER})
     env = os.environ | {"PATH": f"{tmp_path / 'bin'}:{os.environ['PATH']}"}
     command = ["bash", str(ROOT / "examples" / "week.sh"), str(tmp_path / "week")]
-    done = subprocess.run(command, env=env, stdout=subprocess.PIPE, text=True, timeout=400)
-    logs = "".join(log.read_text() for log in sorted(tmp_path.glob("week/*/log")))
+    done = subprocess.run(command, env=env, stdout=subprocess.PIPE, encoding="utf-8", timeout=400)
+    logs = "".join(log.read_text("utf-8") for log in sorted(tmp_path.glob("week/*/log")))
     print(logs, done.stdout)
     assert done.returncode == 0
     counts = [int(count) for count in re.findall(r"all (\d+) acknowledged", done.stdout)]

@@ -59,7 +59,7 @@ def test_a_node_that_lost_its_log_becomes_a_voter_again(
         cluster.launch("eu-3", options=["--refetch"])
         cluster.wait_ready("eu-3")
         marker = cluster.nodes["eu-3"].directory / "refetch.json"
-        wait_until(lambda: '"shards": []' in marker.read_text(), "all shards are back")
+        wait_until(lambda: '"shards": []' in marker.read_text("utf-8"), "all shards are back")
         assert len(list(cluster.nodes["eu-3"].directory.glob("log.replaced-*"))) == (
             0 if loss == "gone" else 1
         )

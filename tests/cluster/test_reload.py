@@ -25,8 +25,12 @@ RENEWED = {"node.pem": "new.pem", "node.key": "new.key", "ca.pem": "new-ca.pem"}
 def install(cell: CellCluster, files: dict[str, str], *passwords: str) -> None:
     for name, source in files.items():
         shutil.copy(cell.directory / source, cell.directory / name)
-    (cell.directory / "password").write_text("".join(f"{each}\n" for each in passwords))
-    (cell.directory / "super").write_text("".join(f"{each}!\n" for each in passwords))
+    (cell.directory / "password").write_text(
+        "".join(f"{each}\n" for each in passwords), encoding="utf-8"
+    )
+    (cell.directory / "super").write_text(
+        "".join(f"{each}!\n" for each in passwords), encoding="utf-8"
+    )
 
 
 @pytest.fixture(scope="module")
@@ -45,7 +49,7 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CellCluster]:
         yield cell
         assert set(cell.stop().values()) == {0}
         for word in ("Traceback", "apple", "berry"):
-            assert word not in cell.nodes["eu-1"].log.read_text()
+            assert word not in cell.nodes["eu-1"].log.read_text("utf-8")
 
 
 @pytest.fixture
@@ -59,10 +63,10 @@ def reload(cell: CellCluster, **changes: object) -> str:
     """What eu-1 logs about it."""
     cell.write_config(**changes)
     log = cell.nodes["eu-1"].log
-    before = len(log.read_text())
+    before = len(log.read_text("utf-8"))
     cell.signal("eu-1", signal.SIGHUP)
-    wait_until(lambda: "reloaded" in log.read_text()[before:], "it says how it went")
-    return log.read_text()[before:]
+    wait_until(lambda: "reloaded" in log.read_text("utf-8")[before:], "it says how it went")
+    return log.read_text("utf-8")[before:]
 
 
 def dial(cell: CellCluster, kind: str, trusts: str = "old", shows: str = "") -> ssl.SSLSocket:

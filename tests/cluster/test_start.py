@@ -50,7 +50,7 @@ def foreign_data(node: Node) -> Iterator[None]:
 
 def no_such_consensus(node: Node) -> Iterator[None]:
     file = node.directory.parent / "cluster.toml"
-    file.write_text('consensus = "luck"\n' + file.read_text())
+    file.write_text('consensus = "luck"\n' + file.read_text("utf-8"), encoding="utf-8")
     yield
 
 
@@ -81,7 +81,7 @@ def test_a_node_keeps_its_data_to_itself(begun: Cluster) -> None:
         begun.start()
         assert open_to_others(node) == []
         begun.stop()
-    assert node.log.read_text().count("other users of this machine had access") == 1
+    assert node.log.read_text("utf-8").count("other users of this machine had access") == 1
 
 
 @pytest.mark.sampled(1)
@@ -105,7 +105,7 @@ def test_what_may_pass_is_told_from_what_stays(
         if node.host != host:
             begun.write_config()
         done = subprocess.run(
-            begun.command(node), capture_output=True, text=True, timeout=START_SECONDS_MAX
+            begun.command(node), capture_output=True, encoding="utf-8", timeout=START_SECONDS_MAX
         )
     node.host = host
     begun.write_config()

@@ -34,7 +34,7 @@ def test_nodes_trust_each_other_by_certificates(tmp_path: Path) -> None:
             silent = socket.create_connection((node.host, node.peer_port))
             strangers.enter_context(silent)
         wait_until(
-            lambda: "too many connections without a HELLO" in node.log.read_text(),
+            lambda: "too many connections without a HELLO" in node.log.read_text("utf-8"),
             "strangers are refused",
         )
         for name in names:
@@ -58,7 +58,7 @@ def test_a_certificate_that_no_node_accepts_is_no_start(tmp_path: Path) -> None:
 
         def refused(*options: str) -> str:
             command = [*cluster.command(node), *options]
-            done = subprocess.run(command, capture_output=True, text=True, timeout=60)
+            done = subprocess.run(command, capture_output=True, encoding="utf-8", timeout=60)
             assert done.returncode == 2
             return done.stderr
 
@@ -70,5 +70,5 @@ def test_a_certificate_that_no_node_accepts_is_no_start(tmp_path: Path) -> None:
         words = "certificate is not yet valid: check this machine's clock"
         assert words in refused("--check")
         cluster.launch("eu-1")
-        wait_until(lambda: '"serving"' in node.log.read_text(), "it serves")
-        assert words in node.log.read_text()
+        wait_until(lambda: '"serving"' in node.log.read_text("utf-8"), "it serves")
+        assert words in node.log.read_text("utf-8")

@@ -38,7 +38,9 @@ def test_what_an_import_loads(statement: str, loaded: list[str]) -> None:
         "names = sorted(name for name in sys.modules if name.startswith('ringleader.consensus.'))\n"
         "print(*names)"
     )
-    out = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    out = subprocess.run(
+        [sys.executable, "-c", code], capture_output=True, encoding="utf-8", check=True
+    )
     names = {name.removeprefix("ringleader.consensus.") for name in out.stdout.split()}
     assert names >= set(loaded)
     assert not any(name.startswith("raft") for name in names)

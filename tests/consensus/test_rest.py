@@ -358,7 +358,7 @@ def under_faults(family: Any, module: Any) -> None:
 def test_injected_bugs_are_found(
     family: Any, right: str, wrong: str, finds: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    source = Path(rest.__file__).read_text()
+    source = Path(rest.__file__).read_text("utf-8")
     assert source.count(right) == 1
     module = ModuleType("mutant")
     monkeypatch.setitem(sys.modules, "mutant", module)

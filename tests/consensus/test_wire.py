@@ -87,7 +87,7 @@ def test_every_kind_has_a_number(wire: ModuleType, messages: ModuleType) -> None
 
 def test_the_numbers_stay_as_they_are() -> None:
     """They are in docs/formats/wire.md, and in whatever was sent before an upgrade."""
-    text = (Path(__file__).parents[2] / "docs" / "formats" / "wire.md").read_text()
+    text = (Path(__file__).parents[2] / "docs" / "formats" / "wire.md").read_text("utf-8")
     section = text[text.index("## Message of a consensus core") :].split("\n## ")[0]
     tables = [block for block in section.split("\n\n") if block.startswith("| kind |")]
     for module, table in zip(WIRES.values(), tables, strict=True):
@@ -262,7 +262,7 @@ def test_what_cannot_be_encoded(wire: ModuleType) -> None:
 
 
 def test_the_bytes_are_those_of_the_published_format() -> None:
-    text = (Path(__file__).parents[2] / "docs" / "formats" / "wire.md").read_text()
+    text = (Path(__file__).parents[2] / "docs" / "formats" / "wire.md").read_text("utf-8")
     section = text[text.index("## Message of a consensus core") :].split("\n## ")[0]
     (shown,) = re.findall(r"```text\n([0-9a-f\n]+)```", section)
     message = paxos_messages.Accepted(2, 1, 7 << 32 | 1, 5, 9, 4, 3)

@@ -118,7 +118,7 @@ MUTANTS = {
 
 
 def recorded() -> dict[str, int]:
-    return json.loads(RECORD.read_text())
+    return json.loads(RECORD.read_text("utf-8"))
 
 
 def main(names: list[str]) -> int:
@@ -127,7 +127,7 @@ def main(names: list[str]) -> int:
         seeds[name], text = MUTANTS[name].search(SEEDS) or (0, "NOT FOUND")
         print(f"{name}: seed {seeds[name]}: {text.splitlines()[0][:160]}", flush=True)
     seeds = {name: seeds.get(name, 0) for name in MUTANTS}
-    RECORD.write_text(json.dumps(seeds, indent=2) + "\n")
+    RECORD.write_text(json.dumps(seeds, indent=2) + "\n", encoding="utf-8")
     return int(not all(seeds.values()))
 
 

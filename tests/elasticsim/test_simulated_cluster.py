@@ -128,5 +128,7 @@ def test_a_false_history_is_found(lie: str, number: int) -> None:
 def test_the_command_replays_a_run_in_another_process() -> None:
     chosen = settings(3)
     command = [sys.executable, "-m", *chosen.command.split(), "--machine", "cluster"]
-    said = subprocess.check_output(command, text=True, env=os.environ | {"PYTHONHASHSEED": "7"})
+    said = subprocess.check_output(
+        command, encoding="utf-8", env=os.environ | {"PYTHONHASHSEED": "7"}
+    )
     assert f"digest {sound(chosen).digest}" in said

@@ -27,14 +27,14 @@ ROUNDS, SEED = 2, 1
 
 def run(*command: str | Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        command, capture_output=True, text=True, env=ENVIRONMENT, timeout=300, check=False
+        command, capture_output=True, encoding="utf-8", env=ENVIRONMENT, timeout=300, check=False
     )
 
 
 def sanitizers(folder: Path) -> list[str]:
     """The flags, if this compiler has the sanitizers and what they build runs here."""
     source, program = folder / "probe.c", folder / "probe"
-    source.write_text("int main(void) { return 0; }\n")
+    source.write_text("int main(void) { return 0; }\n", encoding="utf-8")
     works = run(str(CC), *SANITIZE, "-o", program, source).returncode == 0
     works = works and run(program).returncode == 0
     if not works and os.environ.get("RINGLEADER_SANITIZED"):
@@ -53,7 +53,7 @@ def test_ring_c_does_what_its_model_does(tmp_path: Path) -> None:
             [str(CC), *flags, "-c", "-o", out, source],
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            text=True,
+            encoding="utf-8",
             env=ENVIRONMENT,
         )
         for source, out in zip(SOURCES, objects, strict=True)

@@ -52,7 +52,9 @@ from ringleader.limits import (
     TERM_MAX,
 )
 
-VECTORS = json.loads((Path(__file__).resolve().parent.parent / "vectors" / "log.json").read_text())
+VECTORS = json.loads(
+    (Path(__file__).resolve().parent.parent / "vectors" / "log.json").read_text("utf-8")
+)
 CONTROL = 1 << 63
 
 
@@ -149,7 +151,7 @@ def test_the_documented_block_is_golden() -> None:
     page = Path(__file__).resolve().parents[2] / "docs" / "formats" / "log.md"
     if not page.exists():
         pytest.skip("the docs are not here")
-    text = page.read_text().partition("## Block, format")[2]
+    text = page.read_text("utf-8").partition("## Block, format")[2]
     documented = bytes.fromhex(text.partition("```text")[2].partition("```")[0])
     assert documented.hex() in [vector["block"] for vector in VECTORS["blocks"]]
     block = native.Block(documented)
@@ -871,7 +873,9 @@ def test_memory_of_a_log() -> None:
 @pytest.mark.skipif("RINGLEADER_SANITIZED" in os.environ, reason="sanitizers use memory too")
 def test_resident_memory_is_the_payload_and_17_bytes_an_entry() -> None:
     def resident() -> int:
-        return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+        return int(Path("/proc/self/statm").read_text("utf-8").split()[1]) * os.sysconf(
+            "SC_PAGE_SIZE"
+        )
 
     batch = [bytes(100)] * 1000
     made = native.Log()

@@ -54,7 +54,7 @@ class _Loader(SourceFileLoader):
     def get_code(self, fullname: str) -> Any:
         if not self.changes:
             return super().get_code(fullname)
-        source = Path(self.path).read_text()
+        source = Path(self.path).read_text("utf-8")
         for _, old, new in self.changes:
             assert source.count(old) == 1, f"{source.count(old)} times in {self.path}:\n{old}"
             source = source.replace(old, new)

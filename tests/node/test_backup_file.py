@@ -65,7 +65,7 @@ def test_a_file_is_private_and_whole_or_absent(tmp_path: Path) -> None:
         with pytest.raises(FormatError, match="shard 0"):
             write(data, count)
         assert not any(tmp_path.iterdir())
-    (tmp_path / ".b.0123abcd.partial").write_text("of a run that was killed")
+    (tmp_path / ".b.0123abcd.partial").write_text("of a run that was killed", encoding="utf-8")
     write(Store().snapshot())
     with pytest.raises(OutputExists):
         write(Store().snapshot())
@@ -84,10 +84,10 @@ def test_a_restore_that_fails_leaves_nothing(tmp_path: Path) -> None:
     with pytest.raises(KeyboardInterrupt):
         restore(backup, config(), "a", tmp_path, now, interrupt)
     assert not any(tmp_path.iterdir())
-    (tmp_path / "identity.json").write_text("mine")
+    (tmp_path / "identity.json").write_text("mine", encoding="utf-8")
     with pytest.raises(OutputExists):
         restore(backup, config(), "a", tmp_path, now, quiet)
-    assert (tmp_path / "identity.json").read_text() == "mine"
+    assert (tmp_path / "identity.json").read_text("utf-8") == "mine"
 
 
 def test_fencing_tokens_rise_from_restore_to_restore() -> None:

@@ -163,7 +163,7 @@ def test_a_running_node_warns_again(ca: Authority, monkeypatch: pytest.MonkeyPat
 def test_of_two_authorities_the_end_of_the_signer_counts(tmp_path: Path, peers: bool) -> None:
     old, new = Authority(tmp_path / "old", days=10), Authority(tmp_path / "new")
     both = tmp_path / "both.pem"
-    both.write_text(old.pem.read_text() + new.pem.read_text())
+    both.write_text(old.pem.read_text("utf-8") + new.pem.read_text("utf-8"), encoding="utf-8")
     for signer in (old, new):
         cert = signer.issue("eu-1", SAN, "authorityKeyIdentifier=keyid")
         seen = examined(configured(signer, cert, ca=str(both), peers=peers), "eu-1")

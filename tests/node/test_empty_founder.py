@@ -94,7 +94,7 @@ def test_a_mark_stops_neither_another_cluster_nor_a_restore(tmp_path: Path) -> N
     born, directory = file(1).identity(), tmp_path / "n1"
     born.claim(directory, "n1")
     earlier.leave_mark(directory, born.cluster_id)
-    assert (tmp_path / "n1.grown").read_text() == f"{born.cluster_id.hex()}\n"
+    assert (tmp_path / "n1.grown").read_text("utf-8") == f"{born.cluster_id.hex()}\n"
     assert "n1.grown" in earlier.sign(directory, born.cluster_id)
     assert not earlier.sign(directory, file(2).identity().cluster_id)
     born.claim_restored(directory, "n1", bytes(16), ())

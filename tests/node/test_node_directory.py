@@ -410,7 +410,7 @@ def test_a_record_of_the_past_is_refused(used: Path) -> None:
         Life(used).run()
     Life(used, refetch=True).run()
     assert Refetch(used).incarnation == 3
-    fields = json.loads(path.read_text())
+    fields = json.loads(path.read_text("utf-8"))
     del fields["check"]
     checked.write(path, {**fields, "format": 2})
     for refetch in (False, True):

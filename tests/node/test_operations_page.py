@@ -26,16 +26,16 @@ def test_the_cluster_file_is_one(tmp_path: Path) -> None:
     page = (DOCS / "operations.md").read_text(encoding="utf-8")
     first, tls = re.findall(r"```toml\n(.*?)```", page, re.DOTALL)
     path = tmp_path / "cluster.toml"
-    path.write_text(first)
-    (tmp_path / "password").write_text("x\n")
+    path.write_text(first, encoding="utf-8")
+    (tmp_path / "password").write_text("x\n", encoding="utf-8")
     config = load_config(path)
     assert config.password == "x"
     assert config.directory("eu-1") == Path("/var/lib/ringleader/eu-1")
     assert (config.node("eu-1").peer_port, config.node("eu-1").http_port) == (16379, 26379)
     for name in tomllib.loads(tls)["tls"].values():
         if isinstance(name, str):
-            (tmp_path / name).write_text("pem")
-    path.write_text(first + tls)
+            (tmp_path / name).write_text("pem", encoding="utf-8")
+    path.write_text(first + tls, encoding="utf-8")
     assert load_config(path).tls.peers
 
 

@@ -678,16 +678,16 @@ def test_ring_files(tmp_path: Path) -> None:
         f'[[node]]\nname = "{name}"\nzone = "z{i % 3}"\n' for i, name in enumerate("cab")
     )
     path = tmp_path / "ring.toml"
-    path.write_text(text % "")
+    path.write_text(text % "", encoding="utf-8")
     nodes = [Node(name, zone=f"z{i % 3}") for i, name in enumerate("cab")]
     assert load_ring(path) == balanced(nodes, vnodes=8)
     assert load_ring(path).names == ("a", "b", "c")
-    path.write_text(text % 'replicas = "3"\nspread = "zone"')
+    path.write_text(text % 'replicas = "3"\nspread = "zone"', encoding="utf-8")
     assert load_ring(path).replicas == Replicas(3, spread="zone")
-    path.write_text(text % 'replicas = "eu=2,us=1"')
+    path.write_text(text % 'replicas = "eu=2,us=1"', encoding="utf-8")
     assert load_ring(path).replicas == Replicas({"eu": 2, "us": 1})
     for wrong in ('spread = "zone"', "replicas = 3", 'replicas = "x"', 'replicas="3"\nspread="y"'):
-        path.write_text(text % wrong)
+        path.write_text(text % wrong, encoding="utf-8")
         with pytest.raises(errors.FormatError):
             load_ring(path)
     path.write_bytes(DATA)

@@ -60,7 +60,7 @@ def test_by_datacenter() -> None:
 def test_a_balanced_ring_from_a_file(tmp_path: Path) -> None:
     text = '[ring]\nplacement="balanced"\nvnodes=16\nreplicas="5"\nspread="even-zone"\n'
     text += "".join(f'[[node]]\nname="{node.name}"\nzone="{node.zone}"\n' for node in NODES)
-    (tmp_path / "ring.toml").write_text(text)
+    (tmp_path / "ring.toml").write_text(text, encoding="utf-8")
     ring = pickle.loads(pickle.dumps(placement.load_ring(tmp_path / "ring.toml")))
     assert ring.replicas == Replicas(5, "even-zone")
     assert ring.stats(ring.replicas).peak_to_mean < 1.05

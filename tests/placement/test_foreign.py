@@ -95,7 +95,7 @@ def test_columns_as_text(twin: str) -> None:
             column(keys).ints_as_text(1, 3).tolist()
 
 
-@pytest.mark.parametrize("vector", json.loads((VECTORS / "ketama.json").read_text()))
+@pytest.mark.parametrize("vector", json.loads((VECTORS / "ketama.json").read_text("utf-8")))
 def test_ketama_as_the_real_programs(vector: dict[str, Any]) -> None:
     ring = pickle.loads(pickle.dumps(KetamaRing(vector["servers"], **vector["settings"])))
     keys = (make_ketama.keys(1, make_ketama.COUNT) + make_ketama.TAGGED)[: vector["count"]]

@@ -28,7 +28,7 @@ VECTORS = Path(__file__).parent.parent / "vectors"
 sys.path.insert(0, str(VECTORS))
 import make_formats  # noqa: E402
 
-RECORDED = json.loads((VECTORS / "formats.json").read_text())
+RECORDED = json.loads((VECTORS / "formats.json").read_text("utf-8"))
 LISTED: list[Callable[..., Any]] = [KetamaRing, NginxRing, EnvoyRing]
 
 

@@ -785,7 +785,7 @@ def test_readers_see_one_table_or_the_next(sized: Callable[[int], int]) -> None:
 
 # --- against Swift ------------------------------------------------------------------------------
 
-SWIFT = json.loads(VECTORS.read_text())
+SWIFT = json.loads(VECTORS.read_text("utf-8"))
 
 
 def from_swift(device: list[Any]) -> Node:

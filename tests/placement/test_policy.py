@@ -123,7 +123,7 @@ def test_is_the_definition(
 
 @pytest.mark.parametrize("number", range(60))
 def test_replica_sets_are_cassandras(number: int) -> None:
-    vector = json.loads(VECTORS.read_text())[number]
+    vector = json.loads(VECTORS.read_text("utf-8"))[number]
     hosts = vector["hosts"]
     nodes = [Node(name, dc=dc, zone=rack) for name, (dc, rack) in sorted(hosts.items())]
     tokens: list[list[int]] = [[] for _ in nodes]

@@ -38,7 +38,7 @@ def path(tmp_path: Path) -> Path:
 
 
 def test_every_field(path: Path) -> None:
-    path.write_text(FULL)
+    path.write_text(FULL, encoding="utf-8")
     nodes = [Node("eu-1", 2, "eu", "eu-a", "10.0.0.1:7000", {"disk": "nvme"}), Node("us-1")]
     ring = load_ring(path)
     assert ring == HashRing(nodes, vnodes=40, hash="murmur3", seed=7)
@@ -67,7 +67,7 @@ def test_every_field(path: Path) -> None:
     ],
 )
 def test_refusals_name_the_file_and_what_is_wrong(path: Path, text: str, words: str) -> None:
-    path.write_text(text)
+    path.write_text(text, encoding="utf-8")
     with pytest.raises(errors.FormatError, match=words) as caught:
         load_ring(path)
     assert str(path) in str(caught.value)
@@ -105,7 +105,7 @@ TABLES = "[[node]]\nname = 'a:1'\ndc = 'eu'\n[[node]]\nname = 'b:1'\n[[node]]\nn
 def test_every_algorithm_has_a_file(path: Path, algorithm: str) -> None:
     _, name, _ = ALGORITHMS[algorithm]
     settings, make = SETTINGS.get(algorithm, ("", getattr(placement, name)))
-    path.write_text(f"[ring]\nalgorithm = '{algorithm}'\n{settings}\n{TABLES}")
+    path.write_text(f"[ring]\nalgorithm = '{algorithm}'\n{settings}\n{TABLES}", encoding="utf-8")
     loaded = load_locator(path)
     assert type(loaded).__name__ == name
     if algorithm != "partitions":  # which remembers when it was made
@@ -132,7 +132,7 @@ def test_every_algorithm_has_a_file(path: Path, algorithm: str) -> None:
     ],
 )
 def test_algorithms_that_cannot_be(path: Path, text: str, words: str) -> None:
-    path.write_text(f"[ring]\n{text}\n{TABLES}")
+    path.write_text(f"[ring]\n{text}\n{TABLES}", encoding="utf-8")
     with pytest.raises(errors.FormatError, match=words):
         load_locator(path)
 

@@ -16,7 +16,7 @@ from ringleader.hashing import crc32c
 from ringleader.placement import JumpHash, Maglev, MultiProbe
 
 PATH = Path(__file__).parent.parent / "vectors" / "tables.json"
-VECTORS: dict[str, Any] = json.loads(PATH.read_text())
+VECTORS: dict[str, Any] = json.loads(PATH.read_text("utf-8"))
 
 
 def named(vector: dict[str, Any]) -> str:

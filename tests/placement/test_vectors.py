@@ -17,7 +17,7 @@ from ringleader.hashing import HASHES, crc32c
 from ringleader.placement.ring import points_of
 
 PATH = Path(__file__).parent.parent / "vectors" / "ring.json"
-VECTORS: list[dict[str, Any]] = json.loads(PATH.read_text())
+VECTORS: list[dict[str, Any]] = json.loads(PATH.read_text("utf-8"))
 
 
 @pytest.mark.parametrize("vector", VECTORS, ids=lambda v: f"{v['hash']}-{v['seed']}-{v['vnodes']}")

@@ -1167,7 +1167,7 @@ def main() -> int:
     parser.add_argument("--jobs", type=int, default=2)
     arguments = parser.parse_args()
     if arguments.report:
-        DOCUMENT.write_text(document())
+        DOCUMENT.write_text(document(), encoding="utf-8")
         return 0
     wanted = [
         mutant
@@ -1192,7 +1192,7 @@ def main() -> int:
                 "messages": catch.messages,
             }
         kept = {name: notes[name] for name in BY_NAME if name in notes}
-        KNOWN.write_text(json.dumps(kept, indent=2) + "\n")
+        KNOWN.write_text(json.dumps(kept, indent=2) + "\n", encoding="utf-8")
     return int(missed)
 
 

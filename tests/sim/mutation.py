@@ -66,7 +66,7 @@ class _Loader(SourceFileLoader):
     def get_code(self, fullname: str) -> Any:
         if not self.changes:
             return super().get_code(fullname)
-        source = Path(self.path).read_text()
+        source = Path(self.path).read_text("utf-8")
         for old, new in self.changes:
             assert source.count(old) == 1, f"{source.count(old)} times in {self.path}:\n{old}"
             source = source.replace(old, new)
@@ -382,5 +382,7 @@ KNOWN = Path(__file__).with_name("mutants.json")
 def known() -> dict[str, dict[str, int]]:
     """Of each mutant, the first seed that caught it, the invariant, and the messages until then;
     `--search` writes them."""
-    found: dict[str, dict[str, int]] = json.loads(KNOWN.read_text()) if KNOWN.exists() else {}
+    found: dict[str, dict[str, int]] = (
+        json.loads(KNOWN.read_text("utf-8")) if KNOWN.exists() else {}
+    )
     return found

@@ -23,7 +23,7 @@ def test_the_mutant_is_caught(name: str) -> None:
 
 
 def test_the_page_is_up_to_date() -> None:
-    assert DOCUMENT.read_text() == document(), "run python tests/sim/mutants.py --report"
+    assert DOCUMENT.read_text("utf-8") == document(), "run python tests/sim/mutants.py --report"
     page = DOCUMENT.parents[2] / "docs" / "design" / "simulator.md"
     assert f"Tests inject {len(known())} known bugs" in page.read_text(encoding="utf-8")
 

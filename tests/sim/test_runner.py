@@ -59,7 +59,7 @@ def test_the_same_in_another_process(consensus: str) -> None:
             [sys.executable, "-c", DIGEST, consensus],
             env=os.environ | {"PYTHONHASHSEED": seed},
             capture_output=True,
-            text=True,
+            encoding="utf-8",
             check=True,
         ).stdout
         for seed in ("0", "1", "271828")
@@ -92,14 +92,13 @@ def test_a_broken_core_is_caught_and_the_failure_shrunk() -> None:
     )
     assert failed.failure is not None
     tried: list[int] = []
-    small = shrink(
-        failed, core, runs_max=60 if SOAK else 6, progress=lambda _, count: tried.append(count)
-    )
+    runs_max = 60 if SOAK else 6
+    small = shrink(failed, core, runs_max=runs_max, progress=lambda _, count: tried.append(count))
     assert small.failure is not None
     assert small.failure.number == failed.failure.number
     assert len(small.settings.decisions()) <= len(failed.settings.decisions())
     assert small.settings.end_us <= failed.settings.end_us
-    assert tried[-1] <= 60
+    assert tried[-1] <= runs_max
     # The settings say all: running them gives the same failure.
     again = run(small.settings, core)
     assert again.digest == small.digest

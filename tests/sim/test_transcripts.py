@@ -18,10 +18,10 @@ FILES = sorted((Path(__file__).resolve().parent.parent / "transcripts").glob("*.
 
 @pytest.mark.parametrize("path", FILES, ids=lambda path: path.stem)
 def test_transcript(path: Path) -> None:
-    text = path.read_text()
+    text = path.read_text("utf-8")
     now = replay(text)
     if os.environ.get("RINGLEADER_REWRITE") == "1":
-        path.write_text(now)
+        path.write_text(now, encoding="utf-8")
     else:
         assert now == text, f"read the difference; RINGLEADER_REWRITE=1 writes it into {path.name}"
 

@@ -23,7 +23,7 @@ def digest(settings: dict[str, object], pure: bool) -> list[object]:
     done = subprocess.run(
         [sys.executable, "-c", RUN, json.dumps(settings)],
         capture_output=True,
-        text=True,
+        encoding="utf-8",
         check=True,
         env=environment,
     )

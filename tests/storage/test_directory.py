@@ -421,7 +421,7 @@ def test_one_process_has_it(tmp_path: Path) -> None:
     assert caught.value.errno == errno.EAGAIN
     script = "import sys; from ringleader.storage.directory import Directory as D; D(sys.argv[1])"
     run = [sys.executable, "-c", script, str(tmp_path)]
-    other = subprocess.run(run, capture_output=True, text=True, check=False)
+    other = subprocess.run(run, capture_output=True, encoding="utf-8", check=False)
     assert other.returncode != 0
     assert "another process" in other.stderr
     disk.close()

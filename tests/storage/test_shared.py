@@ -745,7 +745,7 @@ def test_the_first_release_passes_over_it(tmp_path: Path) -> None:
         [sys.executable, "-c", READ_BY_AN_EARLIER_RELEASE, str(folder)],
         env=os.environ | {"PYTHONPATH": str(code), "RINGLEADER_PURE": "1"},
         capture_output=True,
-        text=True,
+        encoding="utf-8",
         check=False,
     )
     assert done.returncode == 0, done.stderr

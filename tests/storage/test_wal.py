@@ -148,7 +148,7 @@ def test_the_bytes_are_those_of_the_published_format() -> None:
     storage = GroupStorage(disk, LogIdentity("c", 1))
     storage.load()
     storage.write(ready(HardState(1, 1, 0)), lambda _: None)
-    text = (Path(__file__).parents[2] / "docs" / "formats" / "log.md").read_text()
+    text = (Path(__file__).parents[2] / "docs" / "formats" / "log.md").read_text("utf-8")
     section = text[text.index("## Record log") :].split("\n## ")[0]
     (shown,) = re.findall(r"```text\n([0-9a-f\n]+)```", section)
     assert bytes(disk.contents[FIRST]).hex() == shown.replace("\n", "")

@@ -42,7 +42,7 @@ def main() -> None:
         "snapshot": lone.machine.snapshot().hex(),
         "messages": [c.encode(message).hex() for message in messages],
     }
-    with Path(__file__).with_name("cell.json").open("x") as file:
+    with Path(__file__).with_name("cell.json").open("x", encoding="utf-8") as file:
         print(json.dumps(vectors, indent=1), file=file)
 
 

@@ -103,7 +103,8 @@ def ask_nginx(nginx: str, servers: dict[str, int], wanted: list[bytes]) -> list[
                     }}
                 }}
             }}
-            """
+            """,
+            encoding="utf-8",
         )
         process = subprocess.Popen([nginx, "-p", folder, "-c", str(config)])
         try:
@@ -191,7 +192,7 @@ def main() -> None:
         owners = ask_libmemcached(given.libmemcached, servers, keys(seed, given.count))
         made["libmemcached"].append(answers(servers, owners, seed))
     out = Path(__file__).with_name("formats.json")
-    out.write_text(json.dumps(made, separators=(",", ":")) + "\n")
+    out.write_text(json.dumps(made, separators=(",", ":")) + "\n", encoding="utf-8")
 
 
 if __name__ == "__main__":

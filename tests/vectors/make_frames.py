@@ -292,7 +292,9 @@ def main() -> None:
         ),
     ]
     lines = ",\n".join(json.dumps(vector, ensure_ascii=False) for vector in vectors)
-    Path(__file__).with_name("frames.json").write_text(f'{{"frames": [\n{lines}\n]}}\n')
+    Path(__file__).with_name("frames.json").write_text(
+        f'{{"frames": [\n{lines}\n]}}\n', encoding="utf-8"
+    )
 
 
 if __name__ == "__main__":

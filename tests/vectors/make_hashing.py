@@ -74,7 +74,7 @@ def cpython_siphash13(inputs: list[bytes], hash_seed: int) -> list[int | None]:
         input="\n".join(data.hex() for data in inputs),
         env={**os.environ, "PYTHONHASHSEED": str(hash_seed)},
         stdout=subprocess.PIPE,
-        text=True,
+        encoding="utf-8",
         check=True,
     )
     digests = [int(word) % 2**64 for word in done.stdout.split()]

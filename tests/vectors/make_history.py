@@ -237,4 +237,4 @@ if __name__ == "__main__":
         ],
     }  # fmt: skip
     out = Path(__file__).with_name("history.json")
-    out.write_text(json.dumps(vectors, indent=1, ensure_ascii=False) + "\n")
+    out.write_text(json.dumps(vectors, indent=1, ensure_ascii=False) + "\n", encoding="utf-8")

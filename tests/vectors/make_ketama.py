@@ -61,7 +61,7 @@ def ask_twemproxy(
             stack.enter_context(listener)
             threading.Thread(target=serve, args=(listener, number), daemon=True).start()
             lines.append(f"   - {line}")
-        Path(folder, "pool.yml").write_text("\n".join(lines) + "\n")
+        Path(folder, "pool.yml").write_text("\n".join(lines) + "\n", encoding="utf-8")
         with socket.create_server(("127.0.0.1", 0)) as free:
             stats = ["-a", "127.0.0.1", "-s", str(free.getsockname()[1])]
         process = subprocess.Popen(
@@ -93,7 +93,7 @@ def main(nutcracker: str, library: str) -> None:
         settings = {"flavor": "twemproxy", "hash_tag": tag}
         made.append(answers(servers, owners, 1) | {"settings": settings})
     out = Path(__file__).with_name("ketama.json")
-    out.write_text(json.dumps(made, separators=(",", ":")) + "\n")
+    out.write_text(json.dumps(made, separators=(",", ":")) + "\n", encoding="utf-8")
 
 
 if __name__ == "__main__":

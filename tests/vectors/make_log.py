@@ -57,7 +57,7 @@ def main() -> None:
     ]
     lines = ",\n".join(json.dumps(vector) for vector in vectors)
     path = Path(__file__).with_name("log.json")
-    path.write_text(f'{{"blocks": [\n{lines}\n]}}\n')
+    path.write_text(f'{{"blocks": [\n{lines}\n]}}\n', encoding="utf-8")
 
 
 if __name__ == "__main__":

@@ -125,4 +125,4 @@ def swift(scenario: dict[str, Any]) -> list[dict[str, float]]:
 if __name__ == "__main__":
     made = [{**scenario, "swift": swift(scenario)} for scenario in scenarios()]
     text = json.dumps({"power": POWER, "scenarios": made}, separators=(",", ":"))
-    Path(__file__).with_name("partitions.json").write_text(text + "\n")
+    Path(__file__).with_name("partitions.json").write_text(text + "\n", encoding="utf-8")

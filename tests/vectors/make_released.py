@@ -78,7 +78,7 @@ def main() -> None:
             "text": None if is_locator else repr(thing),
         }
     text = json.dumps({"names": names, "pickles": pickles}, indent=1)
-    Path(__file__).with_name("released.json").write_text(text + "\n")
+    Path(__file__).with_name("released.json").write_text(text + "\n", encoding="utf-8")
 
 
 if __name__ == "__main__":

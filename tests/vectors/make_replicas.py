@@ -64,7 +64,7 @@ def main() -> None:
             made.append(one)
     path = Path(__file__).with_name("replicas.json")
     lines = ",\n".join(json.dumps(one, separators=(",", ":")) for one in made)
-    path.write_text(f"[\n{lines}\n]\n")
+    path.write_text(f"[\n{lines}\n]\n", encoding="utf-8")
 
 
 if __name__ == "__main__":

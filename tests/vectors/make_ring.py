@@ -92,5 +92,6 @@ def vector(hash: str, seed: int, vnodes: int, weights: dict[str, float]) -> dict
 if __name__ == "__main__":
     out = Path(__file__).with_name("ring.json")
     out.write_text(
-        json.dumps([vector(**ring) for ring in RINGS], indent=1, ensure_ascii=False) + "\n"  # type: ignore[arg-type]
+        json.dumps([vector(**ring) for ring in RINGS], indent=1, ensure_ascii=False) + "\n",  # type: ignore[arg-type]
+        encoding="utf-8",
     )

@@ -200,4 +200,4 @@ if __name__ == "__main__":
         "multiprobe": [multiprobe(**settings) for settings in PROBES],
     }
     out = Path(__file__).with_name("tables.json")
-    out.write_text(json.dumps(vectors, indent=1, ensure_ascii=False) + "\n")
+    out.write_text(json.dumps(vectors, indent=1, ensure_ascii=False) + "\n", encoding="utf-8")

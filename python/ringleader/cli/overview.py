@@ -17,14 +17,16 @@ GROUPS: Final = {
 }
 
 
-def write_commands(app: click.Group, context: click.Context, out: click.HelpFormatter) -> None:
+def write_commands(
+    app: click.Group, context: click.Context, formatter: click.HelpFormatter
+) -> None:
     """Write a section for each group, with the summaries of all groups in one column."""
     width = max(map(len, app.list_commands(context)))
     for title, names in GROUPS.items():
         commands = {name: app.get_command(context, name) for name in names}
-        with out.section(title):
-            out.write_dl(
+        with formatter.section(title):
+            formatter.write_dl(
                 [(name.ljust(width), it.short_help or "") for name, it in commands.items() if it]
             )
-    out.write_paragraph()
-    out.write_text("Run `ringleader COMMAND --help` to see the options of a command.")
+    formatter.write_paragraph()
+    formatter.write_text("Run `ringleader COMMAND --help` to see the options of a command.")

@@ -74,7 +74,7 @@ def test_a_node_without_weight_has_no_replica() -> None:
     ],
 )
 def test_bad_tables(tmp_path: Path, locks: Any, words: str) -> None:
-    (tmp_path / "empty").write_text("\n")
+    (tmp_path / "empty").write_text("\n", encoding="utf-8")
     with pytest.raises(ClusterFileError, match=words):
         parse_config(table(locks=locks), path=str(tmp_path / "cluster.toml"))
 
@@ -82,7 +82,7 @@ def test_bad_tables(tmp_path: Path, locks: Any, words: str) -> None:
 def test_the_password_of_super_is_a_secret(tmp_path: Path) -> None:
     given, path = table(locks={"super_file": "super"}), str(tmp_path / "cluster.toml")
     assert parse_config(given, path=path, secrets=False).super_password == ""
-    (tmp_path / "super").write_text("hush\n")
+    (tmp_path / "super").write_text("hush\n", encoding="utf-8")
     config = parse_config(given, path=path)
     assert config.super_password == "hush"
     assert "hush" not in repr(config)

@@ -52,7 +52,10 @@ def refused(given: dict[str, Any]) -> str:
 
 def test_the_least_file(tmp_path: Path) -> None:
     path = tmp_path / "cluster.toml"
-    path.write_text('name = "x"\nshards = 4\nreplicas = 1\n[[nodes]]\nname = "a"\nhost = "::1"\n')
+    path.write_text(
+        'name = "x"\nshards = 4\nreplicas = 1\n[[nodes]]\nname = "a"\nhost = "::1"\n',
+        encoding="utf-8",
+    )
     config = load_config(path)
     node = config.node("a")
     assert (node.port, node.peer_port, node.http_port, node.weight) == (6379, 16379, 26379, 1.0)
@@ -65,9 +68,9 @@ def test_the_least_file(tmp_path: Path) -> None:
 
 
 def test_it_reads_again_what_it_writes(tmp_path: Path) -> None:
-    (tmp_path / "secret").write_text("hush\n")
+    (tmp_path / "secret").write_text("hush\n", encoding="utf-8")
     for name in ("cert", "key", "ca"):
-        (tmp_path / name).write_text("pem")
+        (tmp_path / name).write_text("pem", encoding="utf-8")
     given = cluster(
         consensus="paxos",
         replicas={"eu": 2, "us": 2, "ap": 1},
@@ -89,7 +92,7 @@ def test_it_reads_again_what_it_writes(tmp_path: Path) -> None:
     config = parse_config(given, path=str(path))
     assert config.password == "hush"
     assert "hush" not in repr(config) + to_toml(config)
-    path.write_text(to_toml(config))
+    path.write_text(to_toml(config), encoding="utf-8")
     again = load_config(path)
     assert again == config
     assert to_toml(again) == to_toml(config)
@@ -485,7 +488,7 @@ def test_other_warnings() -> None:
 
 def test_readable_secrets_are_warned_of(tmp_path: Path) -> None:
     secret = tmp_path / "secret"
-    secret.write_text("hush")
+    secret.write_text("hush", encoding="utf-8")
     secret.chmod(0o600)
     path = str(tmp_path / "cluster.toml")
     config = parse_config(cluster("eu", password_file="secret"), path=path)
@@ -546,6 +549,6 @@ def test_a_damaged_identity_is_told(tmp_path: Path, damage: bytes) -> None:
 def test_a_flipped_name_is_damage(tmp_path: Path) -> None:
     identity().claim(tmp_path, "eu-0")
     path = tmp_path / "identity.json"
-    path.write_text(path.read_text().replace("eu-1", "eu-9", 1))
+    path.write_text(path.read_text("utf-8").replace("eu-1", "eu-9", 1), encoding="utf-8")
     with pytest.raises(IdentityError, match="damaged: the checksum is wrong"):
         identity().claim(tmp_path, "eu-0")

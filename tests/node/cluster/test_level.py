@@ -18,7 +18,7 @@ OLD, NEW = About(), About(FIRST, NEWEST, NEWEST)
 
 
 def fields_of(directory: Path) -> dict[str, object]:
-    found: dict[str, object] = json.loads((directory / "identity.json").read_text())
+    found: dict[str, object] = json.loads((directory / "identity.json").read_text("utf-8"))
     return found
 
 

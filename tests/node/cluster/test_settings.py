@@ -76,7 +76,7 @@ TABLES = {"nodes", "timing", "tls", "limits", "locks", "log", "round_trips", "wa
 @pytest.fixture(autouse=True)
 def files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("pem", "other.pem", "secret"):
-        (tmp_path / name).write_text("hush")
+        (tmp_path / name).write_text("hush", encoding="utf-8")
     monkeypatch.setenv("RINGLEADER_TEST_SECRET", "hush")
 
 

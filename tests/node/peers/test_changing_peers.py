@@ -239,7 +239,7 @@ def test_the_admin_call_finds_a_node_that_answers(run: Any, tmp_path: Path) -> N
             admin.write_key(tmp_path, b"wrong", made.addresses.values(), Tls())
             with pytest.raises(RefusedError, match="wrong key"):
                 await ask()
-            (tmp_path / "admin.key").write_text("{}")
+            (tmp_path / "admin.key").write_text("{}", encoding="utf-8")
             with pytest.raises(RefusedError, match="damaged"):
                 await ask()
 

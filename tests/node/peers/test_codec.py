@@ -33,7 +33,7 @@ from ringleader.limits import (
 )
 from ringleader.node.peers import codec as c
 
-VECTORS = json.loads((Path(__file__).parents[2] / "vectors" / "frames.json").read_text())
+VECTORS = json.loads((Path(__file__).parents[2] / "vectors" / "frames.json").read_text("utf-8"))
 WIRES = {"raft": raft_wire, "paxos": paxos_wire}
 FLAGS = {"pre", "transfer", "granted", "refused", "installed", "probe"}
 
@@ -619,7 +619,7 @@ def test_golden_frames(vector: dict[str, Any]) -> None:
 
 
 def test_the_example_in_the_documents() -> None:
-    text = (Path(__file__).parents[3] / "docs" / "formats" / "wire.md").read_text()
+    text = (Path(__file__).parents[3] / "docs" / "formats" / "wire.md").read_text("utf-8")
     section = text[text.index("## Frame between nodes") :].split("\n## ")[0]
     example = re.search(r"```text\n(.*?)```", section, re.DOTALL)
     assert example is not None

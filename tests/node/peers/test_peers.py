@@ -1277,10 +1277,10 @@ def test_random_bytes_from_a_peer(run: Callable[[Test], None]) -> None:
 
 def test_every_reason_is_in_the_documents() -> None:
     root = Path(__file__).parents[3]
-    page = (root / "docs" / "operations.md").read_text()
+    page = (root / "docs" / "operations.md").read_text("utf-8")
     section = page[page.index("### Nodes that refuse each other") :].split("\n## ")[0]
     told = set(re.findall(r"`(\w+)`", "".join(re.findall(r"^\| (`.*?) \|", section, re.MULTILINE))))
-    source = (root / "python" / "ringleader" / "node" / "peers" / "dial.py").read_text()
+    source = (root / "python" / "ringleader" / "node" / "peers" / "dial.py").read_text("utf-8")
     used = set(re.findall(r'return "(\w+)", f?"', source))
     used |= set(re.findall(r'_refuse\(link, "(\w+)"', source)) | {"version", "format"}
     assert told == used

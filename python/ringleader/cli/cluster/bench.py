@@ -262,7 +262,7 @@ def loaded(plan: Plan, processes: int) -> Result:
                 [sys.executable, "-m", "ringleader.cli.cluster.load"],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
-                text=True,
+                encoding="utf-8",
                 env=child.environment(),
             )
             workers.append(worker)

@@ -426,7 +426,7 @@ def locked(directory: Path) -> IO[str]:
     """The lock on a cluster, held until it is closed.  Raises LocalClusterError if it is taken."""
     path = directory / LOCK_NAME
     durable.make_directory(path.parent)
-    file = open(path, "a", opener=durable.private)  # noqa: SIM115  held as long as the cluster runs
+    file = open(path, "a", encoding="utf-8", opener=durable.private)  # noqa: SIM115  held as long as the cluster runs
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError:
