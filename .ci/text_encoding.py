@@ -1,6 +1,7 @@
 """Report calls that use the locale's encoding.  Usage: python .ci/text_encoding.py
 
-Ruff's rule for this (PLW1514) misses paths whose type it cannot infer, and subprocesses.
+Ruff's rule for this (PLW1514) checks `open`, but misses subprocesses, and `read_text` and
+`write_text` of paths whose type it cannot infer.
 """
 
 from __future__ import annotations
@@ -22,8 +23,6 @@ def uses_the_locale(call: ast.Call) -> bool:
     name = getattr(call.func, "attr", "")
     if name in ENCODING_POSITION:
         return len(call.args) <= ENCODING_POSITION[name]
-    if name == "open":
-        return [getattr(each, "value", None) for each in call.args] in (["r"], ["w"], ["a"], ["x"])
     return keywords.get("text") == "True"
 
 

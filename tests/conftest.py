@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 import re
+import signal
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from functools import lru_cache
@@ -81,6 +82,8 @@ SLOW_FOLDERS = {"cellsim", "cli", "cluster", "elasticsim", "engines"}
 # No test sees the terminal or the cluster of whoever runs it.
 for name in ("COLUMNS", "LINES", "NO_COLOR", "FORCE_COLOR", "RINGLEADER_DIR"):
     os.environ.pop(name, None)
+# A shell makes its background jobs ignore SIGINT, which some tests send.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 # NumPy's idle threads would cost each process that a test starts a tenth of a second.
 os.environ["OPENBLAS_NUM_THREADS"] = "1"
 

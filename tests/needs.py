@@ -22,6 +22,7 @@ PACKAGES = {
     "ip": "iproute2",
     "java": "default-jdk-headless",
     "javac": "default-jdk-headless",
+    "make": "make",
     "mkfs.ext4": "e2fsprogs",
     "openssl": "openssl",
     "promtool": "prometheus",

@@ -706,7 +706,7 @@ print(next(line.split()[1] for line in status if line.startswith("VmHWM:")), fil
 """
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.soak
 @pytest.mark.skipif(not sys.platform.startswith("linux"), reason="reads /proc")
 @pytest.mark.parametrize("origin", ["txt", "csv", "parquet"])
 def test_memory_does_not_grow_with_the_file(start: Start, tmp_path: Path, origin: str) -> None:

@@ -21,6 +21,10 @@ def test_example(start: Callable[..., subprocess.Popen[bytes]], path: Path) -> N
     assert process.returncode == 0, err.decode()
     assert err == b""
     assert out.count(b"\n") >= 1
+    if path.stem == "simulated_machine":  # it plants a mistake
+        sound, broken = out.decode().split("ForgetfulBank:")
+        assert "nothing was found" in sound
+        assert "invariant 5 (state machine safety)" in broken
 
 
 def test_there_are_examples() -> None:
@@ -28,11 +32,3 @@ def test_there_are_examples() -> None:
     room = {"replicated_machine": 85, "decide_one_value": 65}  # with a network of their own
     for path in EXAMPLES:
         assert len(path.read_text("utf-8").splitlines()) <= room.get(path.stem, 50)
-
-
-def test_the_planted_mistake_is_found(start: Callable[..., subprocess.Popen[bytes]]) -> None:
-    path = next(path for path in EXAMPLES if path.stem == "simulated_machine")
-    out, _ = start(str(path)).communicate(timeout=120)
-    sound, broken = out.decode().split("ForgetfulBank:")
-    assert "nothing was found" in sound
-    assert "invariant 5 (state machine safety)" in broken

@@ -43,6 +43,7 @@ def admin(cluster: local.LocalCluster, *command: object) -> Any:
     return run("cluster", *command, "--dir", cluster.directory)
 
 
+@pytest.mark.soak
 def test_a_lock_outlives_the_only_node_that_its_client_knew(
     tmp_path: Path, consensus: str, request: pytest.FixtureRequest
 ) -> None:
@@ -73,6 +74,7 @@ def test_a_lock_outlives_the_only_node_that_its_client_knew(
             assert "after" in listed.output
 
 
+@pytest.mark.soak
 def test_a_cluster_client_finds_the_heir_of_the_first_master(tmp_path: Path) -> None:
     with running(tmp_path, nodes_per_dc=1, shards=2, replicas="1") as cluster:
         at = cluster.config.nodes[0].host, cluster.config.nodes[0].port

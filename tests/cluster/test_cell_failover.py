@@ -167,6 +167,7 @@ def test_a_pipeline_of_the_largest_transactions(cell: CellCluster) -> None:
     assert versions == list(range(1, 8 * CELL_MULTI_MAX, CELL_MULTI_MAX))
 
 
+@pytest.mark.soak
 @once
 def test_a_replica_catches_up_by_a_snapshot(cell: CellCluster) -> None:
     leader, other, behind = cell.whole()
@@ -221,6 +222,7 @@ def test_a_client_that_never_reads_costs_little_and_is_closed(cell: CellCluster)
     assert other.states == []
 
 
+@pytest.mark.soak
 @once
 @pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="limits another process")
 def test_clients_leave_a_node_whose_disk_failed(cell: CellCluster) -> None:

@@ -308,7 +308,7 @@ class TestRedisTools:
             assert self.run(*cli, "GET", f"{prefix}:{number}").strip() == str(number)
         assert "cluster_state:ok" in self.run(*cli, "CLUSTER", "INFO")
 
-    @pytest.mark.sampled(1)
+    @pytest.mark.soak
     @pytest.mark.parametrize("extra", [["--cluster"], [], ["-3"]], ids=["cluster", "one", "resp3"])
     def test_redis_benchmark(self, cluster: Cluster, extra: list[str]) -> None:
         port = str(cluster.nodes["eu-1"].port)

@@ -21,6 +21,7 @@ class Watched(Growing, CellCluster):
     """Takes wishes, and shows each node's status."""
 
 
+@pytest.mark.soak
 def test_pause_and_cancel(tmp_path: Path, consensus: str) -> None:
     with Watched(tmp_path, {"eu": 1}, {"consensus": consensus}) as cluster:
         cluster.begin()

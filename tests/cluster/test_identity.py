@@ -75,6 +75,7 @@ def test_a_config_that_contradicts_the_data(
         stopped.write_config()
 
 
+@pytest.mark.soak
 def test_nothing_is_lost_by_that(stopped: Cluster) -> None:
     stopped.start()
     assert stopped.call("eu-2", "GET", "k") == b"v"

@@ -232,6 +232,7 @@ def test_a_join_goes_on_after_a_crash_at_each_write(one: Growing, monkeypatch: A
         refused(run("serve", "--dir", directory, "--check"), words)
 
 
+@pytest.mark.soak
 def test_a_join_with_tls_needs_a_certificate_for_its_name(tmp_path: Path) -> None:
     ca, other = Authority(tmp_path / "ca"), Authority(tmp_path / "other")
 

@@ -396,6 +396,7 @@ def test_no_cache_is_older_than_a_write(
     assert (caches[1].get("/k"), caches[1].children()) == (None, [])
 
 
+@pytest.mark.soak
 def test_what_a_zookeeper_lacks(zookeeper: str, path: str) -> None:
     with locks.connect(zookeeper) as cell, cell.cache(path) as cache:
         assert not cache.strict

@@ -116,7 +116,7 @@ def test_a_disk_that_is_lost_in_a_healthy_cluster(tmp_path: Path, consensus: str
         write(cluster, b, ["more"])
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.soak
 @pytest.mark.parametrize(
     ("consensus", "has_map"), [("raft", True), ("paxos", True), ("raft", False)]
 )
@@ -149,7 +149,7 @@ def test_one_of_two_replicas(tmp_path: Path, consensus: str, has_map: bool) -> N
         assert read_all(cluster, a, KEYS) == [f"v of {key}".encode() for key in KEYS]
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.soak
 @pytest.mark.parametrize("count", [2, 3])
 def test_the_only_replica(tmp_path: Path, count: int) -> None:
     """What it had is gone, as there is no other copy: the others say so, and all goes on."""

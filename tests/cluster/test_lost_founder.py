@@ -43,7 +43,7 @@ def stays_out(cluster: Cluster, words: str) -> None:
     assert status(cluster, FOUNDER)["shards"] == []
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.soak
 @pytest.mark.parametrize("founders", [1, 3])
 def test_a_wiped_founder_founds_no_second_cluster(tmp_path: Path, founders: int) -> None:
     with Cluster(tmp_path / "c", {"eu": founders}, SETTINGS) as cluster:

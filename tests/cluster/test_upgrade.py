@@ -38,7 +38,7 @@ def grow(cluster: Cluster) -> None:
     cluster.wait_ready()
 
 
-@pytest.mark.sampled(1)
+@pytest.mark.soak
 @pytest.mark.parametrize(
     ("consensus", "commit", "level"), [("raft", FIRST, 1), ("paxos", FIRST, 1), ("raft", THIRD, 3)]
 )

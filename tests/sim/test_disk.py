@@ -42,7 +42,7 @@ def test_files_are_what_was_done_to_them() -> None:
     disk.create("a")
     disk.append("a", b"hello ")
     disk.append("a", bytearray(b"world"))
-    held = disk.open("a", encoding="utf-8")
+    held = disk.open("a")
     disk.rename("a", "b")
     assert disk.names() == ["b"]
     disk.truncate("b", 5)
@@ -56,7 +56,7 @@ def test_files_are_what_was_done_to_them() -> None:
     assert held.read(0, 99) == b"hello"
     for refused in (
         lambda: disk.append("a", b""),
-        lambda: disk.open("a", encoding="utf-8"),
+        lambda: disk.open("a"),
         lambda: disk.delete("a"),
         lambda: disk.rename("a", "b"),
         lambda: disk.truncate("a", 0),

@@ -67,6 +67,7 @@ def test_the_same_in_another_process(consensus: str) -> None:
     assert len(digests) == 1
 
 
+@pytest.mark.soak
 def test_many_seeds_in_processes() -> None:
     total = Total()
     digests = {}

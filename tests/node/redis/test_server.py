@@ -592,7 +592,7 @@ class TestLimits:
         import resource
 
         if resource.getrlimit(resource.RLIMIT_NOFILE)[0] < 2 * count + 100:
-            pytest.skip("the limit of open files is too low")
+            pytest.skip("The limit of open files is too low: ulimit -n 4096")
         run_here(main())
 
 

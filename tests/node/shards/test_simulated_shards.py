@@ -26,6 +26,8 @@ from ringleader.sim.profiles import FAULTS, PROFILES, SECOND
 from ringleader.sim.runner import Settings, Total, run_many
 from ringleader.sim.runner import run as run_once
 
+#: So many seeds reach all states below.
+SEEDS = {"raft": 16, "paxos": 8}
 #: How the seeds are shared out, and how long a run of each is.
 SHARES = {"lan-3": 0.35, "wan-3dc": 0.4, "lan-5": 0.15, "wan-5dc": 0.1}
 DURATION_US = {
@@ -71,7 +73,7 @@ def test_seeds(consensus: str) -> None:
     reached = set()
     for profile, share in SHARES.items():
         settings = Settings(1, profile, duration_us=DURATION_US[profile], consensus=consensus)
-        chosen = seeds(range(1, 1 + round(16 * share)), soak=round(20 * share))
+        chosen = seeds(range(1, 1 + round(SEEDS[consensus] * share)), soak=round(20 * share))
         reached.update(sound(settings, chosen).coverage)
     assert not MUST_REACH - reached
 

@@ -1,0 +1,58 @@
+"""What `make demo` and `make test` rely on: the check of the machine, and repeatable tests."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from ports import free_ports
+from scale import SOAK
+
+ROOT = Path(__file__).parent.parent
+
+
+@pytest.mark.needs("make")
+@pytest.mark.parametrize(
+    ("setting", "advice"),
+    [("CC=no-compiler", "apt-get install gcc"), ("PYTHON=no-python", "apt-get install python3")],
+)
+@pytest.mark.parametrize("target", ["demo", "test"])
+def test_make_says_in_one_line_what_to_install(target, setting, advice, tmp_path):
+    name, _, value = setting.partition("=")
+    environment = {"PATH": os.environ["PATH"], "PYTHON": sys.executable, name: value}
+    command = ["make", target, f"VENV={tmp_path / 'venv'}"]
+    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, encoding="utf-8")
+    assert done.returncode == 2
+    (line,) = (done.stdout + done.stderr).splitlines()
+    assert advice in line
+    assert not (tmp_path / "venv").exists()
+
+
+def test_two_processes_never_get_the_same_ports():
+    code = "import ports; print(*(ports.free_ports(1)[0] for _ in range(ports.RANGE_PORTS)))"
+    own = free_ports(20)
+    other = subprocess.check_output([sys.executable, "-c", code], cwd=ROOT / "tests")
+    assert own == list(range(own[0], own[0] + 20))
+    assert not set(own) & set(map(int, other.split()))
+
+
+@pytest.mark.skipif(bool(SOAK), reason="A soak tries random examples: make test")
+def test_examples_do_not_depend_on_what_was_imported(tmp_path, monkeypatch):
+    tried = []
+
+    @settings(max_examples=200)
+    @given(st.binary())
+    def record(example):
+        tried[-1].append(example)
+
+    source = f"CONSTANTS = {[b'constant %d' % number for number in range(500)]}"
+    (tmp_path / "many_constants.py").write_text(source, encoding="utf-8")
+    monkeypatch.syspath_prepend(tmp_path)
+    for module in ("sys", "many_constants"):
+        __import__(module)
+        tried.append([])
+        record()
+    assert tried[0] == tried[1]
