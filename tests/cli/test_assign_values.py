@@ -15,6 +15,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from ringleader import HashRing, limits
+from ringleader.cli.files import xlsx
 from ringleader.cli.files.number_formats import shown_number, shown_text
 from ringleader.cli.files.paths import Input
 from ringleader.cli.files.reading import Reading
@@ -117,6 +118,38 @@ def test_versions_are_not_whole_floats(run, refused, monkeypatch):
     assert "'abc' is text" in refused(*ASSIGN, "-", "--key-type=text", input=b"1.0\nabc\n")
 
 
+@pytest.mark.parametrize("suffix", ["csv", "txt"])
+@pytest.mark.parametrize("block_bytes", [8, 1000])
+def test_files_must_agree_on_whole_floats(run, refused, monkeypatch, without, suffix, block_bytes):
+    monkeypatch.setattr(limits, "FILE_BLOCK_BYTES", block_bytes)
+    if suffix == "txt":
+        without("pyarrow")
+    a, b, c = (f"{name}.{suffix}" for name in "abc")
+    for name, keys in {a: "1.0\n2.0\n", b: "2.5\n3.5\n4.5\n1.0\n", c: "v1.0\n"}.items():
+        Path(name).write_text("id\n" * (suffix == "csv") + keys, encoding="utf-8")
+    for files in ((a, b), (b, a), (a, c, b)):
+        told = refused(*ASSIGN, *files, "--key-type=text", "-o", "o.csv")
+        assert all(words in told for words in (a, b, "'1.0' is text", "leave out --key-type"))
+    assert placed(run, f"{a} {c} --key-type text")[0] == expected("1", "2", "v1.0")
+    assert placed(run, f"{c} {a} --key-type text")[0] == expected("v1.0", "1", "2")
+
+
+@pytest.mark.parametrize("arrow", [True, False])
+@pytest.mark.parametrize("text", ["2024-01-05", "1-2", "-", "007", "-07"])
+def test_dates_and_padded_ids_are_not_whole_numbers(
+    run, refused, monkeypatch, without, arrow, text
+):
+    if not arrow:
+        without("pyarrow")
+    args, data = "- --key-type text", f"{text}\n1.0\n".encode()
+    assert placed(run, args, data)[0] == expected(text, "1.0")
+    monkeypatch.setattr(limits, "FILE_BLOCK_BYTES", len(text) + 1)
+    assert placed(run, args, data)[0] == expected(text, "1.0")
+    monkeypatch.setattr(limits, "FILE_BLOCK_BYTES", 4)
+    assert "is text" in refused(*ASSIGN, *args.split(), input=f"1.0\n{text}\n".encode())
+    assert placed(run, args, b"0\n-7\n\n10\n1.0\n")[0] == expected("0", "-7", "", "10", "1")
+
+
 def test_an_id_that_lost_digits_is_not_placed_silently(run, refused):
     assert "lost digits" in refused(*ASSIGN, "-", "--key-type=int", input=b"9007199254740992.0")
     assert "lost digits" in placed(run, "-", b"1.23457E+11\n")[1]
@@ -202,6 +235,15 @@ def test_a_key_is_what_the_sheet_shows(run):
     assert "plain number" in notes
 
 
+def test_the_advice_for_files_that_disagree_also_works_with_a_number_format(run, refused):
+    Path("a.xlsx").write_bytes(workbook('<c s="1"><v>1001</v></c>', format="#,##0"))
+    pq.write_table(pa.table({"id": [1001]}), "b.parquet")
+    assert "--no-number-formats" in placed(run, "b.parquet")[1]
+    assert "--no-number-formats" in refused(*ASSIGN, "a.xlsx", "b.parquet", "-o", "o.csv")
+    rows, _ = placed(run, "a.xlsx b.parquet --key-type text --no-number-formats")
+    assert rows == expected("1001", "1001")
+
+
 # Each text is the one in the CSV file that LibreOffice 7.4 saves.
 @pytest.mark.parametrize(
     ("format", "number", "text"),
@@ -252,6 +294,77 @@ def test_strings_are_unescaped_once(run, spaces):
     rows = [f'<c t="s"><v>{index}</v></c>' for index in range(len(strings))]
     data = workbook(*rows, strings=strings, spaces=spaces)
     assert placed(run, "-", data)[0] == expected(*strings.values())
+
+
+@pytest.mark.parametrize("text", ["a_x000d_b_x0020_c", "_xD83D__xDE00_", "_xD83D_"])
+def test_other_escapes_stay_in_a_key_with_a_note_and_are_copied_to_a_sheet(run, text):
+    stored = [text, "_x005F_x0020_", "_x000D_"]
+    row = "".join(f'<c t="s"><v>{index}</v></c>' for index in range(3))
+    data = workbook(row, strings=[f"<t>{each}</t>" for each in stored])
+    rows, notes = placed(run, f"- {KEEP}", data)
+    assert rows == [[text, "_x0020_", "\r", RING[text]]]
+    assert "Excel shows it as one character" in notes
+    placed(run, f"- {KEEP}", data, "o.xlsx")
+    with zipfile.ZipFile("o.xlsx") as archive:
+        sheet = archive.read("xl/worksheets/sheet1.xml").decode()
+    assert all(f">{each}</t>" in sheet for each in stored)
+
+
+@pytest.mark.parametrize(
+    ("format", "stored", "written"),
+    [
+        ("h:mm", 1.5, 1.5),
+        ('mm:ss "days"', 2, 2),
+        ("yyyy-mm-dd", 0, 1462),
+        ("MM", 1, 1463),
+        ("d h:mm", 0.5, 1462.5),
+    ],
+)
+def test_only_dates_are_shifted_in_a_workbook_that_counts_from_1904(format, stored, written):
+    row = f'<c s="1"><v>{stored}</v></c>'
+    data = workbook(row, format=format, settings='<workbookPr date1904="1"/>')
+    _, (_, cells, _) = xlsx.Workbook(io.BytesIO(data), "k.xlsx").rows("s")
+    assert float(cells[0].text) == written
+
+
+def test_the_text_of_a_cell_and_of_a_row_is_bounded(run, refused, monkeypatch):
+    cell, most = '<c t="s"><v>0</v></c>', "x" * (limits.SHEET_CELL_CHARACTERS_MAX - 1)
+    full = [f"<t>{most}_x000D_</t>"]
+    assert placed(run, "-", workbook(cell, strings=full))[0] == expected(most + "\r")
+    data = workbook(cell, strings=[f"<t>{most}xx</t>"])
+    assert "row 2 has more than 32,767" in refused(*ASSIGN, "-", "-o", "o.csv", input=data)
+    monkeypatch.setattr(limits, "FILE_LINE_BYTES_MAX", 100_000)
+    data = workbook(cell * 4, strings=full)
+    assert "row 2 has more than 100,000" in refused(*ASSIGN, "-", "-o", "o.csv", input=data)
+
+
+@pytest.mark.parametrize("keep_columns", [False, True])
+def test_a_batch_of_a_sheet_ends_by_its_bytes(monkeypatch, keep_columns):
+    monkeypatch.setattr(limits, "FILE_BATCH_BYTES_MAX", 10_000)
+    row = "<c><v>1</v></c>" * keep_columns + '<c t="s"><v>0</v></c>'
+    data = workbook(*[row] * 50, strings=[f"<t>{'x' * 1000}</t>"])
+    how = Reading(column="id", keep_columns=keep_columns)
+    counts = [len(each.keys) for each in read_batches([Input("-", {})], how, io.BytesIO(data))]
+    assert sum(counts) == 50
+    assert max(counts) <= 10
+
+
+def test_elements_around_the_rows_do_not_pile_up(monkeypatch):
+    documents = []
+
+    class Builder(xlsx.TreeBuilder):
+        def start(self, tag, attributes):
+            element = super().start(tag, attributes)
+            documents.extend([element] * (tag == "document"))
+            return element
+
+    monkeypatch.setattr(xlsx, "TreeBuilder", Builder)
+    monkeypatch.setattr(limits, "SHEET_BLOCK_BYTES", 100)
+    parts = parts_of("<c><v>7</v></c>")
+    sheet = parts["xl/Sheet.xml"].replace("<sheetData>", "<a/>" * 1000 + "<sheetData>")
+    parts["xl/Sheet.xml"] = sheet.replace("</sheetData>", "</sheetData>" + "<a/>" * 1000)
+    assert len(list(xlsx.Workbook(io.BytesIO(zipped(parts)), "k.xlsx").rows("s"))) == 2
+    assert len(documents[-1][0]) < 100
 
 
 def test_a_missing_style_and_a_strict_date_are_read(run):

@@ -20,7 +20,8 @@ class Cell(NamedTuple):
 
     #: "n" for a number or a date, "s" for text, "b" for a boolean, "e" for an error such as #N/A.
     type: str
-    #: A date is the number of its day since 1900, and a boolean is 0 or 1.
+    #: A date is the number of its day since 1900, and a boolean is 0 or 1.  Text has its
+    #: escapes, such as _x000D_.
     text: str
     format: str
 

@@ -1,7 +1,8 @@
 """Cells as keys: what `--key-type` does, and what holds without it.
 
 The number 7 and the text "7" are different keys.  With a key type, every cell is first written as
-text and then read as that type, so all formats agree.  Nulls stay nulls here.
+text and then read as that type, so all formats agree, unless a sheet's number format is part of
+that text.  Nulls stay nulls here.
 """
 
 from __future__ import annotations
@@ -26,6 +27,10 @@ from ringleader.keys import Column
 _INT_RANGE = {"int": (-(2**63), 2**63 - 1), "uint": (0, 2**64 - 1)}
 _INTEGER = re.compile(rb"-?[0-9]+")
 WHOLE_HINT = "whole numbers are keys with --key-type int or --key-type text"
+AGREE_HINT = (
+    "use --key-type int or --key-type text to make all files agree; with text, Excel files also "
+    "need --no-number-formats if they show 1001 as 1,001 or the like"
+)
 NOT_WHOLE = "is not a whole number, or so large that it may have lost digits"
 
 
@@ -49,7 +54,7 @@ def keys_of(piece: Piece, how: Reading, file: str) -> Cells:
         how.notes.setdefault(
             "numbers",
             f"{column} holds numbers. The same ids as text, as in CSV, go to other nodes; "
-            "--key-type text or --key-type int makes all files agree.",
+            f"{AGREE_HINT}.",
         )
     return keys
 

@@ -121,3 +121,10 @@ def pads_with_zeros(format: str) -> bool:
     """Whether this is a format for ids, such as 00000 or 000-00-0000, and not for amounts."""
     first = _sections(format)[0]
     return first.tokens.count("0") > 1 and "." not in first.tokens and not first.groups_thousands
+
+
+@lru_cache(maxsize=1024)
+def shows_date(format: str) -> bool:
+    """Whether a format for dates and times shows a day, a month or a year, unlike h:mm."""
+    letters = "".join(token for token in _sections(format)[0].tokens if len(token) == 1).lower()
+    return bool(re.search("[dy]|mmm", letters)) or not re.search("[hs]", letters)

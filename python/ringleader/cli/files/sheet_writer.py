@@ -24,7 +24,7 @@ def cell_of(value: Any) -> Cell:
         return Cell("b", str(int(value)), "General")
     if _is_exact(value):
         return Cell("n", str(value), "General")
-    return Cell("s", text_of(value), "@")
+    return Cell("s", _TO_ESCAPE.sub(lambda found: f"_x{ord(found[0]):04X}_", text_of(value)), "@")
 
 
 def _is_exact(value: Any) -> bool:
@@ -73,7 +73,7 @@ class SheetWriter:
             value = value.decode() if isinstance(value, bytes) else value
         kind, text, format = value if isinstance(value, Cell) else cell_of(value)
         if kind == "s":
-            text = _TO_ESCAPE.sub(lambda found: f"_x{ord(found[0]):04X}_", text)
+            text = text.replace("\r", "_x000D_")  # a sheet that was read may have it as &#13;
         if isinstance(value, bytes) or len(text) > limits.SHEET_CELL_CHARACTERS_MAX:
             raise LimitError(
                 f"{self._path}: column {column!r}, row {self._row_count}: a cell holds only text, "

@@ -18,7 +18,7 @@ from ringleader.cli.files.cells import as_bytes, is_number, is_text, is_uuid, pl
 from ringleader.cli.files.columnar import read_arrow, read_parquet
 from ringleader.cli.files.delimited import read_csv
 from ringleader.cli.files.json_lines import read_json_lines
-from ringleader.cli.files.keytypes import keys_of
+from ringleader.cli.files.keytypes import AGREE_HINT, keys_of
 from ringleader.cli.files.lines import read_lines
 from ringleader.cli.files.paths import Input
 from ringleader.cli.files.reading import Cells, Piece, Reading, damage, listed
@@ -63,8 +63,9 @@ def read_batches(
     model: list[tuple[str, Cells]] = []
     kinds: dict[bool, str] = {}  # whether keys are numbers -> a file that has such keys
     null_count = 0
+    floats = WholeFloats(how, len(inputs))
     for index, each in enumerate(inputs):
-        floats = WholeFloats(how)
+        floats.start_file()
         for file, piece in _partitioned(each, how, stdin):
             piece.keys = floats.keys_of(piece)
             batch = _batch(piece, how, file)
@@ -77,7 +78,7 @@ def read_batches(
                 if len(kinds) > 1 and not how.ints_are_text:
                     raise KeyTypeError(
                         f"the keys are numbers in {kinds[True]} and text in {kinds[False]}, so "
-                        "equal ids would go to different nodes: use --key-type text or int"
+                        f"equal ids would go to different nodes: {AGREE_HINT}"
                     )
                 model = model or [(name, cells[:0]) for name, cells in batch.columns]
                 batch.columns = _like(model, batch.columns, how, file)

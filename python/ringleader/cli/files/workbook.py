@@ -17,7 +17,7 @@ from ringleader.cli.files.number_formats import pads_with_zeros, shown_number, s
 from ringleader.cli.files.reading import Piece, Reading, chosen, header_of, listed
 from ringleader.cli.files.records import Records, key_text, pieces_of
 from ringleader.cli.files.streams import Stream
-from ringleader.cli.files.xlsx import Row, Workbook, time_kind
+from ringleader.cli.files.xlsx import Row, Workbook, escape_left_in, time_kind, unescaped
 from ringleader.errors import FormatError, SettingError, nearest
 
 _EXACT_MAX = 10**limits.SHEET_DIGITS
@@ -38,7 +38,7 @@ def read_workbook(stream: Stream, how: Reading) -> Iterator[Piece]:
     prefix = f"{file}: column {names[key]!r}, row"
 
     def batches() -> Iterator[Records]:
-        batch = Records([], [], [])
+        batch, characters = Records([], [], []), 0
         for number, row, formulas in chain([first] if how.no_header else [], rows):
             if not row and how.nulls != "keep":
                 how.note_blanks(file)
@@ -54,11 +54,14 @@ def read_workbook(stream: Stream, how: Reading) -> Iterator[Piece]:
             text = None if how.keyless else _key(row.get(key), how, prefix, number)
             batch.numbers.append(number)
             batch.keys.append(text)
+            characters += len(text or "")
             if how.keep_columns:
                 batch.cells.append(_kept(row, key, text, how))
-            if len(batch.keys) == limits.FILE_BATCH_RECORDS:
+                characters += sum(len(cell.text) + len(cell.format) for cell in row.values())
+            is_large = 4 * characters >= limits.FILE_BATCH_BYTES_MAX  # UTF-8 takes up to 4 bytes
+            if is_large or len(batch.keys) == limits.FILE_BATCH_RECORDS:
                 yield batch
-                batch = Records([], [], [])
+                batch, characters = Records([], [], []), 0
         yield batch
 
     def title(index: int) -> str:
@@ -120,6 +123,14 @@ def _key(cell: Cell | None, how: Reading, prefix: str, number: int) -> str | Non
     if kind != "s":
         value = float(stored) if kind == "n" and not time_kind(format) else _value(cell, how)
         stored = str(key_text(value, _EXACT_MAX, prefix, number))
+    elif "_x" in stored:
+        if code := escape_left_in(stored):
+            how.notes.setdefault(
+                "escapes",
+                f"{prefix} {number}: {code} in the key was hashed as it is written, but Excel "
+                "shows it as one character. A CSV file of this sheet may have other keys.",
+            )
+        stored = unescaped(stored)
     if format in ("General", "@") or how.no_number_formats or how.key_type in ("int", "uint"):
         return stored
     shown = shown_text(stored, format) if kind == "s" else shown_number(int(stored), format)
@@ -151,6 +162,8 @@ def _kept(row: Row, key: int, text: str | None, how: Reading) -> dict[int, Any]:
 def _value(cell: Cell, how: Reading) -> Any:
     """A cell as a Python value.  An id that is shown as 00042 is that text."""
     kind, text, format = cell
+    if kind == "s":
+        return unescaped(text)
     if kind != "n":
         return text == "1" if kind == "b" else text
     number = float(text)

@@ -24,13 +24,17 @@ from xml.parsers import expat
 
 from ringleader import limits
 from ringleader.cli.files.cells import Cell
+from ringleader.cli.files.number_formats import shows_date
 from ringleader.errors import FormatError
 
 #: The cells of a row that are not empty, by their column.  Columns count from 0.
 Row = dict[int, Cell]
 
 # A character that XML cannot hold is written like _x000D_, and the "_" of such text as _x005F_.
-_ESCAPED = re.compile(r"_x(00[01][0-9A-F]|005F|FFF[EF])_")
+_ESCAPE = re.compile(r"_x[0-9A-Fa-f]{4}_")
+# Only these escapes are undone.  openpyxl, and so pandas, stores the text "_x0020_" as it is, so to
+# undo the others would change its keys.
+_UNDONE = re.compile(r"_x(00[01][0-9A-F]|005F|FFF[EF])_")
 #: The built-in dates and times of East Asian versions of Excel, which openpyxl does not list.
 _ASIAN_FORMATS = {
     **dict.fromkeys((*range(27, 32), 36, *range(50, 55), 57, 58), "yyyy-mm-dd"),
@@ -48,6 +52,16 @@ def time_kind(format: str) -> str | None:
     if not is_date_format(format):
         return None
     return "duration" if is_timedelta_format(format) else "date"
+
+
+def unescaped(text: str) -> str:
+    """The text of a cell, given as it is stored."""
+    return _UNDONE.sub(lambda code: chr(int(code[1], 16)), text) if "_x" in text else text
+
+
+def escape_left_in(text: str) -> str | None:
+    """The first escape in stored text that Excel undoes and `unescaped` does not."""
+    return next((code for code in _ESCAPE.findall(text) if not _UNDONE.fullmatch(code)), None)
 
 
 class Workbook:
@@ -97,14 +111,14 @@ class Workbook:
                 for blank in range(number + 1, stated):
                     yield blank, {}, []
                 number = stated
-                yield number, *self._cells(element)
+                yield number, *self._cells(element, number)
 
-    def _cells(self, element: Element) -> tuple[Row, list[int]]:
+    def _cells(self, element: Element, row_number: int) -> tuple[Row, list[int]]:
         space = element.tag.removesuffix("row")
         cell_tag, value_tag, formula_tag = space + "c", space + "v", space + "f"
         row: Row = {}
         formulas = []
-        column = -1
+        column, characters = -1, 0
         for cell in element.findall(cell_tag):
             place = cell.get("r")
             column = _column(place.rstrip("0123456789")) if place else column + 1
@@ -121,7 +135,12 @@ class Workbook:
             elif kind == "n":
                 if not math.isfinite(number := float(text)):
                     kind, text = "e", "#NUM!"
-                elif self._counts_from_1904 and number >= 1 and time_kind(format) == "date":
+                elif (
+                    self._counts_from_1904
+                    and number >= 0
+                    and time_kind(format) == "date"
+                    and shows_date(format)
+                ):
                     text = repr(number + _DAYS_FROM_1900_TO_1904)
             elif kind == "s":
                 if not 0 <= (index := int(text)) < len(self._strings):
@@ -132,7 +151,10 @@ class Workbook:
             elif kind == "b":
                 text = str(int(text.strip() in ("1", "true")))
             elif kind != "e":
-                kind, text = "s", _unescaped(text)
+                kind = "s"
+            characters += len(text)
+            if characters > limits.SHEET_CELL_CHARACTERS_MAX:
+                _check_length(text, characters, row_number)
             if text:
                 row[column] = Cell(kind, text, format)
         return row, formulas
@@ -198,12 +220,15 @@ class Workbook:
                     prolog.Parse(chunk)
                 parser.feed(chunk)
                 waiting_bytes += len(chunk)
-                parent = document.find(f"*/{path}")
-                if parent is not None and len(parent) > 1:
-                    yield from parent[:-1]
-                    del parent[:-1]
-                    waiting_bytes = 0
-                elif waiting_bytes > limits.FILE_LINE_BYTES_MAX:
+                for root in document:
+                    for parent in root.findall(path):
+                        may_grow = parent is root or parent is root[-1]
+                        if complete := parent[: -1 if may_grow else None]:
+                            yield from complete
+                            del parent[: len(complete)]
+                            waiting_bytes = 0
+                    del root[:-1]  # or each block would search all earlier elements again
+                if waiting_bytes > limits.FILE_LINE_BYTES_MAX:
                     raise ValueError(f"an element of {part} is too large")
         parser.close()
         yield from document.iterfind(f"*/{path}/*")
@@ -239,11 +264,16 @@ def _string(element: Element, space: str) -> str:
     text = element.findtext(space + "t", "")
     for run in element.findall(space + "r"):
         text += run.findtext(space + "t", "")
-    return _unescaped(text)
+    return text
 
 
-def _unescaped(text: str) -> str:
-    return _ESCAPED.sub(lambda code: chr(int(code[1], 16)), text) if "_x" in text else text
+def _check_length(text: str, row_characters: int, row: int) -> None:
+    """Many cells can refer to one shared string, so the size of the file does not bound them."""
+    cell_max, row_max = limits.SHEET_CELL_CHARACTERS_MAX, limits.FILE_LINE_BYTES_MAX
+    if row_characters > row_max:
+        raise ValueError(f"row {row} has more than {row_max:,} characters")
+    if len(text) > cell_max and len(_ESCAPE.sub("_", text)) > cell_max:
+        raise ValueError(f"a cell in row {row} has more than {cell_max:,} characters")
 
 
 def _iso_date(text: str, format: str) -> Cell:
