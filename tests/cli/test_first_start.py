@@ -70,6 +70,26 @@ def test_the_data_of_a_cluster_that_lost_its_file_stays(tmp_path):
     assert set(tmp_path.rglob("*")) == before
 
 
+def test_a_mount_point_stays_and_what_the_nodes_made_is_removed(tmp_path):
+    (tmp_path / "data/eu-1/lost+found").mkdir(parents=True)
+    before, start = set(tmp_path.rglob("*")), Start(tmp_path)
+    with start.prepared(local.Options()) as config:
+        for name in ("eu-1", "us-1"):
+            (config.directory(name) / "log").mkdir(parents=True)
+            (config.directory(name) / "log/spare").touch()
+    assert (start.is_kept, set(tmp_path.rglob("*"))) == (False, before)
+
+
+def test_a_cluster_stays_if_a_node_changed_earlier_files(tmp_path):
+    (tmp_path / "data/eu-1").mkdir(parents=True)
+    (tmp_path / "data/eu-1/log").touch()
+    start = Start(tmp_path)
+    with start.prepared(local.Options()):
+        (tmp_path / "data/eu-1/log").write_bytes(b"more")
+    assert start.is_kept
+    assert (tmp_path / "cluster.toml").exists()
+
+
 def test_a_cluster_that_another_up_runs_stays(tmp_path):
     with Start(tmp_path).prepared(local.Options()):
         other = local.locked(tmp_path)
@@ -88,10 +108,13 @@ def test_a_real_cluster_stays_only_if_a_client_wrote(command, port, tmp_path):
         return True
 
     folder, options = tmp_path / "c", local.Options(dcs=["eu"], shards=1, base_port=port)
+    (folder / "data/eu-1").mkdir(parents=True)  # as a mount point is
     with Start(folder).prepared(options) as config, local.LocalCluster(config, folder) as cluster:
         cluster.start()
         wait_until(is_answered, "the node answers")
-    assert folder.exists() == command.startswith("SET")
+    is_written = command.startswith("SET")
+    assert (folder / "cluster.toml").exists() == is_written
+    assert any((folder / "data/eu-1").iterdir()) == is_written
 
 
 def test_a_log_is_shown_as_text(tmp_path):

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
+import stat
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -17,6 +17,9 @@ from ringleader.errors import RingleaderError
 from ringleader.node.cluster import local
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.storage import durable
+
+#: Each path, and for a file its size and the time of its last change.
+_Contents = dict[Path, tuple[int, int] | None]
 
 
 class Start:
@@ -43,8 +46,8 @@ class Start:
         nodes = [config.directory(node.name) for node in config.nodes]
         logs = [local.log_path(self._directory, node.name) for node in config.nodes]
         files = [self._directory / name for name in (local.FILE_NAME, local.LOCK_NAME)]
-        if any(map(os.path.lexists, nodes)):  # an existing cluster that has lost its file
-            nodes = []
+        # A node's directory may exist: as a mount point, or from a cluster that has lost its file.
+        found = {node: _contents(node) for node in nodes}
         new = [path for path in (*logs, *files) if not os.path.lexists(path)]
         with (
             durable.removed_if_empty(Path(config.data_dir)),
@@ -53,20 +56,40 @@ class Start:
             try:
                 yield local.prepared(self._directory, options)
             finally:
-                self.is_kept = self.is_kept or not self._remove(nodes, new)
+                self.is_kept = self.is_kept or not self._remove(found, new)
 
-    def _remove(self, nodes: list[Path], files: list[Path]) -> bool:
-        """Returns false if the cluster has data, cannot be read, or is run by another `up`."""
+    def _remove(self, found: dict[Path, _Contents], files: list[Path]) -> bool:
+        """Remove these files, and what the nodes' directories have gained since they were `found`.
+
+        Removes nothing and returns false if a node has changed earlier files, or if the cluster
+        has data, cannot be read, or is run by another `up`.
+        """
         from ringleader.node.backup.salvage import holds_data
 
         try:
             with local.locked(self._directory):
-                if any(map(holds_data, nodes)):
-                    return False
-                for directory in filter(Path.exists, nodes):
-                    shutil.rmtree(directory)
+                for node, before in found.items():
+                    now = _contents(node)
+                    if now != before and (before.items() - now.items() or holds_data(node)):
+                        return False
+                for node, before in found.items():
+                    for path in sorted(_contents(node).keys() - before.keys(), reverse=True):
+                        if path.is_dir() and not path.is_symlink():
+                            path.rmdir()
+                        else:
+                            path.unlink()
                 for file in files:
                     file.unlink(missing_ok=True)
         except (RingleaderError, OSError):
             return False
         return True
+
+
+def _contents(directory: Path) -> _Contents:
+    """The directory, if it exists, and everything in it."""
+    contents: _Contents = {}
+    for path in (directory, *directory.rglob("*")):
+        with contextlib.suppress(FileNotFoundError):
+            it = path.lstat()
+            contents[path] = None if stat.S_ISDIR(it.st_mode) else (it.st_size, it.st_mtime_ns)
+    return contents
