@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import subprocess
 import sys
@@ -114,6 +115,16 @@ def test_the_process_id_is_not_blamed_on_the_hash_seed():
 def test_equal_sets_are_no_difference():
     findings = find(Names)
     assert (findings.ok, findings.unchecked) == (True, "")
+
+
+def test_a_result_with_nan_is_no_difference():
+    class Mean(Names):
+        def run(self, name):
+            return math.nan, 0
+
+    findings = find(Mean)
+    assert findings.ok, str(findings)
+    assert "is not equal to the original" in findings.unchecked
 
 
 def test_a_machine_that_cannot_be_pickled_is_simulated_and_the_result_says_so():

@@ -179,20 +179,36 @@ def _run(steps: Iterable[Step]) -> Iterator[tuple[Step, object]]:
 
 def _recorded(steps: Iterable[Step]) -> tuple[list[object], str]:
     """A copy of each value, as later steps may change it; and why some cannot be compared."""
+    names: list[str] = []
     values: list[object] = []
-    unchecked = ""
+    raised = ""
     for step, value in _run(steps):
         try:
             kept = copy.deepcopy(value)
-            is_comparable = bool(kept == value)
         except Exception:
-            is_comparable = False
-        values.append(kept if is_comparable else _Incomparable)
+            kept = _Incomparable
+        names.append(step.what)
+        values.append(kept if _are_equal(kept, value) else _Incomparable)
         if isinstance(value, _Raised):
-            unchecked = f"in a new process, computing {step.what} {value!r}"
-        elif not is_comparable and not unchecked:
-            unchecked = f"a copy of {step.what} cannot be made, or is not equal to the original"
-    return values, unchecked
+            raised = f"in a new process, computing {step.what} {value!r}"
+    # The other processes get pickled copies, which can differ where a deep copy does not:
+    # (math.nan, 0) equals only a tuple with the same NaN object.  This comes after the last step,
+    # because loading sets the attributes of the machine's classes.
+    unchecked = ""
+    for index, loaded in enumerate(pickle.loads(pickling.dumps(values))):
+        if loaded is _Incomparable or not _are_equal(loaded, values[index]):
+            values[index] = _Incomparable
+            unchecked = unchecked or (
+                f"a copy of {names[index]} cannot be made, or is not equal to the original"
+            )
+    return values, raised or unchecked
+
+
+def _are_equal(one: object, other: object) -> bool:
+    try:
+        return bool(one == other)
+    except Exception:
+        return False
 
 
 def _first_difference(steps: Iterable[Step], values: list[object]) -> dict[str, Any]:
