@@ -17,7 +17,6 @@ import click
 from ringleader._text import decoded
 from ringleader.cli.as_json import json_option, json_text, print_json
 from ringleader.cli.cluster.options import cluster_directory, config_option, dir_option
-from ringleader.cli.extras import needed
 from ringleader.cli.files.atomic import replacing, signals_unwind
 from ringleader.cli.progress import working
 from ringleader.errors import OutputExists, SettingError
@@ -101,11 +100,10 @@ def backup(
         raise click.UsageError("--accept-loss, --fill-from and --allow-empty need --from-dir.")
     sources = {"--from-dir": directories or None, "--verify": verify or None}
     directory = cluster_directory(directory, file, sources)
-    with needed("node", "ringleader backup"):
-        from ringleader.cli.cluster.download import Download, Unavailable
-        from ringleader.cli.cluster.finding import cluster_of
-        from ringleader.node.backup.file import Backup
-        from ringleader.node.backup.salvage import salvage
+    from ringleader.cli.cluster.download import Download, Unavailable
+    from ringleader.cli.cluster.finding import cluster_of
+    from ringleader.node.backup.file import Backup
+    from ringleader.node.backup.salvage import salvage
 
     with _working() as report:
         if verify:
@@ -173,11 +171,10 @@ def restore(
     (zxids) go on above all earlier ones, if the clock is right.  Versions and sequence numbers of
     znodes go back with the data.
     """
-    with needed("node", "ringleader restore"):
-        from ringleader.node.backup import restore as restoring
-        from ringleader.node.backup.file import Backup
-        from ringleader.node.cluster.parse import load_config
-        from ringleader.storage import durable
+    from ringleader.node.backup import restore as restoring
+    from ringleader.node.backup.file import Backup
+    from ringleader.node.cluster.parse import load_config
+    from ringleader.storage import durable
 
     config, saved = load_config(file, secrets=False), Backup(path)
     config.node(name)

@@ -19,7 +19,6 @@ import click
 
 from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.cluster.options import cluster_directory, config_option, dir_option
-from ringleader.cli.extras import needed
 from ringleader.cli.progress import working
 from ringleader.errors import RingleaderError, nearest
 from ringleader.node.cluster import child
@@ -47,8 +46,7 @@ class _Mix(click.ParamType[dict[str, float]]):
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> dict[str, float]:
-        with needed("node", "ringleader bench"):
-            from ringleader.cli.cluster.load import KINDS
+        from ringleader.cli.cluster.load import KINDS
 
         if isinstance(value, dict):
             return value
@@ -159,10 +157,9 @@ def bench(
     failed; 2 the benchmark could not run.
     """
     directory = cluster_directory(directory, file, {"--at": addresses or None}, required=False)
-    with needed("node", "ringleader bench"):
-        from ringleader.cli.cluster.load import Plan
-        from ringleader.cli.tables import console
-        from ringleader.node.cluster.password import plain_text
+    from ringleader.cli.cluster.load import Plan
+    from ringleader.cli.tables import console
+    from ringleader.node.cluster.password import plain_text
 
     nodes, password, their_ca = _nodes(addresses, directory, file)
     if password_env is not None:
@@ -202,8 +199,8 @@ def _nodes(
 ) -> tuple[list[tuple[str, int]], str, str | None]:
     """The servers' addresses, their password, and their TLS authority (None: no TLS)."""
     if directory is not None or file is not None:
-        with needed("node", "ringleader bench"):
-            from ringleader.cli.cluster.finding import cluster_of
+        from ringleader.cli.cluster.finding import cluster_of
+
         config = cluster_of(directory, file, secrets=True)
         return (
             [(node.host, node.port) for node in config.nodes],

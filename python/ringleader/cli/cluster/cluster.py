@@ -11,7 +11,6 @@ import click
 from ringleader.cli.as_json import json_option
 from ringleader.cli.cluster.options import EXIT_NOT_YET, config_option, dir_option
 from ringleader.cli.cluster.upgrade import upgrade
-from ringleader.cli.extras import needed
 
 
 @click.group(commands=[upgrade])
@@ -42,8 +41,8 @@ def _errand(declared: Callable[[], None]) -> click.Command:
     @json_option
     @functools.wraps(declared)
     def command(**given: Any) -> None:
-        with needed("node", "ringleader cluster"):
-            from ringleader.cli.cluster import errands
+        from ringleader.cli.cluster import errands
+
         if not errands.run(name, **given):
             click.get_current_context().exit(EXIT_NOT_YET)
 

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 import click
 
 from ringleader.cli.cluster.serve import Later, serve
-from ringleader.cli.extras import needed
 from ringleader.cli.progress import working
 from ringleader.errors import RefusedError, SettingError, UnreachableError
 
@@ -75,10 +74,9 @@ def join(
     """
     if bool(cert) != bool(key) or (ca and not cert):
         raise click.UsageError("TLS needs both --cert and --key.")
-    with needed("node", "a node"):
-        from ringleader.node.cluster.config import Tls
-        from ringleader.node.elastic import home
-        from ringleader.node.peers.secret import key_of
+    from ringleader.node.cluster.config import Tls
+    from ringleader.node.elastic import home
+    from ringleader.node.peers.secret import key_of
 
     shared, folder = key_of(secret), Path(directory)
     if home.has_joined(folder, shared):

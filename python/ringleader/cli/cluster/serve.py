@@ -16,7 +16,6 @@ import click
 
 from ringleader.cli.app import in_words
 from ringleader.cli.cluster.options import DEFAULT_HELP, cluster_directory
-from ringleader.cli.extras import needed
 from ringleader.errors import ClusterFileError
 
 if TYPE_CHECKING:
@@ -91,11 +90,10 @@ def serve(
         raise click.UsageError(
             "Give only one: --refetch is for a node that held data, --new for one that never did."
         )
-    with needed("node", "a node"):
-        from ringleader.node import certificates
-        from ringleader.node.cluster import identity
-        from ringleader.node.cluster.charter import Charter
-        from ringleader.node.elastic.effective import at_start, last_map, overruled
+    from ringleader.node import certificates
+    from ringleader.node.cluster import identity
+    from ringleader.node.cluster.charter import Charter
+    from ringleader.node.elastic.effective import at_start, last_map, overruled
 
     config, name, data = _node(file, name, directory)
     if check:
@@ -118,8 +116,8 @@ def serve(
             f"{node.listen}:{node.port}"
         )
         return
-    with needed("node", "a node"):
-        from ringleader.node.serve import run
+    from ringleader.node.serve import run
+
     if until_eof:
         threading.Thread(target=_stop_at_eof, name="until eof", daemon=True).start()
     try:

@@ -15,7 +15,6 @@ from ringleader.cli.cluster.options import (
     config_option,
     dir_option,
 )
-from ringleader.cli.extras import needed
 from ringleader.cli.progress import working
 
 if TYPE_CHECKING:
@@ -61,12 +60,11 @@ def status(
     Nodes that do not answer are also listed.  Exit codes: 0 success; 1 with --check, if there is a
     problem; 2 no such cluster.
     """
-    with needed("node", "ringleader status"):
-        import asyncio
+    import asyncio
 
-        from ringleader.cli.cluster.finding import cluster_of
-        from ringleader.node.cluster import local
-        from ringleader.node.monitor.watch import is_serving, watch
+    from ringleader.cli.cluster.finding import cluster_of
+    from ringleader.node.cluster import local
+    from ringleader.node.monitor.watch import is_serving, watch
 
     directory = cluster_directory(directory, file)
     config = cluster_of(directory, file)

@@ -21,7 +21,6 @@ from ringleader.cli.cluster.options import (
     DIRECTORY_VARIABLE,
     default_directory,
 )
-from ringleader.cli.extras import needed
 from ringleader.cli.progress import working
 from ringleader.errors import RefusedError
 
@@ -121,12 +120,10 @@ def up(directory: str | None, as_json: bool, **given: Any) -> None:
 
     --json prints one line when the cluster is ready: what `ringleader status --json` would.
     """
-    with needed("node", "ringleader up"):
-        from ringleader.cli.cluster import resp  # noqa: F401  fail now if it is missing, not later
-        from ringleader.cli.cluster.first_start import Start
-        from ringleader.cli.tables import console
-        from ringleader.node.cluster import local
-        from ringleader.node.elastic import home
+    from ringleader.cli.cluster.first_start import Start
+    from ringleader.cli.tables import console
+    from ringleader.node.cluster import local
+    from ringleader.node.elastic import home
 
     out = console(stderr=as_json)
     folder = _folder(out, directory)
@@ -152,7 +149,7 @@ def up(directory: str | None, as_json: bool, **given: Any) -> None:
     if start.is_kept:
         out.print(f"Stopped.  The data is in {folder}; the same command restarts the cluster.")
     else:
-        out.print("Stopped.  The new cluster never became ready, so it was removed again.")
+        out.print("Stopped.  The cluster never became ready, so what this start made was removed.")
     sys.exit(code)
 
 

@@ -16,7 +16,6 @@ from ringleader.cli.cluster.options import (
     dir_option,
     refusals,
 )
-from ringleader.cli.extras import needed
 from ringleader.cli.progress import working
 from ringleader.errors import RingleaderError
 
@@ -48,10 +47,9 @@ def upgrade(
     not yet; 2 refused, with the reason on standard error.
     """
     finish = finish and not dry_run
-    with needed("node", "ringleader cluster"):
-        from ringleader.cli.cluster.finding import cluster_of
-        from ringleader.cli.tables import console
-        from ringleader.node.monitor.watch import watch
+    from ringleader.cli.cluster.finding import cluster_of
+    from ringleader.cli.tables import console
+    from ringleader.node.monitor.watch import watch
 
     with refusals(as_json=as_json), working("asking the nodes"):
         config = cluster_of(cluster_directory(directory, file), file, secrets=finish)
