@@ -107,7 +107,7 @@ def run_load(
         *(str(count), operation or work.operation, str(VALUE_BYTES)),
         *(str(KEYS if operation != "fill" else count), str(work.depth)),
     ]
-    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "encoding": "utf-8"}
     with (place or HERE).popen(command, **pipes) as process:
         output, complaint = process.communicate()
     if process.returncode != 0:
@@ -265,7 +265,7 @@ def pause_of(
         RuntimeError: no write was acknowledged before it, or none for a long time after, or they
             never paused.
     """
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "encoding": "utf-8"}
     with (place or HERE).popen(command, **pipes) as probe:
         assert probe.stdout is not None
         assert probe.stdin is not None
@@ -294,7 +294,10 @@ def pause_of(
                     return at - struck
             time.sleep(0.02)
         probe.stdin.close()
-    raise RuntimeError(f"no end of a pause within {PAUSE_SECONDS_MAX:g} s of the strike")
+    raise RuntimeError(
+        f"no end of a pause within {PAUSE_SECONDS_MAX:g} s of the strike; "
+        f"{sum(at > struck for at in times)} writes were acknowledged in that time"
+    )
 
 
 class Ringleader(Service):
