@@ -65,7 +65,7 @@ demo: $(TOOLS)
 	@$(VENV)/bin/python -m ringleader demo $(ARGS)
 
 test: build
-	PYTHONHASHSEED=0 $(PYTEST) $(ARGS)
+	RINGLEADER_SOAK=0 PYTHONHASHSEED=0 $(PYTEST) $(ARGS)
 
 soak: build
 	RINGLEADER_SOAK=$(SCALE) RINGLEADER_SEED=$(SEED) $(PYTEST) $(ARGS)

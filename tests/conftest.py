@@ -82,17 +82,21 @@ SLOW_FOLDERS = {"cellsim", "cli", "cluster", "elasticsim", "engines"}
 # No test sees the terminal or the cluster of whoever runs it.
 for name in ("COLUMNS", "LINES", "NO_COLOR", "FORCE_COLOR", "RINGLEADER_DIR"):
     os.environ.pop(name, None)
+os.environ["no_proxy"] = "*"  # all servers of the tests are on this machine
 # A shell makes its background jobs ignore SIGINT, which some tests send.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 # NumPy's idle threads would cost each process that a test starts a tenth of a second.
 os.environ["OPENBLAS_NUM_THREADS"] = "1"
 
-LEVELS = kernels.SIMD_LEVELS[: kernels.SIMD_LEVELS.index(kernels.simd_supported()) + 1]
 
-
-@pytest.fixture(params=LEVELS)
+@pytest.fixture(params=kernels.SIMD_LEVELS)
 def simd(request: pytest.FixtureRequest) -> Iterator[str]:
-    """Each instruction level that this CPU has, forced for the test."""
+    """Each instruction level, forced for the test. All are listed, so that `sampled` keeps the
+    same cases on every CPU."""
+    if kernels.SIMD_LEVELS.index(request.param) > kernels.SIMD_LEVELS.index(
+        kernels.simd_supported()
+    ):
+        pytest.skip(f"The kernels for {request.param} need a CPU that has it.")
     before = kernels.simd()
     kernels.force_simd(request.param)
     yield request.param

@@ -96,7 +96,6 @@ def test_a_leader_without_a_quorum_expires_nobody(consensus: str) -> None:
     assert not cluster.checker.coverage["cell: sessions expired"]
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", [1, 4])
 def test_waits_end_though_a_fault_stays(seed: int) -> None:
     assert hang_the_disk(seed).workload.world.replicas[1].cell.floor.closed["limits.patience_ms"]

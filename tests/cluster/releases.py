@@ -29,7 +29,7 @@ def release(commit: str, folder: Path) -> Path:
         packed = subprocess.run(
             ["git", "-C", str(ROOT), "archive", commit, "python"], capture_output=True, check=True
         ).stdout
-    except (OSError, subprocess.CalledProcessError) as error:
-        pytest.skip(f"the history has no {commit}: {getattr(error, 'stderr', error)!r}")
+    except (OSError, subprocess.CalledProcessError):
+        pytest.skip("Earlier releases need git and the whole history: git fetch --unshallow")
     unpack(packed, folder)
     return folder / "python"

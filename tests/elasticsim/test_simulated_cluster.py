@@ -77,7 +77,6 @@ def test_orders_of_an_old_term_change_nothing(seed: int) -> None:
     assert coverage["old orders repeated"]
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", [1, 4])
 @pytest.mark.parametrize("step", ["step 4: catch up", "step 6: swap"])
 def test_a_map_without_a_majority_stops_no_command(

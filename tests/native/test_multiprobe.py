@@ -54,7 +54,6 @@ def test_numbers_of_probes(simd: str, probes: int) -> None:
     compare([1] * 7, words(17), (3, 7), probes=probes)
 
 
-@pytest.mark.sampled(1)
 def test_probes_that_are_set_aside(simd: str) -> None:
     """So many points, and so few buckets a point, that a list of them overflows again and again."""
     one, two, names = both([1500] * 50, probes=300)

@@ -154,7 +154,6 @@ def test_rows_of_every_width(simd: str, total: int) -> None:
     assert (out[9:] == 77).all()
 
 
-@pytest.mark.sampled(1)
 def test_positions_beyond_16_bits(simd: str) -> None:
     one = TWINS["native"]
     node_count = 70_000

@@ -579,7 +579,6 @@ def braced_keys(count: int) -> list[bytes]:
     ]
 
 
-@pytest.mark.sampled(1)
 def test_slots_of_random_keys_are_redis_pys(simd: str, sized: Callable[[int], int]) -> None:
     key_slot = pytest.importorskip("redis.crc").key_slot
     keys = random_keys(sized(100_000)) + braced_keys(sized(20_000))

@@ -345,7 +345,6 @@ def sealed(data: bytes) -> bytes:
     return body + struct.pack("<I", crc32c(body))
 
 
-@pytest.mark.sampled(1)
 def test_damaged_bytes_are_refused(make: Callable[..., Rendezvous]) -> None:
     data = make([Node("a", 1, "eu", "z", "addr", {"k": "v"}), "b"]).to_bytes()
     for size in range(len(data)):

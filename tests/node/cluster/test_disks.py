@@ -10,6 +10,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from scale import seeds
 
 from ringleader.node.cluster import identity
 from ringleader.node.cluster.about import About
@@ -210,9 +211,8 @@ def run(root: Path, seed: int, *, is_new: bool = False) -> str:
     return ""
 
 
-@pytest.mark.soak
 def test_no_lost_disk_is_taken_for_a_new_one(tmp_path: Path) -> None:
-    for seed in range(RUNS):
+    for seed in seeds(range(15), soak=RUNS):
         assert run(tmp_path / str(seed), seed) == "", seed
 
 
@@ -324,7 +324,7 @@ def test_a_late_founder_needs_more_than_one_word(tmp_path: Path, is_new: bool) -
     world.start("b")
     assert parts(world) == {"b": MEMBER if is_new else NEW, "c": MEMBER}
     world.start("a")
-    assert parts(world)["b"] in (LOST, MEMBER) if is_new else LOST
+    assert parts(world)["b"] in ((LOST, MEMBER) if is_new else (LOST,))
 
 
 def test_a_cluster_that_was_founded_once_more(tmp_path: Path) -> None:

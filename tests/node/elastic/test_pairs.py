@@ -40,7 +40,6 @@ def pair_of_three(consensus):
     return world
 
 
-@pytest.mark.sampled(2)
 @pytest.mark.parametrize("victim", "abc")
 @pytest.mark.parametrize("wish", [requests.SetNode("b", weight=0), requests.SetPolicy(replicas=3)])
 def test_any_disk_may_be_lost_at_any_message(consensus, wish, victim):
