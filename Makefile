@@ -115,6 +115,8 @@ $(VENV)/.demo: $(TOOLS)
 $(VENV)/.test: $(TOOLS)
 	@echo "Installing the packages that the tests need."
 	@$(EDITABLE) ".[all]" --group test
+	@# This compiles the tests and their imports to bytecode once. Each worker would do it again.
+	@RINGLEADER_PURE=1 $(VENV)/bin/python -m pytest --collect-only >/dev/null 2>&1 || true
 	@touch $@
 
 $(BENCH_READY): $(SOURCES) $(shell find python -name '*.py') pyproject.toml bench/requirements.txt

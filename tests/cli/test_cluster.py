@@ -282,9 +282,7 @@ def test_taken_ports_are_named_before_anything_starts(
 ) -> None:
     local.prepared(tmp_path / "c", local.Options(base_port=base_port))
     (tmp_path / "c" / "up.lock").touch()
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", base_port + 101))
-        taken.listen()
+    with socket.create_server(("127.0.0.1", base_port + 101)):
         words = refused("up", "--dir", "c")
     assert f"127.0.0.1:{base_port + 101} (us-1's peer_port): Address already in use" in words
     assert "--base-port" not in words  # an existing cluster would refuse it

@@ -22,6 +22,8 @@ from ringleader.cli.app import app
 from ringleader.node.backup.file import Writer
 from ringleader.node.cluster import local
 
+pytestmark = pytest.mark.soak
+
 KEYS = sorted(b"%d" % number for number in range(60))
 
 
@@ -43,7 +45,6 @@ def admin(cluster: local.LocalCluster, *command: object) -> Any:
     return run("cluster", *command, "--dir", cluster.directory)
 
 
-@pytest.mark.soak
 def test_a_lock_outlives_the_only_node_that_its_client_knew(
     tmp_path: Path, consensus: str, request: pytest.FixtureRequest
 ) -> None:
@@ -74,7 +75,6 @@ def test_a_lock_outlives_the_only_node_that_its_client_knew(
             assert "after" in listed.output
 
 
-@pytest.mark.soak
 def test_a_cluster_client_finds_the_heir_of_the_first_master(tmp_path: Path) -> None:
     with running(tmp_path, nodes_per_dc=1, shards=2, replicas="1") as cluster:
         at = cluster.config.nodes[0].host, cluster.config.nodes[0].port

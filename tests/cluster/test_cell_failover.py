@@ -19,6 +19,8 @@ from scale import scaled
 from ringleader.cli.app import app
 from ringleader.limits import CELL_GROUP, CELL_MULTI_MAX
 
+pytestmark = pytest.mark.soak
+
 LARGE = bytes(500_000)
 #: To save time, most tests run with one algorithm.
 once = pytest.mark.parametrize("shared", ["raft"], indirect=True)
@@ -41,7 +43,6 @@ def cell(shared: CellCluster) -> Iterator[CellCluster]:
         assert "Traceback" not in node.log.read_text("utf-8")
 
 
-@pytest.mark.sampled(1)
 def test_the_death_of_the_leader_disturbs_no_client_of_another_node(cell: CellCluster) -> None:
     leader, *others = cell.whole()
     clients = [cell.client(others[number % 2]) for number in range(100)]
@@ -85,7 +86,6 @@ def test_every_node_tells_a_valid_sequencer_from_a_stale_one(cell: CellCluster) 
         assert not any(service.holds(sequencer) for service in services)
 
 
-@pytest.mark.soak
 @once
 def test_a_rolling_restart_keeps_locks(cell: CellCluster) -> None:
     names = cell.whole()
@@ -125,7 +125,6 @@ def test_no_session_expires_early(cell: CellCluster) -> None:
         assert time.monotonic() - sent_s >= 1.5
 
 
-@pytest.mark.soak
 @once
 def test_time_without_nodes_counts_for_no_session(cell: CellCluster) -> None:
     names = cell.whole()
@@ -167,7 +166,6 @@ def test_a_pipeline_of_the_largest_transactions(cell: CellCluster) -> None:
     assert versions == list(range(1, 8 * CELL_MULTI_MAX, CELL_MULTI_MAX))
 
 
-@pytest.mark.soak
 @once
 def test_a_replica_catches_up_by_a_snapshot(cell: CellCluster) -> None:
     leader, other, behind = cell.whole()
@@ -222,7 +220,6 @@ def test_a_client_that_never_reads_costs_little_and_is_closed(cell: CellCluster)
     assert other.states == []
 
 
-@pytest.mark.soak
 @once
 @pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="limits another process")
 def test_clients_leave_a_node_whose_disk_failed(cell: CellCluster) -> None:

@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 from cluster.processes import Cluster, Node
 
+pytestmark = pytest.mark.soak
+
 REFUSES_SECONDS_MAX = 30.0
 
 
@@ -42,7 +44,6 @@ def swap(first: Path, second: Path) -> None:
     spare.rename(second)
 
 
-@pytest.mark.soak
 def test_the_directory_of_another_node(stopped: Cluster) -> None:
     first, second = (stopped.nodes[name].directory for name in ("eu-1", "eu-2"))
     swap(first, second)
@@ -54,7 +55,6 @@ def test_the_directory_of_another_node(stopped: Cluster) -> None:
     assert str(first) in said
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("changes", "named"),
     [
@@ -75,7 +75,6 @@ def test_a_config_that_contradicts_the_data(
         stopped.write_config()
 
 
-@pytest.mark.soak
 def test_nothing_is_lost_by_that(stopped: Cluster) -> None:
     stopped.start()
     assert stopped.call("eu-2", "GET", "k") == b"v"

@@ -34,6 +34,8 @@ from ringleader.node.steward import MARK
 from ringleader.node.tls import peer_dial
 from ringleader.storage import durable
 
+pytestmark = pytest.mark.soak
+
 
 def run(*words: object) -> Result:
     return CliRunner().invoke(app, list(map(str, words)), catch_exceptions=False)
@@ -232,7 +234,6 @@ def test_a_join_goes_on_after_a_crash_at_each_write(one: Growing, monkeypatch: A
         refused(run("serve", "--dir", directory, "--check"), words)
 
 
-@pytest.mark.soak
 def test_a_join_with_tls_needs_a_certificate_for_its_name(tmp_path: Path) -> None:
     ca, other = Authority(tmp_path / "ca"), Authority(tmp_path / "other")
 
@@ -281,7 +282,6 @@ def test_a_join_with_tls_needs_a_certificate_for_its_name(tmp_path: Path) -> Non
         assert msgspec.msgpack.decode(answer)["epoch"] == epoch == cluster.seen().epoch
 
 
-@pytest.mark.soak
 def test_a_wrong_address_can_be_corrected(tmp_path: Path) -> None:
     settings = {"shards": 1, "limits": {"patience_ms": 500}}
     with (
@@ -307,7 +307,6 @@ def test_a_wrong_address_can_be_corrected(tmp_path: Path) -> None:
         wait_until(lambda: not cluster.seen().problems, "it is back")
 
 
-@pytest.mark.soak
 def test_nodes_that_were_away_find_the_cluster_or_learn_that_they_are_out(tmp_path: Path) -> None:
     with Growing(tmp_path / "c", {"eu": 1}, {"shards": 1}) as cluster:
         cluster.begin()
@@ -343,7 +342,6 @@ def test_nodes_that_were_away_find_the_cluster_or_learn_that_they_are_out(tmp_pa
         assert sorted(home.residents(load_config(cluster.config))) == ["away", "eu-2"]
 
 
-@pytest.mark.soak
 def test_a_wiped_disk_and_another_cluster_get_no_say(tmp_path: Path) -> None:
     """The only founder is told to begin anew: it founds a cluster of the same name."""
     with Growing(tmp_path / "c", {"eu": 1}, {"shards": 1}) as cluster:

@@ -15,6 +15,8 @@ from certificates import Authority
 from cluster.cells import CellCluster
 from cluster.processes import ROOT, wait_until
 
+pytestmark = pytest.mark.soak
+
 RULES = ROOT / "examples" / "alerts.yml"
 #: An alert, and a metric with values that raise it: one a minute, in promtool's notation.
 ALERTS = [
@@ -132,7 +134,6 @@ def test_a_pause_is_a_slow_turn(well: CellCluster) -> None:
     wait_for_line(well, "eu-1", '"slow turn"', "mostly waiting")
 
 
-@pytest.mark.soak
 def test_leaders_and_the_end_of_a_refetch_are_logged(well: CellCluster) -> None:
     wait_for_line(well, "eu-1", '"new leader"', "locks")
     wait_for_line(well, "eu-1", '"debug"', '"term"')

@@ -10,6 +10,8 @@ from cluster.processes import Cluster, wait_until
 from cluster.test_identity import refusal
 from cluster.test_lost_disk import health, status
 
+pytestmark = pytest.mark.soak
+
 
 def log_of(cluster: Cluster, name: str) -> Path:
     return cluster.nodes[name].directory / "log"
@@ -26,7 +28,6 @@ def damage(directory: Path) -> str:
     return path.name
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize(
     ("loss", "has_map"),
@@ -74,7 +75,6 @@ def test_a_node_that_lost_its_log_becomes_a_voter_again(
         assert cluster.call("eu-3", "GET", "k49") == b"v49"
 
 
-@pytest.mark.soak
 def test_where_there_is_nobody_to_fetch_from(tmp_path: Path) -> None:
     with Cluster(tmp_path / "c", dcs={"eu": 1}) as cluster:
         cluster.start()
@@ -101,7 +101,6 @@ def waits_for(cluster: Cluster, name: str, other: str) -> None:
     assert not (cluster.nodes[name].directory / "refetch.json").exists()
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("is_mounted", [True, False])
 def test_two_of_three_at_once_give_up_nothing(tmp_path: Path, is_mounted: bool) -> None:
     with Cluster(tmp_path / "c", settings={"shards": 2, "locks": {}}) as cluster:

@@ -9,6 +9,8 @@ import pytest
 from cluster.history import Load
 from cluster.processes import Cluster, wait_until
 
+pytestmark = pytest.mark.soak
+
 #: Longer than any lease and any election time-out of these clusters.
 STALL_SECONDS = 1.5
 ROUNDS = 2
@@ -46,7 +48,6 @@ def test_a_leader_that_wakes_up_reads_nothing_stale(tmp_path: Path, consensus: s
             cluster.wait_ready()
 
 
-@pytest.mark.soak
 def test_a_leader_that_wakes_up_loses_nothing(tmp_path: Path, consensus: str) -> None:
     with Cluster(tmp_path / "c", settings={"consensus": consensus}) as cluster:
         cluster.start()
@@ -62,7 +63,6 @@ def test_a_leader_that_wakes_up_loses_nothing(tmp_path: Path, consensus: str) ->
         load.verify()
 
 
-@pytest.mark.soak
 def test_a_majority_that_stands_still_for_moments(tmp_path: Path) -> None:
     """About as long as a lease, or shorter."""
     count = 2
@@ -79,7 +79,6 @@ def test_a_majority_that_stands_still_for_moments(tmp_path: Path) -> None:
         load.verify()
 
 
-@pytest.mark.soak
 def test_a_readonly_read_without_a_majority_ends(tmp_path: Path) -> None:
     with Cluster(tmp_path / "c") as cluster:
         cluster.start()

@@ -15,6 +15,8 @@ from cluster.processes import START_SECONDS_MAX, Cluster, Node
 
 from ringleader.storage.directory import locked
 
+pytestmark = pytest.mark.soak
+
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "operations.md"
 AGAIN, NEVER = 1, 2
 #: Of the addresses for documentation (RFC 5737): no machine has it.
@@ -70,7 +72,6 @@ def open_to_others(node: Node) -> list[Path]:
     return [path for path in paths if path.stat().st_mode & 0o077]
 
 
-@pytest.mark.soak
 def test_a_node_keeps_its_data_to_itself(begun: Cluster) -> None:
     """A new one from the first byte on; of an older release's, it says once that it was open."""
     node = begun.nodes["eu-1"]
@@ -84,7 +85,6 @@ def test_a_node_keeps_its_data_to_itself(begun: Cluster) -> None:
     assert node.log.read_text("utf-8").count("other users of this machine had access") == 1
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("trouble", "code", "words"),
     [

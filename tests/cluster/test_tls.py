@@ -13,6 +13,8 @@ from cluster.processes import Cluster, wait_until
 
 from ringleader.limits import PEER_STRANGERS_MAX
 
+pytestmark = pytest.mark.soak
+
 
 @pytest.mark.needs("openssl")
 def test_nodes_trust_each_other_by_certificates(tmp_path: Path) -> None:
@@ -42,7 +44,6 @@ def test_nodes_trust_each_other_by_certificates(tmp_path: Path) -> None:
         assert set(cluster.stop().values()) == {0}
 
 
-@pytest.mark.soak
 def test_a_certificate_that_no_node_accepts_is_no_start(tmp_path: Path) -> None:
     """Nor is it one for `--check`, which also refuses what may become right by itself."""
     ca = Authority(tmp_path / "ca")

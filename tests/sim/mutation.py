@@ -3,7 +3,7 @@
 A mutant is a set of replacements in the source of the package, each of a text that occurs exactly
 once, so that a changed source breaks the mutant loudly.  Its `World` is a second copy of the
 consensus, storage and simulator modules, imported as plain Python with the texts replaced; the
-copy without replacements is what the mutant is compared with.
+package itself is what the mutant is compared with.
 
 The tables: Raft's in tests/sim/mutants.py, where the command line is, Multi-Paxos' in
 tests/sim/paxos_mutants.py.
@@ -95,6 +95,8 @@ def _is_copied(name: str) -> bool:
 @lru_cache(maxsize=4)
 def world(changes: Changes = ()) -> ModuleType:
     """`ringleader.sim.cluster` of a copy of the package with `changes` made."""
+    if not changes:
+        return ringleader.sim.cluster
     for name, (old, _) in changes:
         assert (PACKAGE / name).is_file(), f"there is no {name} to replace in:\n{old}"
     own_modules = {name: sys.modules.pop(name) for name in [*sys.modules] if _is_copied(name)}
