@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -39,8 +40,9 @@ def test_a_node_that_lost_its_log_becomes_a_voter_again(
 ) -> None:
     with Cluster(tmp_path / "c", settings={"consensus": consensus}, has_map=has_map) as cluster:
         cluster.start()
-        for number in range(50):
-            assert cluster.call("eu-1", "SET", f"k{number}", f"v{number}") == b"OK"
+        for number in range(50):  # on a busy machine, an election can interrupt a write
+            write = partial(cluster.call, "eu-1", "SET", f"k{number}", f"v{number}")
+            assert wait_until(write, "the write is acknowledged") == b"OK"
         if has_map:
             wait_until((cluster.nodes["eu-3"].directory / "admin.key").exists, "it has the map")
         cluster.kill("eu-3")
