@@ -14,6 +14,8 @@ from cluster.processes import ROOT
 FIRST = "7056923"
 #: The last one without a cluster map: it knows level 3.
 THIRD = "cedc895"
+#: The second release.  It knows level 4.
+FOURTH = "dddec4b"
 
 
 def unpack(archive: bytes, folder: Path) -> None:

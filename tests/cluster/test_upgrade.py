@@ -10,11 +10,11 @@ from click.testing import CliRunner
 from cluster.directories import SHARDS, contents, unpack
 from cluster.history import Load
 from cluster.processes import Cluster, wait_until
-from cluster.releases import FIRST, THIRD, release
+from cluster.releases import FIRST, FOURTH, THIRD, release
 from cluster.test_lost_disk import status
 
 from ringleader.cli.app import app
-from ringleader.node.cluster.level import NEWEST
+from ringleader.node.cluster.level import MAPPED, NEWEST
 
 
 def upgrade(cluster: Cluster, *options: str) -> tuple[int, str]:
@@ -40,7 +40,14 @@ def grow(cluster: Cluster) -> None:
 
 @pytest.mark.soak
 @pytest.mark.parametrize(
-    ("consensus", "commit", "level"), [("raft", FIRST, 1), ("paxos", FIRST, 1), ("raft", THIRD, 3)]
+    ("consensus", "commit", "level"),
+    [
+        ("raft", FIRST, 1),
+        ("paxos", FIRST, 1),
+        ("raft", THIRD, 3),
+        ("raft", FOURTH, 4),
+        ("paxos", FOURTH, 4),
+    ],
 )
 def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, level: int) -> None:
     first = release(commit, tmp_path / "first")
@@ -68,14 +75,14 @@ def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, le
             run("eu-2", None)
             run("eu-3", None)
             assert levels(cluster) == {level}, "nobody has finished it"
-            assert not list(cluster.directory.glob("*/map.json"))
+            assert any(cluster.directory.glob("*/map.json")) == (level >= MAPPED)
             code, said = upgrade(cluster, "--finish", "--dry-run", "--json")
             assert code == 1, said
             assert f"All nodes know level {NEWEST}" in said
             code, said = upgrade(cluster, "--finish")
             assert code == 0, said
             assert levels(cluster) == {NEWEST}
-            if commit == THIRD:  # the next test grows those of the first release
+            if commit != FIRST:  # the next test grows those of the first release
                 grow(cluster)
             load.wait_for_progress()
         load.verify()

@@ -12,6 +12,7 @@ import msgspec
 from ringleader.elasticsim.computer import Computer, Site
 from ringleader.node.cluster.config import NodeConfig
 from ringleader.node.cluster.layout import Layout
+from ringleader.node.cluster.level import NEWEST
 from ringleader.node.elastic import goal, requests
 from ringleader.node.elastic.host import Held, Kept
 from ringleader.node.elastic.map import MAP_GROUP, Group, Head, Map, Node, Policy, Replica
@@ -58,7 +59,7 @@ class Operator:
             for it in Layout.of_nodes(placed, SHARDS, replicas).shards
         ]
         groups.append(Group(MAP_GROUP, groups[0].replicas))
-        head = Head("simulated", b"simulated", site.family.name)
+        head = Head("simulated", b"simulated", site.family.name, NEWEST)
         site.draft = Map(head, policy=Policy(replicas)).with_nodes(*nodes).with_groups(*groups)
         for node in nodes:
             held = {it.number: Held(0, it.nodes) for it in groups if node.name in it.nodes}
@@ -109,7 +110,7 @@ class Operator:
                 computer = Computer(self.site, name, map.nodes[name].dc, Kept(map))
                 self.site.clock.after(0, computer.start, 0)
 
-        self.ask(requests.Join(name, _SECRET, name), start)
+        self.ask(requests.Join(name, _SECRET, name, knows=NEWEST), start)
 
     def wish(self, random: Random) -> None:
         """Ask for anything, sensible or not."""

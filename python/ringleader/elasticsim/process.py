@@ -16,6 +16,7 @@ from ringleader.elasticsim.computer import TICK_US, Computer
 from ringleader.elasticsim.truth import Truth
 from ringleader.elasticsim.wire import Frame, Wire
 from ringleader.errors import StorageError
+from ringleader.node.cluster.level import NEWEST
 from ringleader.node.cluster.lives import member, node_of
 from ringleader.node.elastic import messages
 from ringleader.node.elastic.agent import PERIOD_S, Agent
@@ -256,6 +257,9 @@ class Process:
 
     def now_s(self) -> float:
         return self.computer.clock.now_us / 1e6
+
+    def level_in_force(self) -> int:
+        return NEWEST
 
     def wall_ms(self) -> int:
         return EPOCH_MS + self.computer.clock.now_us // 1000 + self.computer.wall_offset_ms

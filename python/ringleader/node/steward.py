@@ -217,7 +217,8 @@ class Steward:
             self._has_drafted = True
             seen = {name: id for name, id in own.seen.items() if id != disks.UNKNOWN}
             key = secrets.token_bytes(32)
-            self.agent.found(founding.draft(self._part.written, seen | {self.name: own.id}, key))
+            ids = seen | {self.name: own.id}
+            self.agent.found(founding.draft(self._part.written, ids, key, self.level_in_force()))
         if len(self._founders) == 2 and MAP_GROUP not in self.agent.replicas.held:
             # If one of two founders lost its disk this early, the other founds the map alone.
             for name in set(self._founders) - {self.name}:
@@ -265,6 +266,9 @@ class Steward:
         self._part.still_fetches(left, is_paused=map.policy.paused)
 
     # --- what the agent calls -------------------------------------------------------------------
+
+    def level_in_force(self) -> int:
+        return self._peers.level.in_force
 
     def use(self, map: Map) -> None:
         if not map.has(self.name, self._disk):

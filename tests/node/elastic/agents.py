@@ -12,6 +12,7 @@ from ringleader.consensus.paxos.config import Config as PaxosConfig
 from ringleader.consensus.paxos.core import MultiPaxos
 from ringleader.consensus.raft.config import Config as RaftConfig
 from ringleader.consensus.raft.core import Raft
+from ringleader.node.cluster.level import MAPPED
 from ringleader.node.cluster.lives import member, node_of
 from ringleader.node.elastic import messages, requests
 from ringleader.node.elastic.agent import PERIOD_S, Agent
@@ -65,6 +66,9 @@ class Host:
 
     def now_s(self):
         return self.world.ticks * PERIOD_S
+
+    def level_in_force(self):
+        return self.world.level
 
     def wall_ms(self):
         return round(1000 * self.now_s())
@@ -120,6 +124,7 @@ class World:
 
     def __init__(self, consensus, names="abc", shards=2):
         self.consensus, self.ticks, self.numbers = consensus, 0, count(1)
+        self.level = MAPPED
         self.up, self.steps, self.wire = {}, {}, deque()
         self.loses = lambda to, group, message: False
         replicas, width = tuple(map(Replica, names)), 16384 // shards
@@ -189,7 +194,7 @@ class World:
     def join(self, name, replaces=""):
         key = name.encode() * 32
         self.wish(requests.Replace(replaces, name, key) if replaces else requests.Add(name, key))
-        plan = self.wish(requests.Join(name, key, f"disk-{name}", name, 1, 2, 3))
+        plan = self.wish(requests.Join(name, key, f"disk-{name}", name, 1, 2, 3, knows=self.level))
         Host(self, name, Kept(self.map)).start()
         return plan.job
 

@@ -34,6 +34,15 @@ def test_all_founders_are_replaced(world):
     assert not any(world.up[name].kept.held for name in "abc")
 
 
+def test_the_map_follows_the_level_so_that_an_older_release_cannot_join(world):
+    world.level += 1
+    world.run(1)
+    assert world.map.head.level == world.level
+    world.wish(requests.Add("d", b"key"))
+    with pytest.raises(AssertionError, match="upgrade d first"):
+        world.wish(requests.Join("d", b"key", "0d", "d", 1, 2, 3, knows=world.level - 1))
+
+
 def test_a_single_replica_moves_grows_and_shrinks(consensus):
     world = World(consensus, "a")
     world.join("b", replaces="a")

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 #: The level of the first release.
 FIRST: Final = 1
 #: The highest level that this release knows.
-NEWEST: Final = 4
+NEWEST: Final = 5
 #: From this level on, a cluster has a map (`node.elastic`).
 MAPPED: Final = 4
 

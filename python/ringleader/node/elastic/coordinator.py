@@ -124,6 +124,8 @@ class Coordinator:
         if not old.epoch:
             return draft or old
         map, reports, now_s = old, self._census.up(), self.host.now_s()
+        if (level := self.host.level_in_force()) > old.head.level:
+            map = replace(map, head=replace(map.head, level=level))
         self.progress.use(old, now_s)
         for group, move in old.moves():
             map = self._recorded(map, group, move, reports)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ringleader.node.cluster import level
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.cluster.identity import Identity
+from ringleader.node.cluster.level import MAPPED
 from ringleader.node.elastic.effective import ADDRESS, PLACE
 from ringleader.node.elastic.map import MAP_GROUP, Group, Head, Map, Node, Policy, Replica
 
@@ -21,7 +21,9 @@ def founders(born: Identity) -> tuple[str, ...]:
     return names if len(names) == 2 else names[: min(5, (len(names) - 1) | 1)]
 
 
-def draft(config: ClusterConfig, disks: Mapping[str, bytes], admin_key: bytes) -> Map:
+def draft(
+    config: ClusterConfig, disks: Mapping[str, bytes], admin_key: bytes, level: int = MAPPED
+) -> Map:
     """What one node offers as the first map.  A `requests.Describe` adds the lock service."""
     born = config.identity()
     groups = [
@@ -33,11 +35,12 @@ def draft(config: ClusterConfig, disks: Mapping[str, bytes], admin_key: bytes) -
         Node(
             node.name,
             disk=disks.get(node.name, b"").hex(),
+            knows=level,
             filed=("name", *ADDRESS),
             **{key: getattr(node, key) for key in ADDRESS + PLACE},
         )
         for node in config.nodes
     ]
     replicas = config.replicas if isinstance(config.replicas, int) else dict(config.replicas)
-    head = Head(config.name, born.cluster_id, config.consensus, level.MAPPED, admin_key)
+    head = Head(config.name, born.cluster_id, config.consensus, level, admin_key)
     return Map(head, 0, Policy(replicas, config.leaders)).with_nodes(*nodes).with_groups(*groups)

@@ -48,6 +48,9 @@ class Host(Protocol):
     @property
     def name(self) -> str: ...
 
+    def level_in_force(self) -> int:
+        """The feature level that is in force on this node.  The map's level follows it."""
+
     def now_s(self) -> float:
         """Seconds of a clock that never goes back."""
 

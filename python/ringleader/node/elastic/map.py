@@ -50,6 +50,7 @@ class Head(Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         cluster_id: never changes.
+        level: the feature level in force.  A node of a release that does not know it cannot join.
         cell_founders: the first members of the lock service.
     """
 
