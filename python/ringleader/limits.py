@@ -175,6 +175,9 @@ PEER_REQUESTS_TOGETHER: Final = 16
 PEER_STRANGERS_MAX: Final = 64
 #: A connection that sends no HELLO within this time is closed.
 PEER_HANDSHAKE_SECONDS: Final = 5.0
+#: A caller must answer at its node's address within this time.  It is below `PEER_SILENT_SECONDS`,
+#: so that the caller still reads why it is refused.
+PEER_CALLBACK_SECONDS: Final = 2.5
 #: How long a visitor that has proved its key may stay, and the bytes of its request or the reply.
 PEER_VISIT_SECONDS: Final = 30.0
 PEER_VISIT_BYTES_MAX: Final = 2**25

@@ -150,6 +150,7 @@ class Node:
             client_ssl=self.contexts.dial,
             verify_names=config.tls.peers,
         )
+        self.peers.calls_back = True
         self.peers.charter = charter
         self.peers.clock = self.clock
         self.peers.on_slower = self._bear_bulk

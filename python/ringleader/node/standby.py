@@ -82,6 +82,7 @@ class Standby:
             client_ssl=tls.peer_dial(config.tls),
             verify_names=config.tls.peers,
         )
+        self.peers.calls_back = True
         self.peers.charter = self.charter
         self.peers.restored = identity.restored(directory)
 

@@ -1131,7 +1131,8 @@ def test_nobody_speaks_in_anothers_name(run: Callable[[Test], None]) -> None:
     run(test)
 
 
-def test_a_second_process_of_one_name(run: Callable[[Test], None]) -> None:
+@pytest.mark.parametrize("second", [6, 8], ids=["older", "newer"])
+def test_a_second_process_of_one_name(run: Callable[[Test], None], second: int) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "us-1") as made:
             eu = made.nodes["eu-1"]
@@ -1142,19 +1143,19 @@ def test_a_second_process_of_one_name(run: Callable[[Test], None]) -> None:
             ):
                 new.hello(incarnation=7)
                 await new.next()
-                old.hello(incarnation=6)
+                old.hello(incarnation=second)
                 bye = await old.bye()
                 assert bye.reason == "duplicate"
-                assert "newer process is already connected as 'us-1'" in bye.text
+                assert "another process is still connected as 'us-1'" in bye.text
                 assert eu.refused == {"duplicate": 1}
                 # The same process again: its first connection broke, and only it knows.
                 again.hello(incarnation=7)
                 assert await again.next() is not None
                 assert await new.next() is None
             await until(lambda: eu._peers["us-1"].incoming is None)
-            # With the newer one gone, the clock of the older one may simply have jumped.
+            # With the first one gone, the order of their clocks does not matter.
             async with ByHand.to(made.addresses["eu-1"]) as old:
-                old.hello(incarnation=6)
+                old.hello(incarnation=second)
                 frame = await old.next()
                 assert frame is not None
                 assert frame[0] == c.HELLO

@@ -1,9 +1,10 @@
 """Opens the connections between nodes: listening, dialling, HELLO and refusal.
 
 Both sides first send a `codec.Hello`.  A peer is refused if it has another cluster name, protocol,
-consensus or shard layout, is not in the cluster file, claims this node's name, is an outdated
-incarnation, does not know the level in force, or has a certificate for another name.  The refusal
-is sent as a `codec.Bye` with the reason, logged and counted.  Such a peer is retried slowly.
+consensus or shard layout, is not in the cluster file, claims this node's name, is a second process
+under a connected name, does not know the level in force, or has a certificate for another name.
+The refusal is sent as a `codec.Bye` with the reason, logged and counted.  Such a peer is retried
+slowly.  A caller must also answer at the address of its node (`callback.py`).
 
 With a cluster map, `use` changes the peers.  Two nodes whose maps differ may refuse each other, or
 know no address of each other.  `on_estranged` reports that, and a visit (`visit.py`) mends it.
@@ -49,6 +50,7 @@ from ringleader.node.cluster.identity import Identity
 from ringleader.node.cluster.level import FIRST, NEWEST, Level
 from ringleader.node.handshake import names_of, reasoned, verdict
 from ringleader.node.peers import codec as c
+from ringleader.node.peers.callback import Callback
 from ringleader.node.peers.link import Link
 from ringleader.node.peers.peer import Peer, PeerNode
 from ringleader.node.peers.seal import label
@@ -64,7 +66,7 @@ _ACCEPT_TURNS = 5
 #: Reasons for refusal that an immediate retry would meet again.
 _LASTING = frozenset(
     {
-        *("certificate", "cluster", "consensus", "disk", "duplicate", "layout", "misdirected"),
+        *("certificate", "cluster", "consensus", "disk", "layout", "misdirected"),
         *("record", "removed", "self", "unknown", "version"),
     }
 )
@@ -140,6 +142,11 @@ class Connections(ABC):
         #: Called with a sign of an earlier cluster (`node.cluster.earlier`), and whether a peer
         #: gave it.  True: this node stops, so it must not connect.
         self.on_earlier: Callable[[str, bool], bool] = lambda sign, is_peer: False
+        #: Whether a caller must answer at the address of its node.  Set it before `start`.
+        self.calls_back = False
+        #: Whether this node dials a peer only to call it back.  Set it before `start`.
+        self.only_calls_back = False
+        self._callback = Callback(lambda link, text: self._refuse(link, "address", text))
         self._map_label = b""
         self._removed: Collection[str] = ()
         self._visits: dict[Link[Peer], Visit] = {}
@@ -320,6 +327,8 @@ class Connections(ABC):
         """Keeps one connection to `peer` open, until cancelled."""
         wait_seconds = PEER_RETRY_SECONDS_MIN
         while True:
+            if self.only_calls_back:
+                await peer.wake.wait()
             peer.wake.clear()
             link = await self._connect(peer)
             began = self.loop.time()
@@ -427,6 +436,7 @@ class Connections(ABC):
         link.ended = True
         peer = link.peer
         self._strangers.pop(link, None)
+        self._callback.forget(link)
         if peer is None:
             return
         if peer.answering is link:
@@ -505,7 +515,9 @@ class Connections(ABC):
             except FormatError as error:
                 self.on_bad_bytes(link, error)
         elif kind == c.HELLO:
-            self._on_hello(link, value)
+            released = self._callback.released(link, value)
+            for each, hello in [(link, value), *released]:
+                self._on_hello(each, hello)
         elif kind == c.BYE and link.dialled:
             self._on_bye(link, value)
         else:
@@ -529,6 +541,9 @@ class Connections(ABC):
             reason, text = "disk", f"{hello.name!r} {OF_ANOTHER_CLUSTER}"
         if not reason:
             assert peer is not None
+            if self.calls_back and self._callback.holds(link, peer, hello):
+                self._say_hello(peer, link)  # the caller may be waiting to check this node
+                return
             reason, text = self._heed(peer, hello.about)
         if reason:
             self._refuse(link, reason, text)
@@ -537,10 +552,6 @@ class Connections(ABC):
         if hello.incarnation != peer.incarnation:
             peer.incarnation = hello.incarnation
             self._on_incarnation(peer)
-            for old in (peer.out, peer.incoming):  # to a process that is gone
-                if old is not None:
-                    old.abort()
-                    self._end(old, "was restarted")
         self._strangers.pop(link, None)
         link.was_ready = True
         link.introduce(peer, peer.name)
@@ -560,7 +571,8 @@ class Connections(ABC):
             old.abort()
             self._end(old, "was dialled again")
         peer.incoming = link
-        self._say_hello(peer, link)
+        if link.told is None:
+            self._say_hello(peer, link)
         self.announce()
         if peer.out is None:
             peer.wake.set()
@@ -663,8 +675,8 @@ class Connections(ABC):
                 listed = ", ".join(sorted(names)) or "no name"
                 return "certificate", f"{hello.name!r} has a certificate for {listed}"
         alive = peer.incoming or peer.out
-        if alive is not None and hello.incarnation < peer.incarnation:
-            return "duplicate", f"a newer process is already connected as {hello.name!r}"
+        if alive is not None and not link.ready and hello.incarnation != peer.incarnation:
+            return "duplicate", f"another process is still connected as {hello.name!r}"
         if hello.about.knows < self.level.in_force:
             return "version", self._outdated(hello.name, hello.about)
         if hello.about.level > NEWEST:
