@@ -95,7 +95,7 @@ NODE_MAY_IMPORT: dict[str, set[str]] = {
     "shards": {"cluster", "peers", "replies", "streams", "work"},
     "start": {"cluster", "monitor"},
     "store": {"replies", "streams"},
-    "elastic": {"cluster", "peers", "store", "tls"},
+    "elastic": {"cluster", "monitor", "peers", "store", "tls"},
     "locks": {"cluster", "shards", "peers", "monitor", "accept"},
     "backup": {"cluster", "shards", "store", "locks", "replies"},
     "redis": {"cluster", "shards", "store", "accept", "replies", "streams", "work"},

@@ -16,7 +16,7 @@ from typing import Any
 from ringleader.node import tls
 from ringleader.node.cluster.config import ClusterConfig, Tls
 from ringleader.node.handshake import names_of
-from ringleader.node.monitor.health import SOON_DAYS
+from ringleader.node.monitor.verdict import SOON_DAYS
 
 _DAY_SECONDS = 86_400
 #: Messages that a handshake takes, and some more.

@@ -48,9 +48,11 @@ from ringleader.node.elastic.map import Map
 from ringleader.node.elastic.valve import Valve
 from ringleader.node.groups import Groups
 from ringleader.node.locks import host
-from ringleader.node.monitor.health import HealthServer, NodeStatus, ShardStatus
+from ringleader.node.monitor import verdict
+from ringleader.node.monitor.health import HealthServer, NodeStatus, ShardStatus, node_state
 from ringleader.node.monitor.logs import Logger
 from ringleader.node.monitor.metrics import Metrics
+from ringleader.node.monitor.state import NodeState, ReplicaStates
 from ringleader.node.observer import Observer
 from ringleader.node.part import Part
 from ringleader.node.peers.codec import Request
@@ -215,7 +217,7 @@ class Node:
             self.shards = self.groups.shards
             self.backups = Source(self.groups.serving, self.locks, part.disks.restored)
             self.server = self._server()
-            self.steward = Steward(part, self.groups, self._use, self._schedule_turn)
+            self.steward = Steward(part, self.groups, self._use, self._schedule_turn, self._state)
             self.door = Door(
                 self.peers,
                 self.steward.agent,
@@ -311,6 +313,7 @@ class Node:
         self._every(CLAIM_PERIOD_S, self._claim)
         self._every(rejoin.PERIOD_S, self.part.step)
         self._every(agent.PERIOD_S, self.steward.tick)
+        self._every(agent.REPORT_PERIOD_S, self._inspect)
         self._every(ROUND_TRIP_PERIOD_S, self._follow_round_trips)
         self._begin_at_newest_level()
         self.ready = True
@@ -450,11 +453,25 @@ class Node:
             shard.bound_log()
             if shard.failed is not None:
                 self.router.lose(shard)
-        limit_bytes = self.config.limits.memory_bytes_max
-        self.router.is_full = 0 < limit_bytes <= sum(sizes.values()) - sizes.get(CELL_GROUP, 0)
+        self.router.is_full = 0 < self.config.limits.memory_bytes_max <= self._data_bytes()
         self.observer.attend(
             attended, sizes.values(), is_ready=self.ready, hangs=bool(self.disk_warning)
         )
+
+    def _data_bytes(self) -> int:
+        """Return the size of the data that counts towards `memory_bytes_max`."""
+        return sum(self.groups.sizes.values()) - self.groups.sizes.get(CELL_GROUP, 0)
+
+    def _inspect(self) -> None:
+        state = NodeState(replicas=self._replica_states())
+        self.observer.log_faults(verdict.own_faults(state, self._lagging()))
+
+    def _replica_states(self) -> ReplicaStates:
+        drivers = {number: shard.driver for number, shard in self.groups.running.items()}
+        return self.steward.agent.replica_states(drivers)
+
+    def _lagging(self) -> list[int]:
+        return verdict.lagging(self.name, self.steward.agent.census.states().values())
 
     @property
     def disk_silent_s(self) -> float:
@@ -613,6 +630,13 @@ class Node:
 
     def own_status(self) -> NodeStatus:
         """`status` without the shards."""
+        return self._status_with(self._replica_states()) | NodeStatus(lagging=self._lagging())
+
+    def _state(self) -> NodeState:
+        """Return the state of the node without its replicas, which the agent adds."""
+        return node_state(self._status_with(ReplicaStates()))
+
+    def _status_with(self, replicas: ReplicaStates) -> NodeStatus:
         service, map = self.server.service, self.steward.agent.map
         return self.observer.status() | NodeStatus(
             name=self.name,
@@ -630,6 +654,9 @@ class Node:
             failed=self.failed,
             waiting=self.waiting,
             consensus=self.config.consensus,
+            data_bytes=self._data_bytes(),
+            memory_bytes_max=self.config.limits.memory_bytes_max,
+            replica_states=replicas,
             locks=self.locks.status(),
             peers={peer["name"]: peer for peer in self.peers.status()},
             clients=views.clients(service),

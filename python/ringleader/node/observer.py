@@ -9,11 +9,14 @@ from pathlib import Path
 from ringleader.errors import StorageError
 from ringleader.node.cluster import disks
 from ringleader.node.cluster.config import ClusterConfig
-from ringleader.node.monitor.health import NodeStatus, listed
+from ringleader.node.monitor import state
+from ringleader.node.monitor.health import NodeStatus
 from ringleader.node.monitor.leaders import Leaders, label
 from ringleader.node.monitor.logs import Logger
 from ringleader.node.monitor.space import Space
+from ringleader.node.monitor.state import Fault
 from ringleader.node.monitor.turns import SlowTurns
+from ringleader.node.monitor.verdict import listed
 from ringleader.node.peers.peers import Peers
 from ringleader.node.replies import ReplyError
 from ringleader.node.shards.router import Router
@@ -21,6 +24,12 @@ from ringleader.node.shards.shard import Shard
 
 #: Election timeouts without a leader before that is a warning.
 ELECTIONS_QUIET = 10
+#: The log events of faults.  Elections, snapshots and refetches have events of their own.
+_EVENTS = {
+    state.FAILED: "replica failed",
+    state.DAMAGED: "snapshot damaged",
+    state.LAGGING: "replica lags",
+}
 
 
 class Observer:
@@ -41,7 +50,7 @@ class Observer:
         # As last logged.
         self._part = self._own_part()
         self._is_full = False
-        self._failed: set[int] = set()
+        self._faults: dict[int, Fault] = {}
         self._replicas: dict[int, tuple[object, int]] = {}
         self._snapshots: dict[int, int] = {}
 
@@ -80,6 +89,20 @@ class Observer:
             else:
                 self.logger.info("the data is below memory_bytes_max again")
 
+    def log_faults(self, faults: Mapping[int, Fault]) -> None:
+        """Log the faults of this node's replicas that have begun or ended since the last call."""
+        before, self._faults = self._faults, {n: f for n, f in faults.items() if f.kind in _EVENTS}
+        begun: dict[Fault, list[str]] = {}
+        for number, fault in sorted(self._faults.items()):
+            if before.get(number) != fault:
+                begun.setdefault(fault, []).append(label(number))
+        for fault, labels in begun.items():
+            log = self.logger.warning if fault.kind == state.LAGGING else self.logger.error
+            why = {"why": fault.why} if fault.why else {}
+            log(_EVENTS[fault.kind], shards=",".join(labels), **why)
+        if ended := sorted(before.keys() - self._faults.keys()):
+            self.logger.info("replica fault has ended", shards=",".join(map(label, ended)))
+
     def _guard_disks(self, *, has_failed: bool) -> None:
         """Refuse more data for shards whose majority needs a disk without room.  One such disk of
         three refuses nothing: that would be worse for clients than the loss of its node."""
@@ -114,11 +137,7 @@ class Observer:
         replicas: dict[int, tuple[object, int]] = {}
         for number, shard in groups.items():
             if shard.failed is not None:
-                if number not in self._failed:
-                    self._failed.add(number)
-                    self.logger.error("replica failed", shards=label(number), why=str(shard.failed))
                 continue
-            self._failed.discard(number)  # it may have a new life
             replicas[number] = shard.leader, shard.term
             if replicas[number] != self._replicas.get(number):
                 self.logger.debug("replica", shards=label(number), **shard.status()._asdict())
@@ -149,6 +168,8 @@ class Observer:
         status = NodeStatus(
             cut_off=not any(it == self.peers.name or self.peers.connected(it) for it in leaders),
             refuses_writes=self.router.is_full or bool(self.router.no_room),
+            memory_full=self.router.is_full,
+            no_room=sorted(self.router.no_room),
             disk_low=self._space.is_low,
             disk_short=self._space.is_short,
             slow_turns=self.turns.count,

@@ -28,6 +28,7 @@ from ringleader.node.elastic.host import Held, Kept
 from ringleader.node.elastic.map import MAP_GROUP, Group, Map, Replica
 from ringleader.node.elastic.requests import Describe, Reply
 from ringleader.node.groups import Groups
+from ringleader.node.monitor.state import NodeState
 from ringleader.node.part import Part
 from ringleader.node.peers import admin
 from ringleader.node.store.snapshots import State
@@ -45,6 +46,7 @@ class Steward:
     Args:
         on_map: is called with each map that has this node, and the settings that follow from it.
         wake: asks for a turn.
+        node_state: as for `Agent`.
 
     `removed` is set once the directory has a map without this node.
     """
@@ -55,6 +57,7 @@ class Steward:
         groups: Groups,
         on_map: Callable[[Map, ClusterConfig], None],
         wake: Callable[[], None],
+        node_state: Callable[[], NodeState],
     ) -> None:
         self.name = part.name
         self.now_s, self.wall_ms = groups.clock.now_s, groups.clock.wall_ms
@@ -91,6 +94,7 @@ class Steward:
             election_s=election_s,
             version=__version__,
             setup=setup,
+            node_state=node_state,
         )
 
     def start(self) -> None:

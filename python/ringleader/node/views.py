@@ -11,6 +11,7 @@ from ringleader import __version__
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.monitor.health import ShardStatus
 from ringleader.node.monitor.metrics import resident_bytes
+from ringleader.node.monitor.state import cause
 from ringleader.node.peers.peers import Peers
 from ringleader.node.redis.service import Service
 from ringleader.node.shards.router import Router
@@ -146,6 +147,8 @@ def clients(service: Service) -> dict[str, Any]:
 def shard_status(shard: Shard, name: str, replicas: Sequence[str]) -> ShardStatus:
     """The replica on node `name`, for its status.  The map has the shard on `replicas`."""
     replica = shard.status()
+    # A new leader knows no position until a replica answers.  That is no lag of the whole log.
+    held = shard.held() if replica.lag else {}
     return ShardStatus(
         id=shard.number,
         role=replica.role,
@@ -153,11 +156,11 @@ def shard_status(shard: Shard, name: str, replicas: Sequence[str]) -> ShardStatu
         term=replica.term,
         commit=replica.commit,
         applied=replica.applied,
-        lag=replica.lag,
+        lag={node: entries for node, entries in replica.lag.items() if held[node]},
         has_lease=replica.has_lease,
         rests=shard.rests,
         keys=0 if shard.restoring else shard.machine.count,
         bytes=0 if shard.restoring else shard.machine.size,
-        failed=None if shard.failed is None else str(shard.failed),
+        failed=None if shard.failed is None else cause(shard.failed),
         moving=name not in replicas,
     )

@@ -76,6 +76,9 @@ class Received:
 class SnapshotFile:
     """A whole snapshot on disk: a `SnapshotSource`.
 
+    Attributes:
+        damage: what a read or a later check has found wrong with the file; "" if nothing.
+
     Raises:
         StorageError: the file has a newer format, or belongs to another log.
         LogDamagedError: the file is damaged.
@@ -86,6 +89,7 @@ class SnapshotFile:
         "_reader",
         "_sums",
         "checksum",
+        "damage",
         "index",
         "name",
         "term",
@@ -94,6 +98,7 @@ class SnapshotFile:
 
     def __init__(self, disk: Disk, name: str, tag: int) -> None:
         self.name = name
+        self.damage = ""
         self._reader: Reader = disk.open(name)
         count = self._reader.total_bytes
         trailer = self._reader.read(max(0, count - TRAILER_BYTES), TRAILER_BYTES)
@@ -141,9 +146,9 @@ class SnapshotFile:
         view = memoryview(data)
         for page, at in enumerate(range(0, end - start, page_bytes), first):
             if crc32c(view[at : at + page_bytes]) != self._sums[page] or len(data) < end - start:
-                raise LogDamagedError(
-                    f"{self.name}: the snapshot is damaged in the page at byte {start + at}"
-                )
+                where = f"in the page at byte {start + at}"
+                self.damage = f"{self.name}: the snapshot is damaged {where}"
+                raise LogDamagedError(self.damage)
         return data if (start, end) == (offset, until) else data[offset - start : until - start]
 
     def verify(self) -> None:

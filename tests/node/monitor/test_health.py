@@ -17,8 +17,9 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from ringleader.limits import HTTP_CONNECTIONS_MAX, HTTP_REQUEST_BYTES_MAX, REASONS_MAX
 from ringleader.node.monitor import health, logs
-from ringleader.node.monitor.health import HealthServer, NodeStatus, troubles
+from ringleader.node.monitor.health import HealthServer, NodeStatus, probe
 from ringleader.node.monitor.metrics import BUCKETS, Latencies, Metrics
+from ringleader.node.monitor.verdict import Severity
 
 
 def status(**changes: Any) -> NodeStatus:
@@ -107,6 +108,9 @@ def test_the_four_pages() -> None:
 
 
 def test_troubles_are_named() -> None:
+    def troubles(of: NodeStatus) -> list[str]:
+        return probe(of, Severity.UNHEALTHY)
+
     assert troubles(status()) == []
     assert troubles(status(failed="disk full")) == ["failed: disk full"]
     hangs = "the disk has not answered for 7 s: /data/eu-1/log"

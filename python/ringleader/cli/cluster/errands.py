@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import itertools
 import math
 import shlex
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, Final
 
 import click
 import msgspec
@@ -15,11 +16,14 @@ from ringleader.cli.cluster import screens, settings
 from ringleader.cli.cluster.finding import key_directory
 from ringleader.cli.cluster.options import cluster_directory, refusals
 from ringleader.cli.cluster.screens import about, counted
-from ringleader.cli.cluster.wishing import Errand, NotYet, local_cluster
+from ringleader.cli.cluster.wishing import POLL_S, Errand, NotYet, local_cluster
 from ringleader.node.elastic import requests
 from ringleader.node.elastic.report import Status
 from ringleader.node.elastic.wishes import INVITATION_MS
 from ringleader.node.peers import secret
+
+#: How long replicas get to catch up and to report, before a stop is called unsafe.
+CATCH_UP_S: Final = 10.0
 
 
 def run(
@@ -117,9 +121,48 @@ def _drain(errand: Errand, node: str, time: str) -> str:
     if not seconds:
         return f"{node} may lead again"
     errand.watch(pending)
-    if plan.notes and not errand.dry_run:
-        raise NotYet(f"{node} leads nothing, but it is not safe to stop")
-    return f"{node} leads nothing for {about(seconds)}: stop it when you like"
+    if errand.seen.unchecked is None and plan.notes and not errand.dry_run:
+        raise NotYet(
+            f"{node} leads nothing, but it is not safe to stop"
+        )  # an older release says so
+    done = f"{node} leads nothing for {about(seconds)}"
+    return _verdict(errand, node, done, "stop it when you like", "it is not safe to stop")
+
+
+def _verdict(errand: Errand, node: str, done: str, safe: str, unsafe: str) -> str:
+    """Return the last line of a command after which the operator stops a node.
+
+    Raises:
+        NotYet: some group would have no up-to-date majority without the node.
+    """
+    polls = itertools.count()
+
+    def risks(status: Status) -> tuple[str, ...]:
+        return next((it for it in status.nodes if it.name == node), status).stop_risks
+
+    def pending(status: Status) -> list[Text]:
+        is_late = next(polls) * POLL_S >= min(CATCH_UP_S, errand.wait_s / 2)
+        return [] if is_late else [Text(f"waiting: {words}") for words in risks(status)]
+
+    if errand.dry_run:
+        return ""
+    status = errand.watch(pending)
+    errand.result["stop_risks"] = found = risks(status)
+    if found:
+        for words in found:
+            errand.say(words, "red")
+        raise NotYet(f"{done}, but {unsafe}.  See `ringleader cluster status`")
+    if status.unchecked is None or status.unchecked:
+        older = ", ".join(status.unchecked or [status.coordinator])
+        return (
+            f"{done}.  The release on {older} cannot tell whether all replicas are up to date: "
+            f"run `ringleader status --check` before you stop {node}"
+        )
+    return f"{done}: {safe}"
+
+
+def _removed(errand: Errand, node: str, done: str) -> str:
+    return _verdict(errand, node, done, "its machine may go", "keep its machine for now")
 
 
 def _remove(errand: Errand, node: str, gone: bool) -> str:
@@ -127,7 +170,7 @@ def _remove(errand: Errand, node: str, gone: bool) -> str:
     if not plan.job:
         return f"{node} is {'no longer invited' if plan.changes else 'removed already'}"
     errand.follow(plan.job)
-    return f"{node} is removed: its machine may go"
+    return _removed(errand, node, f"{node} is removed")
 
 
 def _replace(errand: Errand, old: str, new: str) -> str:
@@ -136,7 +179,8 @@ def _replace(errand: Errand, old: str, new: str) -> str:
     if plan.invited:
         return _invitation(errand, new, made, leaving=old)
     errand.follow(plan.job)
-    return f"{old} is {f'replaced by {new}' if plan.job else 'removed already'}: its machine may go"
+    how = f"replaced by {new}" if plan.job else "removed already"
+    return _removed(errand, old, f"{old} is {how}")
 
 
 def _rebalance(errand: Errand) -> str:

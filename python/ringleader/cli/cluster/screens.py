@@ -62,6 +62,7 @@ def status_screen(status: Status) -> Iterator[RenderableType]:
     yield Text(policy_line(status.policy) + "\n", "dim")
     yield _nodes_table(status)
     lines = [Text(problem, "red") for problem in status.problems]
+    lines += [Text(f"warning: {words}", "yellow") for words in status.warnings]
     lines += [Text(f"{name} is invited, and has not joined yet") for name in status.invited]
     lines += [Text(words) for node in status.nodes for words in _outlook(node, status.policy)]
     shown = [job for job in status.jobs if job.state == "running"] or status.jobs[-1:]
@@ -94,10 +95,13 @@ def _nodes_table(status: Status) -> Table:
     for node in status.nodes:
         is_down = node.state == "down"
         state = f"down {about(node.down_s)}" if is_down else node.state
+        colour = _COLOURS.get(node.state, "yellow")
+        if node.problems and not is_down:
+            state, colour = "degraded" if state == "up" else f"{state}, degraded", "red"
         table.add_row(
             node.name,
             *(getattr(node, key) for key in places),
-            Text(state, _COLOURS.get(node.state, "yellow")),
+            Text(state, colour),
             *(f"{number:g}" for number in (node.weight, node.shards, node.goal, node.leads)),
             "" if is_down else bytes_in_words(node.bytes),
             node.version,

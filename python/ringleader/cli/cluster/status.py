@@ -30,7 +30,7 @@ ASK_AGAIN_S = 0.2
 @click.option(
     "--check",
     is_flag=True,
-    help="Exit with 1 unless all nodes, shards and the lock service are ready.",
+    help="Exit with 1 unless all nodes and replicas are healthy, and writes are accepted.",
 )
 @click.option(
     "--wait",
@@ -64,7 +64,7 @@ def status(
 
     from ringleader.cli.cluster.finding import cluster_of
     from ringleader.node.cluster import local
-    from ringleader.node.monitor.watch import is_serving, watch
+    from ringleader.node.monitor.watch import problems, watch
 
     directory = cluster_directory(directory, file)
     config = cluster_of(directory, file)
@@ -73,7 +73,7 @@ def status(
     with working("waiting for the cluster", seconds=wait_s or seconds, at_most=True):
         while True:
             seen = asyncio.run(watch(config, pids=pids, seconds=seconds))
-            if is_serving(seen) or time.monotonic() >= end_s:
+            if not problems(seen) or time.monotonic() >= end_s:
                 break
             time.sleep(ASK_AGAIN_S)
     if as_json:
@@ -82,7 +82,7 @@ def status(
         from ringleader.cli.tables import console
 
         show(console(), seen)
-    if (check or wait_s) and not is_serving(seen):
+    if (check or wait_s) and problems(seen):
         click.get_current_context().exit(EXIT_NOT_YET)
 
 
@@ -175,7 +175,7 @@ def nodes_table(seen: dict[str, Any]) -> RenderableType:
             str(node["pid"] or ""),
             str(node["shards"]),
             str(node["leads"]) if node["alive"] else "",
-            f"{lag.get(node['name'], 0):,}",
+            f"{lag.get(node['name'], 0):,}" if node["alive"] else "",
             f"{node['clients'].get('connected', 0):,}" if node["alive"] else "",
             style=None if state_of(node) == "ready" else "red",
         )
@@ -201,11 +201,14 @@ def shards_table(seen: dict[str, Any]) -> RenderableType:
             str(shard["id"]),
             f"{first}-{last}",
             shard["leader"] or "none",
-            " ".join(shard["replicas"]),
+            " ".join(
+                f"{name} ({shard['faults'][name]})" if name in shard["faults"] else name
+                for name in shard["replicas"]
+            ),
             f"{shard['term']:,}",
             f"{shard['commit']:,}",
             "" if shard["keys"] is None else f"{shard['keys']:,}",
             f"{max(shard['lag'].values(), default=0):,}",
-            style=None if shard["leader"] else "red",
+            style="red" if not shard["leader"] else "yellow" if shard["faults"] else None,
         )
     return table

@@ -21,6 +21,7 @@ from ringleader.node.cluster.config import NodeConfig
 from ringleader.node.console.host import Host
 from ringleader.node.console.pace import Pace, Shared, Steps
 from ringleader.node.monitor.health import LocksStatus, NodeStatus, ShardStatus
+from ringleader.node.monitor.state import ReplicaStates
 from ringleader.node.monitor.watch import page_of
 
 T = TypeVar("T")
@@ -43,6 +44,7 @@ class Sample(NodeStatus, total=False):
     at_s: float
     write_counts: list[int]
     locks: LocksStatus | None  # inherited, but on Python 3.14 msgspec looks the name up here
+    replica_states: ReplicaStates  # likewise
 
 
 _SAMPLE = msgspec.json.Decoder(Sample)

@@ -8,6 +8,7 @@ from functools import partial
 from itertools import zip_longest
 from typing import Any, Final
 
+from ringleader.limits import SHARDS_MAX
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.console import moves
 from ringleader.node.console.gather import LATE, Gatherer, Source, Traffic
@@ -15,7 +16,8 @@ from ringleader.node.console.host import Host
 from ringleader.node.console.pace import Pace, Steps
 from ringleader.node.elastic.report import Status
 from ringleader.node.monitor import watch
-from ringleader.node.monitor.health import NodeStatus, listed
+from ringleader.node.monitor.health import NodeStatus
+from ringleader.node.monitor.verdict import listed, titles
 
 #: Those in trouble come first.
 SHARDS_SHOWN: Final = 64
@@ -61,9 +63,10 @@ def _shards(seen: Mapping[str, Any]) -> Steps[tuple[dict[str, Any], Counter[str]
     lag: Counter[str] = Counter()
     keys = size = 0
     for shard in seen["shards"]:
-        is_whole = alive.issuperset(shard["replicas"])
+        is_whole = not shard["faults"]
         shard["state"] = "leaderless" if not shard["leader"] else "whole" if is_whole else "short"
         by_state[shard["state"]].append(shard)
+        shard["lag"] = {name: entries for name, entries in shard["lag"].items() if name in alive}
         for name, entries in shard["lag"].items():
             lag[name] = max(lag[name], entries)
         keys, size = keys + (shard["keys"] or 0), size + (shard["bytes"] or 0)
@@ -72,7 +75,9 @@ def _shards(seen: Mapping[str, Any]) -> Steps[tuple[dict[str, Any], Counter[str]
     if without := [shard["id"] for shard in by_state["leaderless"]]:
         problems.append(f"No leader for shard {listed(without)}: these keys cannot be written")
     if short := len(by_state["short"]):
-        problems.append(f"{short:,} of {len(seen['shards']):,} shards serve with a replica missing")
+        problems.append(
+            f"{short:,} of {len(seen['shards']):,} shards serve with a replica missing or unhealthy"
+        )
     shown = [shard for shards in by_state.values() for shard in shards[:SHARDS_SHOWN]]
     return (
         {state: len(shards) for state, shards in by_state.items()}
@@ -109,8 +114,6 @@ def summary(
         name, answer = node["name"], answers[node["name"]]
         status: NodeStatus = {} if isinstance(answer, str) else answer
         own = node["problems"]
-        if not own and locks and name in locks["troubles"]:
-            own = [f"lock service: {locks['troubles'][name]}"]
         if isinstance(answer, str):
             state, words = _absence(name, answer, name in heard)
             absent.append(words)
@@ -124,13 +127,16 @@ def summary(
             {key: node[key] for key in kept}
             | {key: status.get(key) for key in ("disk_free_bytes", "disk_size_bytes", "disk_low")}
             | _figures([traffics.get(name, Traffic())])
-            | {"state": state, "lag": lag[name], "clients": node["clients"].get("connected")}
+            | {"state": state, "clients": node["clients"].get("connected")}
+            | {"lag": lag[name] if node["alive"] else None}
         )
         yield
-    is_lockless = bool(locks) and locks["leader"] is None
-    problems = [*absent, *of_shards, *["No leader for the lock service"] * is_lockless, *others]
+    unled = [f"No leader for {titles([it])}" for it in seen["leaderless"] if it >= SHARDS_MAX]
+    problems = [*absent, *of_shards, *unled, *others]
+    # Of the coordinator's problems, only those of moves are not listed above.
+    repeated = ("no leader", *(f"{node['name']}: " for node in nodes))
     for words in changes.problems if changes else ():
-        if not (words.startswith("no leader") or words.endswith("is down")):  # said above
+        if not (words.startswith(repeated) or words.endswith("is down")):
             problems.append(words)
     while seen["shards"]:  # or all would be freed in one step
         del seen["shards"][-256:]
@@ -146,7 +152,7 @@ def summary(
         "shards": shards,
         "locks": locks,
         "changes": moves.shown(changes) if changes else None,
-        "lag": max((lag[node["name"]] for node in seen["nodes"] if node["alive"]), default=0),
+        "lag": max(lag.values(), default=0),
         **_figures(list(traffics.values())),
     }
 

@@ -4,6 +4,7 @@ follow        keeps the newest map
 replicas      begins and drops this node's replicas
 member        acts for the groups that this node leads
 split         splits shards
+inspector     reads the state of this node's replicas
 census        keeps what the nodes report
 coordinator   runs while this node leads the map group
 desk          takes operators' requests
@@ -12,23 +13,27 @@ desk          takes operators' requests
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
+from ringleader.consensus.driver import Driver
 from ringleader.node.elastic import goal, messages, report
 from ringleader.node.elastic.census import Census
 from ringleader.node.elastic.coordinator import Coordinator
 from ringleader.node.elastic.desk import Desk
 from ringleader.node.elastic.follow import Follower
 from ringleader.node.elastic.host import Host, Kept
+from ringleader.node.elastic.inspector import Inspector
 from ringleader.node.elastic.map import MAP_GROUP, Map, Replica, title
 from ringleader.node.elastic.mapgroup import map_of
 from ringleader.node.elastic.member import Member, leads
 from ringleader.node.elastic.replicas import Replicas
 from ringleader.node.elastic.requests import Reply, Request, Wish
 from ringleader.node.elastic.split import Splitter
+from ringleader.node.monitor.state import NodeState, ReplicaStates
 
 #: Seconds between two calls of `Agent.tick`.
 PERIOD_S: Final = 0.1
@@ -45,6 +50,7 @@ class Agent:
         boot: a random number below 2**63, new at each start.
         election_s: the groups' election timeout.
         version: of this release, for the status.
+        node_state: returns the state of the node, to which the agent adds that of its replicas.
     """
 
     def __init__(
@@ -56,6 +62,7 @@ class Agent:
         election_s: float,
         version: str = "",
         setup: messages.Setup | None = None,
+        node_state: Callable[[], NodeState] = NodeState,
     ) -> None:
         self.host = host
         self.follower = Follower(kept.map, self._send, self._use)
@@ -68,6 +75,8 @@ class Agent:
         self._boot = boot
         self._version = version
         self._setup = setup
+        self._node_state = node_state
+        self._inspector = Inspector(host.name)
         self._draft: Map | None = None
         self._sequence = 0
         self._has_news = True
@@ -135,6 +144,11 @@ class Agent:
         """What this node knows by itself, in one step.  `admin` asks the coordinator."""
         own = (self.coordinator.progress, self.coordinator.put_off) if self.coordinator else ()
         return goal.finish(report.status(self.map, self.census, *own))
+
+    def replica_states(self, drivers: Mapping[int, Driver]) -> ReplicaStates:
+        """Return the state of the node's replicas.  Before there is a map, they are not the
+        agent's, so the caller names them."""
+        return self._inspector.look(drivers, self.map, self.replicas.lost(), self.host.now_s())
 
     def _send(self, node: str, message: messages.Message) -> None:
         if node == self.host.name:
@@ -244,6 +258,8 @@ class Agent:
             self.splitter.born(),
             self._setup,
             self.splitter.prepared,
+            state=replace(self._node_state(), replicas=self.replica_states(drivers)),
+            saved=replicas.saved.map.epoch if replicas.saved.map else 0,
         )
         self.census.hear(host.name, own)
         data = messages.encode(own)

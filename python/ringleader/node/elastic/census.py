@@ -5,6 +5,7 @@ from __future__ import annotations
 from ringleader.node.elastic.host import Host
 from ringleader.node.elastic.map import Map
 from ringleader.node.elastic.messages import Report
+from ringleader.node.monitor.state import MISSING, Fault, NodeState, ReplicaStates
 
 
 class Census:
@@ -48,6 +49,10 @@ class Census:
             if name == host.name or (self._heard_s[name] >= since_s and host.is_up(name))
         }
 
+    def states(self) -> dict[str, NodeState]:
+        """The state of each node that is up.  An older release tells only a part of it."""
+        return {name: report.state or _partial_state(report) for name, report in self.up().items()}
+
     def down(self, map: Map) -> dict[str, int]:
         """For each other node: the ms since it was heard."""
         up, now_s = self.up(), self.host.now_s()
@@ -78,3 +83,8 @@ class Census:
         """The node that leads the map group in the highest term."""
         terms = {name: report.term for name, report in self.up().items() if report.term}
         return max(terms, key=terms.__getitem__, default=None)
+
+
+def _partial_state(report: Report) -> NodeState:
+    faults = dict.fromkeys(report.lost, Fault(MISSING))
+    return NodeState(replicas=ReplicaStates(faults, [*report.leads], checks_followers=False))

@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 from msgspec.msgpack import encode
+from msgspec.structs import replace
 
 from ringleader.node.elastic import report, wishes
 from ringleader.node.elastic.balance import Sliced
@@ -20,7 +21,7 @@ from ringleader.node.elastic.map import Map
 from ringleader.node.elastic.mapgroup import SLICES_PER_TURN, map_of
 from ringleader.node.elastic.member import confirm
 from ringleader.node.elastic.messages import Answer, Call, Send
-from ringleader.node.elastic.requests import Reply, Request
+from ringleader.node.elastic.requests import Drain, Reply, Request
 
 Respond = Callable[[bytes], None]
 
@@ -114,7 +115,8 @@ class Desk:
                 del self._answers[next(iter(self._answers))]
             request = _decoded(call.request, respond)
             if request and request.wish:
-                _decide(coordinator, request, respond, partial(self._answers.pop, key, b""))
+                forget = partial(self._answers.pop, key, b"")
+                _decide(coordinator, self._census, request, respond, forget)
             elif request:
                 slices = report.status(map, self._census, coordinator.progress, coordinator.put_off)
                 self._statuses.append((slices, respond))
@@ -144,7 +146,11 @@ def _decoded(data: bytes, respond: Respond) -> Request | None:
 
 
 def _decide(
-    coordinator: Coordinator, request: Request, respond: Respond, forget: Callable[[], object]
+    coordinator: Coordinator,
+    census: Census,
+    request: Request,
+    respond: Respond,
+    forget: Callable[[], object],
 ) -> None:
     reply = Reply("later")
 
@@ -159,7 +165,12 @@ def _decide(
             reply = Reply("refused", str(error), map.epoch)
             return map
         new = map if request.dry_run else decision.map
-        reply = Reply("done", "", map.epoch + (new != map), decision.plan)
+        plan = decision.plan
+        if isinstance(request.wish, Drain) and request.wish.seconds:
+            # A dry run shows these notes, and the command of an older release decides by them.
+            health = yield from report.assess(map, census, 0)
+            plan = replace(plan, notes=(*plan.notes, *health.stop_risks(request.wish.name)))
+        reply = Reply("done", "", map.epoch + (new != map), plan)
         return new
 
     def done(is_done: bool) -> None:

@@ -11,6 +11,7 @@ from msgspec import Struct
 from ringleader import limits
 from ringleader.errors import FormatError
 from ringleader.node.elastic.map import Count, Move, Replica, Step
+from ringleader.node.monitor.state import NodeState
 
 
 class _Message(Struct, frozen=True, tag=True, omit_defaults=True):
@@ -65,6 +66,8 @@ class Report(_Message, frozen=True):
     bytes           of all its replicas.
     moving, lost, deleted   see `Replicas`.
     born, prepared  see `Splitter`.
+    state           of the node and its replicas; None from an older release.
+    saved           the epoch of the map on its disk.
     """
 
     boot: Count
@@ -80,6 +83,8 @@ class Report(_Message, frozen=True):
     born: dict[int, bool] = {}
     setup: Setup | None = None
     prepared: tuple[int, int] | None = None
+    state: NodeState | None = None
+    saved: Count = 0
 
 
 class Make(_Message, frozen=True):

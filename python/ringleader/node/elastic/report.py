@@ -7,15 +7,18 @@ from collections.abc import Container, Mapping
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from ringleader.node.elastic import goal, jobs, split
 from ringleader.node.elastic.balance import Sliced, breath
 from ringleader.node.elastic.census import Census
 from ringleader.node.elastic.forecast import settling_s
-from ringleader.node.elastic.map import MAP_GROUP, Group, Job, Map, Node, Policy, Step, title
+from ringleader.node.elastic.map import MAP_GROUP, Group, Job, Map, Node, Policy, Step
 from ringleader.node.elastic.messages import Report
 from ringleader.node.elastic.progress import STUCK_S, Progress, Track
 from ringleader.node.elastic.replicas import placed
+from ringleader.node.monitor import verdict
+from ringleader.node.monitor.verdict import Health, titles
 
 #: Of the moves that have not begun, so many are listed.
 WAITING_LISTED: Final = 64
@@ -36,6 +39,8 @@ class NodeStatus(Struct, frozen=True):
         leads_services: whether it leads the map or the lock service.
         debts: replicas that it has yet to delete.
         drained_s: until its drain ends.
+        problems: its own; `Status.problems` has them too.
+        stop_risks: why it is not safe to stop it now; none if it is.
     """
 
     name: str
@@ -56,6 +61,8 @@ class NodeStatus(Struct, frozen=True):
     leads_services: bool = False
     debts: int = 0
     drained_s: float = 0.0
+    problems: tuple[str, ...] = ()
+    stop_risks: tuple[str, ...] = ()
 
 
 class MoveStatus(Struct, frozen=True):
@@ -104,6 +111,10 @@ class Status(Struct, frozen=True):
         coordinator: "" if none answered.  Moves then show only what the map records.
         problems: in words; none if the cluster is healthy.
         invited: the names under which machines may join.
+        warnings: in words; they leave the cluster healthy.
+        stop_risks: the groups that have no up-to-date majority even if no node stops, in words.
+        unchecked: the nodes whose release is too old to check replicas, so that `stop_risks` may be
+            incomplete.  None if this status is from such a node.
     """
 
     name: str = ""
@@ -118,6 +129,30 @@ class Status(Struct, frozen=True):
     jobs: tuple[JobStatus, ...] = ()
     moves: tuple[MoveStatus, ...] = ()
     invited: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+    stop_risks: tuple[str, ...] = ()
+    unchecked: tuple[str, ...] | None = None
+
+
+def assess(map: Map, census: Census, epoch: int) -> Sliced[Health]:
+    """Judge the cluster by the last reports.
+
+    A stop relies only on nodes that have saved the map of `epoch`.  A drain makes a new epoch, so
+    their reports are younger than the command, and their disks have worked since.
+    """
+    away = {
+        name: f"{name} has not saved the newest cluster map"
+        for name, report in census.up().items()
+        if (report.saved if report.state else report.epoch) < epoch
+    }
+    away |= {name: f"{name} is drained" for name, it in map.nodes.items() if it.drained_until_ms}
+    states = census.states()
+    groups = {}
+    for at, (number, group) in enumerate(map.groups.items()):
+        groups[number] = group.nodes
+        yield from breath(at)
+    answers = {name: states.get(name, "it is down") for name in map.nodes}
+    return (yield from verdict.assess(groups, answers, away))
 
 
 def status(
@@ -127,6 +162,7 @@ def status(
     if map is None:
         return Status(problems=("the cluster has no map yet",))
     up, down, now_s = census.up(), census.down(map), census.host.now_s()
+    health = yield from assess(map, census, map.epoch)
     tally = _Tally(map, up, put_off)
     for at, group in enumerate(map.groups.values()):
         track = progress.tracks.get(group.number) if progress else None
@@ -136,16 +172,16 @@ def status(
     problems += [f"{name} has a new address: restart it" for name in census.misplaced(map)]
     if progress is None:
         problems.append("no coordinator answers: the cluster serves, but cannot change")
-    led = {number for report in up.values() for number in report.leads}
+    if unled := set(health.leaderless):
+        problems.append(f"no leader for {titles(unled)}")
+    for name in sorted(map.nodes.keys() - down.keys()):
+        problems += [f"{name}: {words}" for words in health.texts(name)]
     for words, numbers in (
-        ("no leader", map.groups.keys() - led),
-        *((f"{name} lacks its replica", up[name].lost.keys()) for name in sorted(up)),
-        *((words, numbers - led) for words, numbers in sorted(tally.stranded.items())),
+        *((words, numbers & unled) for words, numbers in sorted(tally.stranded.items())),
         ("a move stands still", {move.group for move in tally.moves if move.is_stuck}),
     ):
         if numbers:
-            more = f" and {len(numbers) - 4} more" if len(numbers) > 4 else ""
-            problems.append(f"{words}: {', '.join(title(n) for n in sorted(numbers)[:4])}{more}")
+            problems.append(f"{words}: {titles(numbers)}")
     rate = progress.rate(now_s) if progress else 0.0
     return Status(
         map.head.name,
@@ -157,12 +193,19 @@ def status(
         census.host.name if progress else "",
         tuple(problems),
         tuple(
-            tally.node(node, census.reports.get(name), down.get(name), census.host.wall_ms())
+            replace(
+                tally.node(node, census.reports.get(name), down.get(name), census.host.wall_ms()),
+                problems=tuple(health.texts(name)),
+                stop_risks=tuple(health.stop_risks(name)),
+            )
             for name, node in sorted(map.nodes.items())
         ),
         tuple(tally.job(job, rate, census.host.wall_ms()) for _, job in sorted(map.jobs.items())),
         (*tally.moves, *tally.waiting),
         tuple(sorted(map.invitations.keys() - map.nodes.keys())),
+        tuple(f"{name}: {words}" for name in sorted(map.nodes) for words in health.warnings(name)),
+        tuple(health.stop_risks("")),
+        tuple(health.unchecked),
     )
 
 

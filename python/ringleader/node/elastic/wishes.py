@@ -303,14 +303,8 @@ class _Draft:
         away = {name for name, each in map.nodes.items() if each.drained_until_ms}
         away.update(self.facts.down)
         for number, group in map.groups.items() if until else ():
-            if node.name in (nodes := group.nodes):
-                left = len(set(nodes) - away)
-                if not left:
-                    raise Refused(f"no other node can lead {title(number)}")
-                if 2 * left <= len(nodes) and not self.notes:
-                    self.notes.append(
-                        f"{title(number)} has no majority without {listed(sorted(away & {*nodes}))}"
-                    )
+            if node.name in group.nodes and away.issuperset(group.nodes):
+                raise Refused(f"no other node can lead {title(number)}")
 
     # --- settings -------------------------------------------------------------------------------
 

@@ -30,6 +30,7 @@ from ringleader.node.locks.group import CellGroup
 from ringleader.node.locks.port import Port
 from ringleader.node.monitor.health import LocksStatus
 from ringleader.node.monitor.logs import Logger
+from ringleader.node.monitor.state import cause
 from ringleader.node.peers.peers import Peers
 from ringleader.node.shards.shard import Shard
 
@@ -247,7 +248,7 @@ class Host:
         return LocksStatus(
             port=port,
             waiting=self._deaf,
-            failed=None if shard.failed is None else str(shard.failed),
+            failed=None if shard.failed is None else cause(shard.failed),
             leader=self.cell.group.leadership()[0],
             term=shard.term,
             zxid=machine.tree.zxid,

@@ -3,8 +3,8 @@
     GET /           the console, a page for people (`node.console`)
     GET /live       200 while the node's event loop runs
     GET /ready      200 if the node works and reaches a leader, or 503 and the reasons, one per line
-    GET /health     the same, if also its shards have leaders
-    GET /health/all the same, if also disk space and certificate are in order
+    GET /health     the same, if also its replicas are up to date, and its shards have leaders
+    GET /health/all the same, if also memory, disk space and certificate are in order
     GET /status     the node's `status()` as JSON, which `ringleader status` collects
     GET /layout     the cluster's nodes and shards as JSON (`cluster.outline`)
     GET /metrics    metrics for Prometheus
@@ -12,12 +12,14 @@
 The event loop that serves clients also serves this port, so an answer proves that the loop runs.
 Each connection has one request.  Its size, its time, and the number of connections are limited.
 
-`status()` of a node returns a `NodeStatus`: plain values, all from the same moment.
+`status()` of a node returns a `NodeStatus`, whose values are all from the same moment.  The probes
+show what `verdict` makes of it.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from http import HTTPStatus
 from typing import Any, NamedTuple, TypeAlias, TypedDict, cast
@@ -25,16 +27,20 @@ from typing import Any, NamedTuple, TypeAlias, TypedDict, cast
 import msgspec
 
 from ringleader.limits import (
+    CELL_GROUP,
     HTTP_CONNECTIONS_MAX,
     HTTP_REQUEST_BYTES_MAX,
     HTTP_SECONDS_MAX,
 )
+from ringleader.node.monitor import state, verdict
+from ringleader.node.monitor.state import Fault, NodeState, ReplicaStates
+from ringleader.node.monitor.verdict import Severity
 
 TEXT = "text/plain; charset=utf-8"
 JSON = "application/json"
 PROMETHEUS = "text/plain; version=0.0.4; charset=utf-8"
-#: A certificate that expires within this many days gets a warning.
-SOON_DAYS = 30
+#: An older release gives lag only in entries.  A replica that lacks this many counts as lagging.
+LAGGING_ENTRIES = 1000
 #: With each answer.  A browser loads nothing from elsewhere, and turns no text into markup.
 _HEADERS = {
     "Cache-Control": "no-store",
@@ -69,7 +75,8 @@ class ShardStatus(TypedDict, total=False):
         leader: the name of the shard's leader, or None if this node does not know it.
         term: the term of Raft, or the ballot of Paxos.
         commit, applied: index of the last committed entry, and of the last one applied here.
-        lag: for each other replica, by name, the entries that it lacks; only on the leader.
+        lag: for each other replica, by name, the entries that it lacks; only on the leader, and
+            only for replicas whose position it knows.
         has_lease: whether the leader can read without asking a quorum.
         rests: it is idle, and shares its heartbeats with other shards.
         keys, bytes: number of keys, and their approximate size with values.
@@ -136,6 +143,9 @@ class NodeStatus(TypedDict, total=False):
         waiting: why it does not take part in all its shards, or None.
         cut_off: whether it reaches the leader of no shard at all.
         refuses_writes: whether it lacks memory, or one of its shards disk space, for more data.
+        data_bytes, memory_bytes_max, memory_full, no_room: as in `state.NodeState`.
+        replica_states: the faults of its replicas, and what it knows as a leader.
+        lagging: the groups whose leaders say that its replica lags.
         disk_free_bytes, disk_size_bytes, disk_low, disk_short: see `space.Space`.
         certificate_left_s: seconds until its certificate or authority expires; only with TLS.
         slow_turns, slow_turns_s: turns of the event loop above 50 ms, and their total length.
@@ -170,6 +180,12 @@ class NodeStatus(TypedDict, total=False):
     waiting: str | None
     cut_off: bool
     refuses_writes: bool
+    data_bytes: int
+    memory_bytes_max: int
+    memory_full: bool
+    no_room: list[int]
+    replica_states: ReplicaStates
+    lagging: list[int]
     disk_free_bytes: int
     disk_size_bytes: int
     disk_low: bool
@@ -190,72 +206,66 @@ class NodeStatus(TypedDict, total=False):
     disk_silent_s: float
 
 
-def listed(numbers: Sequence[int]) -> str:
-    """The first of these shards, for a message."""
-    return ", ".join(map(str, numbers[:16])) + (", ..." if len(numbers) > 16 else "")
+def node_state(status: NodeStatus) -> NodeState:
+    """Return the state in the status of a node of any release."""
+    return NodeState(
+        ready=bool(status.get("ready")),
+        failed=status.get("failed") or "",
+        waiting=status.get("waiting") or "",
+        cut_off=bool(status.get("cut_off")),
+        unreachable={
+            name: peer.get("trouble") or "connecting"
+            for name, peer in status.get("peers", {}).items()
+            if peer.get("connected") is False
+        },
+        disk_hangs=status.get("disk_warning") or "",
+        disk_low=bool(status.get("disk_low")),
+        disk_full=bool(status.get("disk_short")),
+        disk_free_bytes=status.get("disk_free_bytes"),
+        no_room=status.get("no_room", []),
+        data_bytes=status.get("data_bytes", 0),
+        memory_bytes_max=status.get("memory_bytes_max", 0),
+        memory_full=bool(status.get("memory_full", status.get("refuses_writes"))),
+        certificate_left_s=status.get("certificate_left_s"),
+        timing_warning=status.get("timing_warning") or "",
+        replicas=_replica_states(status),
+    )
 
 
-def faults(status: NodeStatus) -> list[str]:
-    """What is wrong with this node itself, whatever the others do."""
-    found = []
-    if failed := status.get("failed"):
-        found.append(f"failed: {failed}")
-    elif not status.get("ready"):
-        found.append("not ready: it is starting or stopping")
-    if waiting := status.get("waiting"):
-        found.append(f"waiting: {waiting}")
-    if warning := status.get("disk_warning"):
-        found.append(warning)
-    if (locks := status.get("locks")) and locks.get("failed"):
-        found.append(f"the lock service failed: {locks['failed']}")
-    stopped: dict[str, list[int]] = {}
-    for shard in status.get("shards", []):
-        if (reason := shard.get("failed")) and reason != failed:
-            stopped.setdefault(reason, []).append(shard["id"])
-    return found + [f"shard {listed(numbers)} failed: {why}" for why, numbers in stopped.items()]
-
-
-def dangers(status: NodeStatus) -> list[str]:
-    """What needs an operator now, although the node may still serve."""
-    found = []
-    if status.get("disk_short"):
-        found.append(f"the disk is nearly full: {free_space(status)}")
-    if status.get("certificate_left_s", 1) <= 0:
-        found.append("its certificate or authority has expired: renew it")
+def _replica_states(status: NodeStatus) -> ReplicaStates:
+    """An older release reports no `replica_states`.  Its shards and locks tell most of that."""
+    with contextlib.suppress(msgspec.ValidationError):
+        return msgspec.convert(status.get("replica_states"), ReplicaStates, str_keys=True)
+    found = ReplicaStates(checks_followers=False)
+    replicas = status.get("shards", [])
+    if (locks := status.get("locks")) and "term" in locks:
+        role = "leader" if locks.get("leader") == status.get("name", "") else "follower"
+        own = ShardStatus(id=CELL_GROUP, role=role, leader=locks.get("leader"))
+        replicas = [*replicas, own | ShardStatus(failed=locks.get("failed"))]
+    for each in replicas:
+        number = each.get("id", -1)
+        if (why := each.get("failed")) is not None:  # it is "" for some errors
+            found.faults[number] = Fault(state.FAILED, why)
+        elif each.get("role") == "leader":
+            found.leads.append(number)
+            lags = [name for name, lag in each.get("lag", {}).items() if lag >= LAGGING_ENTRIES]
+            if lags:
+                found.behind[number] = dict.fromkeys(lags, state.LAGGING_S)
+        elif not each.get("leader") and not each.get("moving"):
+            found.faults[number] = Fault(state.LEADERLESS)
     return found
 
 
-def free_space(status: NodeStatus) -> str:
-    """For a message."""
-    return f"{status.get('disk_free_bytes', 0) // 2**20:,} MiB free"
+def probe(status: NodeStatus, least: Severity) -> list[str]:
+    """Return the reasons why a node fails the probe for problems of at least this severity."""
+    return verdict.probe(node_state(status), status.get("lagging", []), least)
 
 
-def leaderless(status: NodeStatus) -> list[int]:
-    """The node's working replicas that know no leader."""
-    return [
-        shard["id"]
-        for shard in status.get("shards", [])
-        if not (shard.get("leader") or shard.get("role") == "leader" or shard.get("failed"))
-        and not shard.get("moving")
-    ]
-
-
-def unready(status: NodeStatus) -> list[str]:
-    """Why clients should use another node.  One shard without a leader is no reason: no other node
-    could serve it either."""
-    return faults(status) + (["it reaches no shard's leader"] if status.get("cut_off") else [])
-
-
-def troubles(status: NodeStatus) -> list[str]:
-    """What is wrong with this node or one of its shards.  Not its `dangers`: they tend to hit all
-    nodes at once, and a balancer that checks /health would remove all while they still serve."""
-    found = faults(status)
-    if named := listed(leaderless(status)):
-        found.append(f"no known leader for shard {named}: check that most of its replicas are up")
-    return found or unready(status)
-
-
-_CHECKS = {"/ready": [unready], "/health": [troubles], "/health/all": [troubles, dangers]}
+_CHECKS = {
+    "/ready": Severity.UNREADY,
+    "/health": Severity.UNHEALTHY,
+    "/health/all": Severity.CAPACITY,
+}
 
 
 class HealthServer:
@@ -326,8 +336,7 @@ class HealthServer:
             case "/live":
                 return HTTPStatus.OK, TEXT, b"ok\n"
             case page if page in _CHECKS:
-                status = self._looked_up()
-                if found := [each for check in _CHECKS[page] for each in check(status)]:
+                if found := probe(self._looked_up(), _CHECKS[page]):
                     words = "".join(f"{each}\n" for each in found)
                     return HTTPStatus.SERVICE_UNAVAILABLE, TEXT, words.encode()
                 return HTTPStatus.OK, TEXT, b"ok\n"

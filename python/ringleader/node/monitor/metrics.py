@@ -26,8 +26,10 @@ from prometheus_client.metrics_core import (
     Metric,
 )
 
-from ringleader.limits import METRICS_SECONDS_MIN, REASONS_MAX
-from ringleader.node.monitor.health import NodeStatus, unready
+from ringleader.limits import METRICS_SECONDS_MIN, REASONS_MAX, SHARDS_MAX
+from ringleader.node.monitor import state, verdict
+from ringleader.node.monitor.health import NodeStatus, node_state
+from ringleader.node.monitor.verdict import Severity
 
 #: Kinds of commands: writes; linearizable reads; READONLY reads; about the connection or cluster.
 KINDS = ("write", "read", "stale_read", "other")
@@ -138,6 +140,7 @@ class _Collector:
     def collect(self) -> Iterator[Metric]:
         status = self._metrics._status()
         yield from self._node(status)
+        yield from self._health(status)
         yield from self._room(status)
         yield from self._commands(status)
         yield from self._shards(status)
@@ -151,7 +154,6 @@ class _Collector:
         labels = ("name", "dc", "version", "consensus")
         about.add_metric([], {key: str(status.get(key, "")) for key in labels})
         yield about
-        yield _gauge("ready", "1 if the node works and reaches a leader.", not unready(status))
         yield _gauge("failed", "1 if the node has stopped for good.", bool(status.get("failed")))
         yield _gauge(
             "waiting",
@@ -173,6 +175,30 @@ class _Collector:
         yield CounterMetricFamily(
             "ringleader_slow_turns_seconds", "Time in slow turns.", status.get("slow_turns_s", 0)
         )
+
+    def _health(self, status: NodeStatus) -> Iterator[Metric]:
+        own, lags = node_state(status), status.get("lagging", [])
+        for name, words, least in (
+            ("ready", "1 if the node works and reaches a leader.", Severity.UNREADY),
+            ("healthy", "1 if also its replicas are up to date and led.", Severity.UNHEALTHY),
+        ):
+            yield _gauge(name, words, not verdict.probe(own, lags, least))
+        faults = verdict.own_faults(own, lags)
+        counts = Counter(fault.kind for fault in faults.values())
+        family = GaugeMetricFamily(
+            "ringleader_replica_faults",
+            "The node's replicas with a fault, those of the map and the lock service included.",
+            labels=["kind"],
+        )
+        for kind in state.KINDS:
+            family.add_metric([kind], counts[kind])
+        yield family
+        counts = Counter(fault.kind for number, fault in faults.items() if number < SHARDS_MAX)
+        for kind, words in (
+            (state.LEADERLESS, "Shards of the node whose leader it does not know."),
+            (state.FAILED, "Shards of the node that have stopped for good."),
+        ):
+            yield _gauge(f"shards_{kind}", words, counts[kind])
 
     def _room(self, status: NodeStatus) -> Iterator[Metric]:
         for key, name, words in (
@@ -215,16 +241,6 @@ class _Collector:
         led = [shard for shard in shards if shard.get("role") == "leader"]
         yield _gauge("shards", "Shards of which the node has a replica.", len(shards))
         yield _gauge("shards_led", "Shards that the node leads.", len(led))
-        yield _gauge(
-            "shards_leaderless",
-            "Shards of the node whose leader it does not know.",
-            sum(shard.get("leader") is None and not shard.get("moving") for shard in shards),
-        )
-        yield _gauge(
-            "shards_failed",
-            "Shards of the node that have stopped for good.",
-            sum(bool(shard.get("failed")) for shard in shards),
-        )
         for key, words in (
             ("term", "The term, or ballot, of the shard's group."),
             ("commit", "Index of the last committed log entry."),

@@ -5,14 +5,18 @@
                 "leads", "peers", "clients", "wal", "disk_warning", "trouble", "cut_off",
                 "problems", "warnings"}],
      "shards": [{"id", "slots", "replicas", "leader", "term", "commit", "applied", "lag", "keys",
-                 "bytes"}],
+                 "bytes", "faults"}],
      "locks": {"replicas", "hosts", "leader", "term", "zxid", "znodes", "bytes", "sessions",
-               "troubles"}}
+               "troubles"},
+     "leaderless": [...], "serving": ...}
 
 A shard's numbers come from its leader.  If no leader answers, `leader` is None, and the numbers are
-those of its most advanced replica.  `lag` is the number of entries that each other replica lacks.
+those of its most advanced replica.  `lag` is the number of entries that each other replica lacks,
+if that is known.  `faults` has a word for each replica that is not sound; see `verdict.Health`.
 If a node does not answer, its `version`, `level` and `knows` are None.
-A node's `problems` make `ringleader status --check` fail; its `warnings` do not.
+A node's `problems` make `ringleader status --check` fail; its `warnings` do not.  `leaderless` has
+the numbers of the groups without a leader, those of the map and the lock service included.
+`serving` is true if there is no problem, except that writes may be refused with -OOM.
 
 `locks` is None without a `[locks]` table.  `hosts` is what ZooKeeper clients connect to, and
 `troubles` has the reason for each replica that does not serve.
@@ -27,21 +31,16 @@ from collections.abc import Generator, Mapping
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
-from ringleader.limits import STATUS_BYTES_MAX
+from ringleader.limits import CELL_GROUP, SHARDS_MAX, STATUS_BYTES_MAX
 from ringleader.node.cluster import outline
 from ringleader.node.cluster.config import ClusterConfig, NodeConfig
 from ringleader.node.cluster.level import FIRST
-from ringleader.node.monitor.health import (
-    SOON_DAYS,
-    LocksStatus,
-    NodeStatus,
-    dangers,
-    faults,
-    free_space,
-    leaderless,
-    listed,
-)
+from ringleader.node.monitor import verdict
+from ringleader.node.monitor.health import LocksStatus, NodeStatus, node_state
+from ringleader.node.monitor.state import LAGGING, MISSING, Fault, NodeState
+from ringleader.node.monitor.verdict import Health, titles
 
 #: Seconds to wait for a node's answer.
 ANSWER_SECONDS = 2.0
@@ -158,6 +157,7 @@ def merging(
     """`merged` in short steps, for a node's event loop."""
     by_shard: dict[int, list[tuple[str, Mapping[str, Any]]]] = {}
     nodes: list[dict[str, Any]] = []
+    health = yield from _health(config, answers)
     for node in config.nodes:
         answer = answers.get(node.name, "was not asked")
         status: NodeStatus = {} if isinstance(answer, str) else answer
@@ -185,8 +185,9 @@ def merging(
                 "knows": status.get("knows", FIRST) if status else None,
                 "shards": len(config.layout.of(node.name)),
                 "cut_off": bool(status.get("cut_off")),
-                "warnings": _warnings(status),
-                "leads": sum(s.get("role") == "leader" for s in status.get("shards", [])),
+                "problems": health.texts(node.name),
+                "warnings": health.warnings(node.name),
+                "leads": sum(map(_leads, status.get("shards", []))),
                 "peers": status.get("peers", {}),
                 "clients": status.get("clients", {}),
                 "wal": status.get("wal", {}),
@@ -202,7 +203,7 @@ def merging(
     shards = []
     for shard_layout in config.layout.shards:
         said = by_shard.get(shard_layout.number, [])
-        leaders = [each for each in said if each[1].get("role") == "leader"]
+        leaders = [each for each in said if _leads(each[1])]
         leader, best = max(
             leaders or said,
             key=lambda each: (each[1].get("term", 0), each[1].get("commit", 0)),
@@ -210,9 +211,9 @@ def merging(
         )
         applied = {name: each.get("applied", 0) for name, each in said}
         commit = best.get("commit", 0)
-        lag = best.get("lag") or {
-            name: max(0, commit - index) for name, index in applied.items() if name != leader
-        }
+        lag = {name: max(0, commit - index) for name, index in applied.items() if name != leader}
+        # For a replica that it has never heard, an older release gives the whole log.
+        lag |= {name: count for name, count in best.get("lag", {}).items() if count < commit}
         shards.append(
             {
                 "id": shard_layout.number,
@@ -222,50 +223,63 @@ def merging(
                 "term": best.get("term", 0),
                 "commit": commit,
                 "applied": best.get("applied", 0),
-                "lag": dict(lag),
+                "lag": lag,
                 "keys": best.get("keys"),
                 "bytes": best.get("bytes"),
+                "faults": health.unsound.get(shard_layout.number, {}),
             }
         )
         yield
-    led = {layout.number for layout in config.layout.shards if shards[layout.number]["leader"]}
-    for node, entry in zip(config.nodes, nodes, strict=True):
-        entry["problems"] = _problems(config, node.name, answers, led)
+    locks = _locks(config, answers, health)
+    for entry in nodes:
+        if not entry["problems"] and locks and (why := locks["troubles"].get(entry["name"])):
+            entry["problems"].append(f"lock service: {why}")
+    serving = not health.leaderless and all(
+        entry["problems"] == health.refusals(entry["name"]) for entry in nodes
+    )
+    summary = {"leaderless": health.leaderless, "serving": serving}
+    return {"nodes": nodes, "shards": shards, "locks": locks, **summary}
+
+
+def _leads(shard: Mapping[str, Any]) -> bool:
+    return shard.get("role") == "leader" and shard.get("failed") is None
+
+
+def _health(
+    config: ClusterConfig, answers: Mapping[str, NodeStatus | str]
+) -> Generator[None, None, Health]:
+    groups = {spec.number: spec.replicas for spec in config.layout.shards}
+    if config.cell is not None:
+        groups[CELL_GROUP] = config.cell.replicas
+    states: dict[str, NodeState | str] = {}
+    for name in (node.name for node in config.nodes):
+        status = answers.get(name, "was not asked")
+        if isinstance(status, str):
+            states[name] = status if status.startswith("no answer") else f"no answer: {status}"
+            continue
+        state = node_state(status | NodeStatus(name=name))
+        # The node may run with another layout than this one, and then does not know what it lacks.
+        held = {shard.get("id") for shard in status.get("shards", [])}
+        lacks = {
+            it.number: Fault(MISSING) for it in config.layout.of(name) if it.number not in held
+        }
+        own = replace(state.replicas, faults=lacks | state.replicas.faults)
+        states[name] = replace(state, replicas=own)
+        # A layout does not say where the map's replicas are, and older releases do not either.
+        if config.epoch and (SHARDS_MAX in own.faults or SHARDS_MAX in own.leads):
+            groups[SHARDS_MAX] = (*groups.get(SHARDS_MAX, ()), name)
         yield
-    return {"nodes": nodes, "shards": shards, "locks": _locks(config, answers)}
+    health = yield from verdict.assess(groups, states)
+    if SHARDS_MAX in health.leaderless and not all(
+        isinstance(it, str) or it.replicas.checks_followers for it in states.values()
+    ):
+        health.leaderless.remove(SHARDS_MAX)  # an older release may lead it
+    return health
 
 
-def _problems(
-    config: ClusterConfig, name: str, answers: Mapping[str, NodeStatus | str], led: set[int]
-) -> list[str]:
-    """Of one node.  A peer that is down, or a shard that nobody leads, is not this node's fault."""
-    status = answers.get(name, "was not asked")
-    if isinstance(status, str):
-        return [status if status.startswith("no answer") else f"no answer: {status}"]
-    found = faults(status) + dangers(status)
-    for other, peer in status.get("peers", {}).items():
-        if peer.get("connected") is False and not isinstance(answers.get(other, ""), str):
-            found.append(f"not connected to {other}: {peer.get('trouble') or 'connecting'}")
-    held = {shard.get("id") for shard in status.get("shards", [])}
-    if lacking := [spec.number for spec in config.layout.of(name) if spec.number not in held]:
-        found.append(f"it lacks shard {listed(lacking)}")
-    if unheard := [number for number in leaderless(status) if number in led]:
-        found.append(f"it does not hear the leader of shard {listed(unheard)}")
-    return found
-
-
-def _warnings(status: NodeStatus) -> list[str]:
-    found = [status.get("timing_warning")]
-    if status.get("refuses_writes"):
-        found.append("writes that add data are refused: memory_bytes_max, or disk space")
-    if status.get("disk_low") and not status.get("disk_short"):
-        found.append(f"disk space is low: {free_space(status)}")
-    if 0 < (days := status.get("certificate_left_s", 0) / 86_400) < SOON_DAYS:
-        found.append(f"its certificate or authority expires in {days:.1f} days")
-    return [each for each in found if each]
-
-
-def _locks(config: ClusterConfig, answers: Mapping[str, NodeStatus | str]) -> dict[str, Any] | None:
+def _locks(
+    config: ClusterConfig, answers: Mapping[str, NodeStatus | str], health: Health
+) -> dict[str, Any] | None:
     if config.cell is None:
         return None
     said: dict[str, LocksStatus] = {}
@@ -283,6 +297,8 @@ def _locks(config: ClusterConfig, answers: Mapping[str, NodeStatus | str]) -> di
             said[name] = own
             if not own.get("leader"):
                 troubles[name] = "it knows no leader"
+            elif health.unsound.get(CELL_GROUP, {}).get(name) == LAGGING:
+                troubles[name] = "it lags behind the leader"
     leaders = [name for name in said if said[name].get("leader") == name]
     best = max(leaders or said, key=lambda n: (said[n]["term"], said[n]["zxid"]), default="")
     numbers = said.get(best, {})
@@ -301,20 +317,10 @@ def _locks(config: ClusterConfig, answers: Mapping[str, NodeStatus | str]) -> di
 
 def problems(status: Mapping[str, Any]) -> list[str]:
     """All that is wrong in the result of `watch`, in words.  What stops clients comes first."""
-    found = []
-    if without := [shard["id"] for shard in status["shards"] if shard["leader"] is None]:
-        found.append(f"no leader for shard {listed(without)}")
-    locks = status.get("locks")
-    if locks and locks["leader"] is None:
-        found.append("no leader for the lock service")
-    for node in status["nodes"]:
-        own = node["problems"]
-        if not own and locks and node["name"] in locks["troubles"]:
-            own = [f"lock service: {locks['troubles'][node['name']]}"]
-        found += [f"{node['name']}: {words}" for words in own]
-    return found
+    found = [f"no leader for {titles(status['leaderless'])}"] if status["leaderless"] else []
+    return found + [f"{it['name']}: {words}" for it in status["nodes"] for words in it["problems"]]
 
 
 def is_serving(status: Mapping[str, Any]) -> bool:
-    """Whether there are no `problems`."""
-    return not problems(status)
+    """Whether the cluster has started: it has no `problems` but writes that it refuses."""
+    return bool(status["serving"])

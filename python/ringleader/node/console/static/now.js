@@ -14,7 +14,7 @@ const NODE_STATES = {
 };
 const SHARD_STATES = {
   whole: ["good", "whole"],
-  short: ["warn", "replica missing"],
+  short: ["warn", "degraded"],
   leaderless: ["bad", "no leader"],
 };
 
@@ -34,7 +34,7 @@ function tiles({ nodes, shards, locks, consensus }) {
     tile("Nodes", count(up), `of ${count(nodes.length)} up`, `in ${plural(dcs, "datacenter")}`,
       up < nodes.length ? "bad" : ""),
     tile("Shards", count(led), `of ${count(shards.count)} led`,
-      shards.short ? `${count(shards.short)} with a replica missing` : `by ${consensus === "raft" ? "Raft" : "Multi-Paxos"}`,
+      shards.short ? `${count(shards.short)} degraded` : `by ${consensus === "raft" ? "Raft" : "Multi-Paxos"}`,
       shards.leaderless ? "bad" : shards.short ? "warn" : ""),
     tile("Keys", count(shards.keys), "", `${bytes(shards.bytes)}, without copies`),
     locks && tile("Lock service", count(locks.sessions), locks.sessions === 1 ? "session" : "sessions",
@@ -80,7 +80,7 @@ function shardTable({ shards, nodes }) {
   return table("Shards", [
     ["Shard", (it) => it.id],
     ["State", (it) => badge(...SHARD_STATES[it.state])],
-    ["Replicas (★ leads)", (it) => replicas(it.replicas, it.leader, nodes)],
+    ["Replicas (★ leads)", (it) => replicas(it.replicas, it.leader, nodes, it.faults)],
     [">Slots", (it) => it.slots.join("–")],
     [">Keys", (it) => count(it.keys)],
     [">Size", (it) => bytes(it.bytes)],

@@ -42,11 +42,12 @@ export function table(label, columns, groups, keyOf) {
     h("table", h("thead", h("tr", head)), groups.map(body)));
 }
 
-/** A shard's nodes, with the leader and those that do not answer marked. */
-export function replicas(names, leader, nodes) {
+/** A shard's nodes, with the leader, those that do not answer, and those with `faults` marked. */
+export function replicas(names, leader, nodes, faults = {}) {
   return names.map((name) => {
     const isAlive = nodes.find((node) => node.name === name)?.alive ?? true;
     if (!isAlive) return h("span.chip.bad", h("s", name), h("span.unseen", " (no answer) "));
+    if (Object.hasOwn(faults, name)) return h("span.chip.bad", name === leader && "★ ", `${name}: ${faults[name]} `);
     if (name !== leader) return h("span.chip.plain", name, " ");
     return h("span.chip.info", h("span", { "aria-hidden": true }, "★ "), name, h("span.unseen", " (leader) "));
   });

@@ -33,7 +33,7 @@ export function showVerdict(now) {
   ].map(sentence).map(prose);
   if (headline) say("bad", headline, lines);
   else if (lines.length > 0) say("warn", "The cluster serves, with warnings", lines);
-  else say("good", "Every node answers, and every shard has a leader", []);
+  else say("good", "Every node answers, and every replica is healthy", []);
   document.title = `${headline ? `${headline} · ` : ""}${now.cluster} · ringleader`;
 }
 

@@ -1,0 +1,133 @@
+"""Reads the state of a node's replicas from their drivers, for `monitor.verdict`.
+
+Lag is measured in time, because a count of entries means nothing without the rate of writes.  At
+each look, a leader notes its commit index.  A follower has been behind since the oldest of these
+notes that it has not reached, or since it was first seen not to answer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from ringleader.consensus.driver import Driver
+from ringleader.node.cluster.lives import node_of
+from ringleader.node.elastic.map import MAP_GROUP, Map
+from ringleader.node.monitor import state
+from ringleader.node.monitor.state import BEHIND_S, LAGGING_S, Fault, ReplicaStates
+from ringleader.storage.snapshot import SnapshotFile
+
+#: The least time between two notes of a commit index.
+NOTE_PERIOD_S: Final = 0.25
+#: The notes must reach back further than `LAGGING_S`.
+NOTES_MAX: Final = round(2 * LAGGING_S / NOTE_PERIOD_S)
+
+
+@dataclass(slots=True)
+class _Leadership:
+    """What a leader remembers of one term.
+
+    Attributes:
+        inherited: the last entry that an earlier leader may have committed.
+        commits: times and commit indexes, oldest first, that some follower has not reached.
+        silent_s: since when each member has not answered.
+        is_behind: some follower was behind at the last look.
+    """
+
+    term: int
+    inherited: int
+    commits: list[tuple[float, int]] = field(default_factory=list)
+    silent_s: dict[str, float] = field(default_factory=dict)
+    is_behind: bool = False
+
+
+class Inspector:
+    """See the module docstring.  Call `look` at least once a second."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._led: dict[int, _Leadership] = {}
+
+    def look(
+        self, drivers: Mapping[int, Driver], map: Map | None, lost: Iterable[int], now_s: float
+    ) -> ReplicaStates:
+        """Return the state of these replicas.  The groups in `lost` should have one here too."""
+        groups = map.groups if map else {}
+        found = ReplicaStates({n: Fault(state.MISSING) for n in lost if n not in drivers})
+        before, self._led = self._led, {}
+        for number, driver in drivers.items():
+            core: Any = driver.core
+            group = groups.get(number)
+            if fault := _fault(driver):
+                # A replica that is still coming, or is going, need not serve.
+                is_placed = map is None or (group is not None and self._name in group.nodes)
+                if is_placed or fault.kind in (state.FAILED, state.DAMAGED):
+                    found.faults[number] = fault
+            if driver.failed is not None or core.leader != core.id:
+                continue
+            found.leads.append(number)
+            led = before.get(number)
+            if led is None or led.term != core.term:
+                led = _Leadership(core.term, max(core.commit, core.term_start))
+            elif driver.on_wake is not None and not led.is_behind and not (group and group.move):
+                self._led[number] = led  # any change would wake an idle group
+                continue
+            self._led[number] = led
+            voters = _voters(core)
+            if behind := _behind(core, led, {id for each in voters for id in each}, now_s):
+                found.behind[number] = behind
+            if len(voters) > 1 or number == MAP_GROUP or (group and group.move):
+                found.voters[number] = [sorted(node_of(id) for id in each) for each in voters]
+        return found
+
+
+def snapshot_file(driver: Driver) -> SnapshotFile | None:
+    """Return the file of a replica's newest snapshot, if it has one."""
+    core: Any = driver.core
+    source = None if core.snapshot is None else core.snapshot.source
+    return source if isinstance(source, SnapshotFile) else None
+
+
+def _fault(driver: Driver) -> Fault | None:
+    if driver.failed is not None:
+        return Fault(state.FAILED, state.cause(driver.failed))
+    if (file := snapshot_file(driver)) is not None and file.damage:
+        return Fault(state.DAMAGED, file.damage)
+    if driver.restoring:
+        return Fault(state.LOADING)
+    return Fault(state.LEADERLESS) if driver.core.leader is None else None
+
+
+def _voters(core: Any) -> list[tuple[str, ...]]:
+    """Return each set of voters that a leader needs now, or will need after a proposed change."""
+    memberships = [core.membership]
+    if core.is_changing:
+        memberships += [each for _, each in core.memberships[-2:]]
+    sets = (ids for each in memberships for ids in (each.voters, each.outgoing))
+    return [ids for ids in dict.fromkeys(sets) if ids]
+
+
+def _behind(core: Any, led: _Leadership, voters: set[str], now_s: float) -> dict[str, float]:
+    """Note the commit index, and return for how long each node's voter has been behind."""
+    commits, commit = led.commits, max(core.commit, led.inherited)
+    if not commits or (commit > commits[-1][1] and now_s - commits[-1][0] >= NOTE_PERIOD_S):
+        commits.append((now_s, commit))
+    behind: dict[str, float] = {}
+    silent_s, led.silent_s = led.silent_s, {}
+    least = commit
+    for id in sorted(voters - {core.id}):
+        peer = core.progress.get(id)
+        held = peer.held() if peer is not None else 0
+        least = min(least, held)
+        since_s = next((at_s for at_s, index in commits if index > held), now_s)
+        is_silent = peer is None or not peer.active
+        if is_silent:
+            led.silent_s[id] = silent_s.get(id, now_s)
+            since_s = min(since_s, led.silent_s[id])
+        if is_silent or held < led.inherited or now_s - since_s >= BEHIND_S:
+            name = node_of(id)
+            behind[name] = max(behind.get(name, 0.0), round(now_s - since_s, 1))
+    led.commits = [note for note in commits[-NOTES_MAX:] if note[1] > least]
+    led.is_behind = bool(behind)
+    return behind

@@ -1,0 +1,104 @@
+"""What a node says about itself and its replicas.  `verdict` computes health from these states.
+
+Nodes send their state to each other, so the names of the fields and the kinds of faults are a
+format.  A reader ignores fields that it does not know, and counts an unknown kind as a problem.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from msgspec import Struct
+
+#: The replica has stopped for good.
+FAILED: Final = "failed"
+#: The replica runs, but its snapshot on disk is damaged, so it could not start again.
+DAMAGED: Final = "damaged"
+#: The node should have the replica, and does not.
+MISSING: Final = "missing"
+#: The replica has lost the end of its log, and is being repaired.
+REPAIRING: Final = "repairing"
+#: The replica is loading a snapshot that it got from another node.
+LOADING: Final = "loading"
+#: The replica knows no leader.
+LEADERLESS: Final = "leaderless"
+#: The replica has been behind its leader for `LAGGING_S` or longer.
+LAGGING: Final = "lagging"
+KINDS: Final = (FAILED, DAMAGED, MISSING, REPAIRING, LOADING, LEADERLESS, LAGGING)
+
+#: A follower that lacks an entry this long after its commit is not up to date.
+BEHIND_S: Final = 1.0
+#: A follower that has been behind for this long is a problem.
+LAGGING_S: Final = 5.0
+
+
+class Fault(Struct, frozen=True, omit_defaults=True):
+    """What is wrong with one replica: one of `KINDS`, and the cause if it is known."""
+
+    kind: str
+    why: str = ""
+
+
+class ReplicaStates(Struct, frozen=True, omit_defaults=True):
+    """The replicas on one node, by the number of their group.  Sound replicas are not listed.
+
+    Attributes:
+        faults: the node's own replicas that have a fault.
+        leads: the groups that the node leads.
+        behind: for groups that it leads, the nodes whose voters are not known to be up to date,
+            and for how many seconds that has been so.
+        voters: for groups that it leads, the nodes of the voters, if a reader cannot know them
+            from the layout.  During a change of members, each of the sets needs a majority.
+        checks_followers: False for an older release, whose `behind` is incomplete.
+    """
+
+    faults: dict[int, Fault] = {}
+    leads: list[int] = []
+    behind: dict[int, dict[str, float]] = {}
+    voters: dict[int, list[list[str]]] = {}
+    checks_followers: bool = True
+
+
+class NodeState(Struct, frozen=True, omit_defaults=True):
+    """One node.  The defaults are those of a node without a fault.
+
+    Attributes:
+        ready: it has started, and is not stopping.
+        failed: why it has stopped for good.
+        waiting: why it does not vote in all its groups.
+        cut_off: it reaches the leader of no shard.
+        unreachable: the peers to which it has no connection, each with the reason.
+        disk_hangs: a sentence that says for how long its disk has not answered.
+        disk_low, disk_full: free space is low; only the reserve for the log is left.
+        disk_free_bytes: None if unknown.
+        no_room: its shards that refuse more data, because no majority has disk space.
+        data_bytes: the size of the data that counts towards `memory_bytes_max`.
+        memory_bytes_max: that limit; 0 if there is none, or if it is unknown.
+        memory_full: the limit is reached, so the shards that it leads refuse more data.
+        certificate_left_s: seconds until its certificate or authority expires; None without TLS.
+        timing_warning: a warning of a wrong clock, or of too short an election timeout.
+    """
+
+    ready: bool = True
+    failed: str = ""
+    waiting: str = ""
+    cut_off: bool = False
+    unreachable: dict[str, str] = {}
+    disk_hangs: str = ""
+    disk_low: bool = False
+    disk_full: bool = False
+    disk_free_bytes: int | None = None
+    no_room: list[int] = []
+    data_bytes: int = 0
+    memory_bytes_max: int = 0
+    memory_full: bool = False
+    certificate_left_s: float | None = None
+    timing_warning: str = ""
+    replicas: ReplicaStates = ReplicaStates()
+
+
+def cause(error: BaseException) -> str:
+    """Describe an error.  The result is never empty, although `str(MemoryError())` is."""
+    if isinstance(error, MemoryError):
+        return "the process ran out of memory (MemoryError)"
+    return str(error) or type(error).__name__
