@@ -169,6 +169,10 @@ class Groups:
             shard.end_waits(-1.0)
         self.wal.drop(group, done)
 
+    def drivers(self) -> dict[int, Driver]:
+        """Return the driver of each replica that runs."""
+        return {number: shard.driver for number, shard in self.running.items()}
+
     def attended(self) -> dict[int, Shard]:
         """The serving replicas that may have changed since the last call: the others rest."""
         serving, before = self.serving, self._awake

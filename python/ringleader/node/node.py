@@ -467,8 +467,7 @@ class Node:
         self.observer.log_faults(verdict.own_faults(state, self._lagging()))
 
     def _replica_states(self) -> ReplicaStates:
-        drivers = {number: shard.driver for number, shard in self.groups.running.items()}
-        return self.steward.agent.replica_states(drivers)
+        return self.steward.agent.replica_states(self.groups.drivers())
 
     def _lagging(self) -> list[int]:
         return verdict.lagging(self.name, self.steward.agent.census.states().values())
@@ -476,7 +475,9 @@ class Node:
     @property
     def disk_silent_s(self) -> float:
         """Seconds for which the disk has had work and completed none of it."""
-        ticks = max((shard.disk_silent_ticks for shard in self.groups.running.values()), default=0)
+        # The writes of a failed replica never end, whatever the disk does.
+        working = (shard for shard in self.groups.running.values() if shard.failed is None)
+        ticks = max((shard.disk_silent_ticks for shard in working), default=0)
         return float(ticks * self.config.tick_ms / 1000)
 
     def _watch_disk(self) -> None:

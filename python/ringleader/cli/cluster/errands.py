@@ -122,9 +122,8 @@ def _drain(errand: Errand, node: str, time: str) -> str:
         return f"{node} may lead again"
     errand.watch(pending)
     if errand.seen.unchecked is None and plan.notes and not errand.dry_run:
-        raise NotYet(
-            f"{node} leads nothing, but it is not safe to stop"
-        )  # an older release says so
+        # A coordinator of an older release gives its verdict only as a note.
+        raise NotYet(f"{node} leads nothing, but it is not safe to stop")
     done = f"{node} leads nothing for {about(seconds)}"
     return _verdict(errand, node, done, "stop it when you like", "it is not safe to stop")
 
@@ -142,7 +141,9 @@ def _verdict(errand: Errand, node: str, done: str, safe: str, unsafe: str) -> st
 
     def pending(status: Status) -> list[Text]:
         is_late = next(polls) * POLL_S >= min(CATCH_UP_S, errand.wait_s / 2)
-        return [] if is_late else [Text(f"waiting: {words}") for words in risks(status)]
+        if is_late or not risks(status):
+            return []
+        return [Text(f"waiting for every group to have an up-to-date majority without {node}")]
 
     if errand.dry_run:
         return ""
