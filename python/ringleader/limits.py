@@ -173,6 +173,8 @@ PEER_LONG_REPLY_BYTES: Final = 2**12
 PEER_REQUESTS_TOGETHER: Final = 16
 #: Accepted connections that have not yet sent their HELLO.
 PEER_STRANGERS_MAX: Final = 64
+#: Secrets that a node offers to authenticate with: the admin key and two passwords.
+PEER_SECRETS_MAX: Final = 3
 #: A connection that sends no HELLO within this time is closed.
 PEER_HANDSHAKE_SECONDS: Final = 5.0
 #: A caller must answer at its node's address within this time.  It is below `PEER_SILENT_SECONDS`,

@@ -181,6 +181,7 @@ def test_an_old_coordinator_is_not_obeyed(one: Growing) -> None:
     async def connected() -> None:
         ignore = lambda *_: None  # noqa: E731
         peers = Peers(config, name, asyncio.get_running_loop(), ignore, ignore, on_data=hear)
+        peers.auth.credentials.set_passwords(config.password)
         await peers.start()
         try:
             await asyncio.wait_for(coordinate(peers), 30)

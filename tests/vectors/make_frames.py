@@ -14,6 +14,7 @@ from typing import Any
 from make_log import block, crc32c
 
 HELLO, MESSAGES, REQUESTS, RESPONSES, PING, PONG, BYE = range(1, 8)
+CHALLENGE, PROOF = 10, 11
 
 SENDER, RECEIVER = "eu-1", "us-1"  # as in tests/node/peers/test_codec.py
 MEMBERSHIP = b"no membership, but bytes"
@@ -265,6 +266,13 @@ def main() -> None:
         other("ping of one that stops", PING, [0, True], [0, True]),
         other("pong", PONG, [2**63 - 1, -5], [2**63 - 1, -5]),
         other("bye", BYE, ["drain", ""], ["drain", ""]),
+        other("challenge", CHALLENGE, [["CQkJ" * 10 + "CQk="], []], [[b"\x09" * 32], []]),
+        other(
+            *("answer to a challenge", CHALLENGE),
+            [["CQkJ" * 10 + "CQk="], ["////" * 21 + "/w=="]],
+            [[b"\x09" * 32], [b"\xff" * 64]],
+        ),
+        other("proof", PROOF, "////" * 21 + "/w==", b"\xff" * 64),
         other(
             *("requests", REQUESTS),
             [[1, 7, "write", ["U0VU", "aw==", "/w=="], 5000, 3], [2, 0, "ordered", [], 0, 0]],

@@ -55,6 +55,7 @@ from ringleader.node.monitor.metrics import Metrics
 from ringleader.node.monitor.state import NodeState, ReplicaStates
 from ringleader.node.observer import Observer
 from ringleader.node.part import Part
+from ringleader.node.peers.auth import Credentials
 from ringleader.node.peers.codec import Request
 from ringleader.node.peers.peer import Responder
 from ringleader.node.peers.peers import Peers
@@ -147,6 +148,7 @@ class Node:
             work=Work(self.loop.call_soon, self._schedule_turn),
             level=self.level,
             disks=part.disks,
+            credentials=Credentials.of(config, directory, refetches=bool(incarnation)),
             queue_bytes_max=config.limits.peer_queue_bytes_max,
             server_ssl=self.contexts.peers,
             client_ssl=self.contexts.dial,
@@ -278,6 +280,7 @@ class Node:
         self.peers.use(
             config, epoch=map.epoch, disks=ids, removed=map.removed, admin_key=map.head.admin_key
         )
+        self.peers.auth.credentials.set_key(map.head.admin_key)
         shards, table = config.layout.shards, config.layout.shard_of_slot
         self.router.use([it.replicas for it in shards], table, [it.generation for it in shards])
         self.clock.use(map.nodes, leads_alone=self.part.lonely() is not None)
@@ -545,7 +548,7 @@ class Node:
         """
         if to <= self.level.in_force:
             return []
-        if reasons := level.missing(to, self.peers.abouts()):
+        if reasons := level.missing(to, self.peers.abouts()) or self.peers.auth.missing(to):
             return reasons
         try:
             self.peers.raise_level(to)

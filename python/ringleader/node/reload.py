@@ -67,6 +67,7 @@ class Reloader:
         node.observer.certificate_end_s = certificate.end_s
         node.server.service.set_passwords(config.password, config.second_password)
         node.locks.set_passwords(config)
+        node.peers.auth.credentials.set_passwords(config.password, config.second_password)
         logs.set_level(config.log_level)
         for words in certificate.advice:
             logger.warning("advice on the cluster file", advice=words)

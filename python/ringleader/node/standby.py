@@ -34,6 +34,7 @@ from ringleader.node.monitor.logs import Logger
 from ringleader.node.monitor.metrics import Metrics
 from ringleader.node.node import decode_claims, encode_claims
 from ringleader.node.part import WAITS_QUIETLY_S
+from ringleader.node.peers.auth import Credentials
 from ringleader.node.peers.codec import Request
 from ringleader.node.peers.peer import Peer, Responder
 from ringleader.node.peers.peers import Peers
@@ -78,10 +79,12 @@ class Standby:
             on_data=self._on_data,
             on_peer=self._on_peer,
             level=identity.level(directory),
+            credentials=Credentials.of(config, directory, refetches=True),
             server_ssl=tls.peer_port(config.tls),
             client_ssl=tls.peer_dial(config.tls),
             verify_names=config.tls.peers,
         )
+        self.peers.auth.credentials.set_key(map.head.admin_key if map else b"")
         self.peers.calls_back = True
         self.peers.charter = self.charter
         self.peers.restored = identity.restored(directory)

@@ -232,7 +232,7 @@ def test_the_admin_call_finds_a_node_that_answers(run: Any, tmp_path: Path) -> N
                 await ask()
             admin.write_key(tmp_path, KEY, made.addresses.values(), Tls())
             assert (tmp_path / "admin.key").stat().st_mode & 0o777 == 0o600
-            with pytest.raises(UnreachableError, match=r"refused.*eu-2 has no cluster map"):
+            with pytest.raises(UnreachableError, match=r"refused.*this node has no cluster map"):
                 await ask()
             open_office(made.nodes["eu-3"])
             assert await ask() == b"STATUS"

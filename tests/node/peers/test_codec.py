@@ -483,7 +483,7 @@ DATA_CRC = crc32c(b"data")
         (sealed(c.PING, pack(1), version=0), "version 0"),
         (sealed(c.PING, pack(1), zero=1), "flags 0x1"),
         (sealed(0, pack(1)), "unknown frame kind 0"),
-        (sealed(10, pack(1)), "unknown frame kind 10"),
+        (sealed(12, pack(1)), "unknown frame kind 12"),
         (sealed(c.PING, pack(1), b"tail"), "must have no tail"),
         (sealed(c.PING, b""), "malformed"),
         (sealed(c.PING, pack(-1)), "malformed"),
@@ -643,7 +643,7 @@ def plain_of(message: Message) -> dict[str, Any]:
 
 def test_golden_frames_cover_every_kind() -> None:
     kinds = {vector["kind"] for vector in VECTORS["frames"]}
-    assert kinds == {c.HELLO, c.MESSAGES, c.REQUESTS, c.RESPONSES, c.PING, c.PONG, c.BYE}
+    assert kinds == {*range(c.HELLO, c.BYE + 1), c.CHALLENGE, c.PROOF}
     for consensus, wire in WIRES.items():
         found = {
             message["kind"]

@@ -414,7 +414,11 @@ class ClusterConfig:
         if open_hosts and not self.tls.peers:
             found.append(
                 "tls.peers: off: turn it on, or keep the peer ports in a private network: nodes "
-                "trust everybody who reaches them, even with the passwords"
+                + (
+                    "trust everybody who has the password, or can read or change their traffic"
+                    if self.password
+                    else "trust everybody who reaches them"
+                )
             )
         if self.tls.clients and not self.tls.ca:
             found.append(

@@ -4,9 +4,6 @@ Maps usually spread over the connections between peers.  But a node that was awa
 today's nodes or addresses, and a removed one is nobody's peer.  Then the side that can reach the
 other one visits it with the admin key, and both end up with the newer map.
 
-Only `tls.peers` keeps the keys secret: without it, the map travels readably.  Hiding them there
-would protect nothing: whoever reaches such a port can pose as a peer, and invite itself.
-
 The admin key never changes, because a node that was away has nothing else to get back in with.  So
 it is its certificate that takes the power from a removed machine: it may look, but change nothing.
 """
@@ -84,7 +81,7 @@ class Door:
         self._invited = {each.secret: name for name, each in map.invitations.items()}
         keys = [map.head.admin_key] if map.head.admin_key else []
         self._peers.on_estranged = self._on_estranged
-        self._peers.offices = {_MAP: Office(keys, self._serve_map, _WRONG_KEY)}
+        self._peers.offices = {_MAP: Office(keys, self._serve_map, _WRONG_KEY, is_for_peers=True)}
         if self._peers.name in map.nodes:  # or the visitor should ask another node
             self._peers.offices |= {
                 admin.PURPOSE: Office(keys, self._serve_admin, _WRONG_KEY),
@@ -161,7 +158,9 @@ class Door:
     async def _swap(self, node: PeerNode, pause_s: float = _SWAP_AGAIN_S) -> None:
         async def offer(own: _Swap) -> _Swap:
             address, key = (node.host, node.peer_port), self._map.head.admin_key
-            return self._answer(await visit(address, self._context, _MAP, key, encode(own)))
+            peer = self._peers.auth.peer_check(node.name)
+            reply = await visit(address, self._context, _MAP, key, encode(own), peer=peer)
+            return self._answer(reply)
 
         # The peers have logged the trouble, and report it again while it lasts.
         with contextlib.suppress(RefusedError, UnreachableError, FormatError):

@@ -12,6 +12,7 @@ A connection carries a sequence of frames (docs/formats/wire.md, "Frame between 
     PING, PONG             round trip times and clock skew
     BYE                    why the sender closes
     KNOCK, SEALED          in place of all these: an encrypted request and its reply (`visit.py`)
+    CHALLENGE, PROOF       before all these: the two nodes authenticate each other (`auth.py`)
 
 The control part of MESSAGES is one flat array of integers for all groups, encoded by one call of
 msgspec.  A message has its group, a word (its kind's number in `consensus.wire.Codec.kinds`, with
@@ -55,6 +56,7 @@ from ringleader.limits import (
     PEER_HELLO_BYTES_MAX,
     PEER_READ_BYTES,
     PEER_REQUESTS_MAX,
+    PEER_SECRETS_MAX,
     PEER_VISIT_BYTES_MAX,
     REQUEST_ARGS_MAX,
 )
@@ -63,16 +65,19 @@ from ringleader.node.cluster.lives import LIFE_BITS, LIFE_MAX, life_of, member
 
 __all__ = [
     "BYE",
+    "CHALLENGE",
     "HEAD_BYTES",
     "HELLO",
     "MESSAGES",
     "PING",
     "PONG",
+    "PROOF",
     "PROTOCOL",
     "REQUESTS",
     "RESPONSES",
     "VERSION",
     "Bye",
+    "Challenge",
     "Frames",
     "Hello",
     "MessagesWriter",
@@ -99,6 +104,10 @@ PONG: Final = 6
 BYE: Final = 7
 KNOCK: Final = 8
 SEALED: Final = 9
+CHALLENGE: Final = 10
+PROOF: Final = 11
+#: Frames of these kinds stay small, also between nodes that trust each other.
+_SMALL = frozenset({HELLO, CHALLENGE, PROOF})
 
 MAGIC: Final = b"RLPF"
 #: Magic, version, kind, 0, bytes of the control part, bytes of the tail; the CRC follows.
@@ -197,6 +206,17 @@ class Knock(msgspec.Struct, array_like=True, frozen=True):
     public: bytes
 
 
+_Share = Annotated[bytes, Meta(min_length=32, max_length=32)]
+_Tag = Annotated[bytes, Meta(max_length=64)]
+
+
+class Challenge(msgspec.Struct, array_like=True, frozen=True):
+    """The first frame of each side of an authentication; see `auth.py`."""
+
+    shares: Annotated[list[_Share], Meta(max_length=PEER_SECRETS_MAX)]
+    tags: Annotated[list[_Tag], Meta(max_length=PEER_SECRETS_MAX**2)] = []
+
+
 class Request(msgspec.Struct, array_like=True, gc=False):
     """A command for the leader of a shard.
 
@@ -251,6 +271,8 @@ _DECODE: dict[int, Callable[[Any], Any]] = {
     BYE: msgspec.msgpack.Decoder(Bye).decode,
     KNOCK: msgspec.msgpack.Decoder(Knock).decode,
     SEALED: msgspec.msgpack.Decoder(bytes).decode,
+    CHALLENGE: msgspec.msgpack.Decoder(Challenge).decode,
+    PROOF: msgspec.msgpack.Decoder(_Tag).decode,
 }
 
 
@@ -263,7 +285,8 @@ def _head(kind: int, control: bytes, tail_bytes: int) -> bytes:
 
 
 def frame(
-    kind: int, value: Hello | Ping | Pong | Bye | Knock | bytes | Sequence[Request | Response]
+    kind: int,
+    value: Hello | Ping | Pong | Bye | Knock | Challenge | bytes | Sequence[Request | Response],
 ) -> bytes:
     """One frame of any kind but MESSAGES.
 
@@ -715,7 +738,7 @@ class Frames:
         if version != VERSION or zero:
             raise FormatError(f"version {version}, flags {zero:#x}: not a frame")
         total = HEAD_BYTES + control_bytes + tail_bytes
-        bytes_max = PEER_HELLO_BYTES_MAX if kind == HELLO else self._bytes_max
+        bytes_max = PEER_HELLO_BYTES_MAX if kind in _SMALL else self._bytes_max
         if total > bytes_max:
             raise FormatError(f"a frame of {total} bytes: at most {bytes_max}")
         if have < total:

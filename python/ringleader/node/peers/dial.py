@@ -1,5 +1,7 @@
 """Opens the connections between nodes: listening, dialling, HELLO and refusal.
 
+A node that has a password and no TLS first authenticates the other side (`authenticator.py`).
+
 Both sides first send a `codec.Hello`.  A peer is refused if it has another cluster name, protocol,
 consensus or shard layout, is not in the cluster file, claims this node's name, is a second process
 under a connected name, does not know the level in force, or has a certificate for another name.
@@ -49,7 +51,9 @@ from ringleader.node.cluster.disks import OF_ANOTHER_CLUSTER, UNKNOWN, Disks
 from ringleader.node.cluster.identity import Identity
 from ringleader.node.cluster.level import FIRST, NEWEST, Level
 from ringleader.node.handshake import names_of, reasoned, verdict
+from ringleader.node.peers import auth
 from ringleader.node.peers import codec as c
+from ringleader.node.peers.authenticator import Authenticator
 from ringleader.node.peers.callback import Callback
 from ringleader.node.peers.link import Link
 from ringleader.node.peers.peer import Peer, PeerNode
@@ -104,6 +108,7 @@ class Connections(ABC):
         *,
         level: Level | None,
         disks: Disks | None,
+        credentials: auth.Credentials | None,
         incarnation: int | None,
         server_ssl: ssl.SSLContext | None,
         client_ssl: ssl.SSLContext | None,
@@ -123,6 +128,8 @@ class Connections(ABC):
         self.loop = loop
         self.level = Level() if level is None else level
         self.disks = disks
+        secrets, peers = credentials or auth.Credentials(config.name), lambda: self._peers.values()
+        self.auth = Authenticator(name, secrets, self.level, peers, self._refuse, self._say_hello)
         #: See `About.restored`.
         self.restored: bytes | None = disks.restored if disks is not None else b""
         #: The node sets them before `start`.
@@ -390,7 +397,7 @@ class Connections(ABC):
         link.deadline = self.loop.call_later(PEER_HANDSHAKE_SECONDS, self._on_deadline, link)
         if link.dialled:
             assert link.peer is not None
-            self._say_hello(link.peer, link)
+            self.auth.on_dialled(link.peer, link)
             return
         if len(self._strangers) > PEER_STRANGERS_MAX:
             link = next(iter(self._strangers))  # silent connections must not keep peers out
@@ -514,11 +521,15 @@ class Connections(ABC):
                 self._on_visitor(link, kind, value)
             except FormatError as error:
                 self.on_bad_bytes(link, error)
+        elif kind in (c.CHALLENGE, c.PROOF):
+            self.auth.on_frame(link, kind, value)
+        elif kind == c.HELLO and not self.auth.trusts(link):
+            self._refuse(link, "password", auth.NOT_OFFERED)
         elif kind == c.HELLO:
             released = self._callback.released(link, value)
             for each, hello in [(link, value), *released]:
                 self._on_hello(each, hello)
-        elif kind == c.BYE and link.dialled:
+        elif kind == c.BYE and (link.dialled or link.handshake is not None):
             self._on_bye(link, value)
         else:
             self._refuse(link, "format", f"the first frame is of kind {kind}, not a HELLO")
@@ -528,7 +539,9 @@ class Connections(ABC):
         if link in self._visits:
             self._visits[link].receive(kind, value)
         elif (office := self.offices.get(value.purpose)) is None:
-            self._refuse(link, "early", f"{self.name} has no cluster map in use")
+            self._refuse(link, "early", "this node has no cluster map in use")
+        elif office.is_for_peers and not self.auth.trusts(link):
+            self._refuse(link, "password", auth.NOT_OFFERED)
         elif (key := office.key_for(value)) is None:
             self._refuse(link, "secret", office.wrong_key)
         else:
@@ -545,6 +558,8 @@ class Connections(ABC):
                 self._say_hello(peer, link)  # the caller may be waiting to check this node
                 return
             reason, text = self._heed(peer, hello.about)
+        if not reason and not self.auth.trusts(link):  # the level has risen meanwhile
+            reason, text = "password", auth.NOT_OFFERED
         if reason:
             self._refuse(link, reason, text)
             return
@@ -562,6 +577,7 @@ class Connections(ABC):
             peer.counters.connects += 1
             peer.trouble = ""
             self.announce()  # changes since our HELLO
+            self.auth.on_ready(peer, link)
             clock_ms = hello.wall_ms - self._wall_ms()
             self._log.info("connected", peer=peer.name, clock_ms=clock_ms)
             self._on_connect(peer, link)
@@ -644,6 +660,8 @@ class Connections(ABC):
             for link in (peer.out, peer.incoming):
                 if link is not None and peer.about.knows < to:
                     self._refuse(link, "version", self._outdated(peer.name, peer.about))
+                elif link is not None and not self.auth.trusts(link):
+                    self._refuse(link, "password", auth.NOT_OFFERED)
         self.announce()
 
     def _outdated(self, name: str, about: About) -> str:
@@ -699,21 +717,23 @@ class Connections(ABC):
         self._end(link, f"refused by us ({reason}): {text}")
 
     def _on_bye(self, link: Link[Peer], bye: c.Bye) -> None:
+        bye = self.auth.on_bye(link, bye)
         reason, text = c.printable(bye.reason), c.printable(bye.text)
         peer = link.peer
-        if reason == "drain":
+        is_trusted = self.auth.trusts(link)  # otherwise its reason is only logged
+        if reason == "drain" and is_trusted:
             if peer is not None:
                 peer.is_draining = True
             why = "is being stopped"
         else:
             why = f"refused us ({reason}): {text}"
-            link.slow = reason in _LASTING
+            link.slow = is_trusted and reason in _LASTING
             if link.dialled and peer is not None:
                 self.refused["by peer"] += 1
                 self._complain(peer.name, f"by peer: {reason}", text)
-                if reason == "removed" and not (self.epoch or self.restored):
+                if is_trusted and reason == "removed" and not (self.epoch or self.restored):
                     self.on_earlier(f"{peer.name} says that it was removed", False)
-            if peer is not None and reason in _OF_THE_MAP:
+            if is_trusted and peer is not None and reason in _OF_THE_MAP:
                 self.on_estranged(peer.node)
         link.close()
         self._end(link, why)

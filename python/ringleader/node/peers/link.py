@@ -17,6 +17,7 @@ from ringleader.consensus.wire import Codec
 from ringleader.errors import FormatError
 from ringleader.limits import PEER_BULK_BYTES
 from ringleader.node.cluster.about import About
+from ringleader.node.peers.auth import Handshake
 from ringleader.node.peers.codec import Frames
 
 __all__ = ["Link"]
@@ -61,6 +62,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         ended: whether the owner has handled the disconnect.
         told: the last `About` that this node sent on it.
         slow: whether it was closed for a lasting reason, so that the next dial should wait.
+        handshake: the authentication of the other end, once one has begun.
     """
 
     def __init__(self, owner: Owner[P], codec: Codec, dialled: P | None) -> None:
@@ -72,6 +74,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         self.ended = False
         self.told: About | None = None
         self.slow = False
+        self.handshake: Handshake | None = None
         self.paused = False
         self.quiet = 0
         #: Ping number -> when it was sent, by `time.monotonic`; oldest first.
@@ -163,6 +166,11 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         if self.deadline is not None:
             self.deadline.cancel()
         self.deadline = self.loop.call_later(seconds, self.abort)
+
+    @property
+    def is_authenticated(self) -> bool:
+        """Whether the other end has proved the password or the admin key."""
+        return self.handshake is not None and self.handshake.is_proven
 
     @property
     def is_closing(self) -> bool:

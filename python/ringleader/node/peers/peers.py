@@ -47,6 +47,7 @@ from ringleader.node.cluster.disks import MEMBER, Disks
 from ringleader.node.cluster.level import Level
 from ringleader.node.cluster.lives import node_of
 from ringleader.node.peers import codec as c
+from ringleader.node.peers.auth import Credentials
 from ringleader.node.peers.codec import Request, Response
 from ringleader.node.peers.dial import Connections, PeerConfig
 from ringleader.node.peers.link import Link
@@ -92,6 +93,7 @@ class Peers(Connections):
         work: takes bursts of requests and responses, so that heartbeats pass them.
         level: the cluster's level.  It rises when a peer reports a higher one.
         disks: the disk ids of all nodes; None: they are not checked.
+        credentials: the secrets with which nodes authenticate; None: this node has none.
         incarnation: grows with each start of this node; the default is the time in ms.
         server_ssl, client_ssl: for mutual TLS; both or none.
         verify_names: with TLS, a peer's certificate must have its node's name as a DNS name in
@@ -120,6 +122,7 @@ class Peers(Connections):
         work: Work | None = None,
         level: Level | None = None,
         disks: Disks | None = None,
+        credentials: Credentials | None = None,
         incarnation: int | None = None,
         server_ssl: ssl.SSLContext | None = None,
         client_ssl: ssl.SSLContext | None = None,
@@ -135,6 +138,7 @@ class Peers(Connections):
             loop,
             level=level,
             disks=disks,
+            credentials=credentials,
             incarnation=incarnation,
             server_ssl=server_ssl,
             client_ssl=client_ssl,
@@ -509,6 +513,8 @@ class Peers(Connections):
             self._on_bye(link, value)
         elif kind == c.HELLO:
             self._on_news(link, peer, value)
+        elif kind in (c.CHALLENGE, c.PROOF):
+            self.auth.on_frame(link, kind, value)
         else:
             self._refuse(link, "format", f"a frame of kind {kind} is for visits only")
 

@@ -8,6 +8,8 @@ Visitors are not peers: the operator's commands, a node that joins, a node with 
     SEALED  nothing: proves the key         >  from now on, it takes a large frame
     SEALED  the request                     >
                                             <  SEALED  the reply
+
+A node that visits another node first authenticates as a peer does (`auth.py`).
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from ringleader.consensus.raft.wire import CODEC
 from ringleader.errors import FormatError, RefusedError, UnreachableError
 from ringleader.limits import PEER_HANDSHAKE_SECONDS, PEER_READ_BYTES, PEER_VISIT_SECONDS
 from ringleader.node.handshake import names_of, reasoned, verdict
+from ringleader.node.peers import auth
 from ringleader.node.peers import codec as c
 from ringleader.node.peers.link import Link
 from ringleader.node.peers.seal import Seal, label
@@ -37,14 +40,30 @@ class Office(NamedTuple):
         keys: the keys that are valid now.
         serve: takes a request, and calls `Visit.reply` now or later.  May raise `FormatError`.
         wrong_key: what a visitor with another key is told.
+        is_for_peers: if peers have to authenticate, so have these visitors.
     """
 
     keys: Collection[bytes]
     serve: Callable[[Visit, bytes], None]
     wrong_key: str
+    is_for_peers: bool = False
 
     def key_for(self, knock: c.Knock) -> bytes | None:
         return next((key for key in self.keys if label(key) == knock.label), None)
+
+
+class PeerCheck(NamedTuple):
+    """How a node makes sure that it visits a peer, before it sends its request.
+
+    Attributes:
+        name: the peer's name.  With TLS, its certificate must have this name.
+        handshake: authenticates both sides without TLS; None: it is skipped.
+        needs_proof: the visit ends unless the peer has proved a shared secret.
+    """
+
+    name: str
+    handshake: auth.Handshake | None
+    needs_proof: bool
 
 
 class Visit:
@@ -90,6 +109,8 @@ async def visit(
     key: bytes,
     request: bytes,
     seconds: float = PEER_VISIT_SECONDS,
+    *,
+    peer: PeerCheck | None = None,
 ) -> bytes:
     """The visitor's side.  Returns the reply.
 
@@ -105,6 +126,8 @@ async def visit(
                 reader, writer = await asyncio.open_connection(*address, ssl=context)
             try:
                 seal, frames = Seal(purpose, key), c.Frames(CODEC)
+                if peer is not None:
+                    await _check(peer, reader, writer, frames)
                 writer.write(c.frame(c.KNOCK, seal.knock))
                 seal.meet(await _next(reader, frames, c.KNOCK), is_visitor=True)
                 limit.reschedule(end_s)
@@ -124,6 +147,19 @@ async def visit(
             raise RefusedError(f"{where}: {text}") from error
         why = os.strerror(error.errno or 0) if isinstance(error, ConnectionRefusedError) else error
         raise UnreachableError(f"{where}: {str(why) or 'no answer in time'}") from error
+
+
+async def _check(
+    peer: PeerCheck, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, frames: c.Frames
+) -> None:
+    certificate = writer.get_extra_info("peercert")
+    if certificate and peer.name not in names_of(certificate):
+        raise RefusedError(f"its certificate is not for {peer.name}")
+    if (handshake := peer.handshake) is not None:
+        writer.write(handshake.challenge())
+        writer.write(handshake.receive(c.CHALLENGE, await _next(reader, frames, c.CHALLENGE)))
+    if peer.needs_proof and not (handshake and handshake.is_proven):
+        raise RefusedError(auth.NOT_SHARED)
 
 
 async def _next(reader: asyncio.StreamReader, frames: c.Frames, kind: int) -> Any:

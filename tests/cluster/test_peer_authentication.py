@@ -1,0 +1,133 @@
+"""Real clusters with a password: who gets in, and what the admin key is good for."""
+
+from __future__ import annotations
+
+import shutil
+import signal
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from cluster import releases
+from cluster.processes import Cluster, Connection, Node, wait_until
+
+pytestmark = pytest.mark.soak
+
+
+class Locked(Cluster):
+    """Each node has its own password file, as on its own machine."""
+
+    def __init__(self, directory: Path) -> None:
+        self.passwords: dict[str, list[str]] = {}
+        super().__init__(directory, settings={"shards": 2, "timing": {"election_ms": 500}})
+        for name in self.nodes:
+            self.set_passwords(name, "apple")
+
+    def set_passwords(self, name: str, *passwords: str) -> None:
+        self.passwords[name] = list(passwords)
+        (self.directory / f"{name}.password").write_text("\n".join(passwords), encoding="utf-8")
+        self.write_config(**{"password_file": f"{name}.password"} if passwords else {})
+        shutil.copy(self.config, self.directory / f"{name}.toml")
+
+    def command(self, node: Node) -> list[str]:
+        own = str(self.directory / f"{node.name}.toml")
+        return [own if word == str(self.config) else word for word in super().command(node)]
+
+    def connect(self, name: str, **more: object) -> Connection:
+        connection = super().connect(name, **more)
+        if passwords := self.passwords.get(name, ["apple"]):
+            connection.call("AUTH", passwords[0])
+        return connection
+
+    def count(self, name: str, words: str) -> int:
+        return self.nodes[name].log.read_text("utf-8").count(words)
+
+    def restart(self, name: str, *options: str) -> None:
+        self.stop(name)
+        self.launch(name, options=options)
+        self.wait_ready(name)
+        self.healthy(name)
+
+    def reload(self, name: str, *passwords: str) -> None:
+        before = self.count(name, '"reloaded"')
+        self.set_passwords(name, *passwords)
+        self.signal(name, signal.SIGHUP)
+        wait_until(lambda: self.count(name, '"reloaded"') > before, f"{name} has reloaded")
+
+    def refuses_a_stranger_as(self, name: str) -> None:
+        """Start a node without the password and without data under this name."""
+        node, passwords = self.nodes[name], self.passwords[name]
+        self.stop(name)
+        aside = node.directory.rename(self.directory / "aside")
+        before = self.count(name, "the cluster has a password")
+        self.set_passwords(name)
+        self.launch(name)
+        wait_until(
+            lambda: (
+                self.count(name, "the cluster has a password") > before + 3
+                or (node.directory / "admin.key").exists()
+            ),
+            "the stranger is refused",
+        )
+        self.stop(name)
+        assert {file.name for file in node.directory.iterdir()}.isdisjoint(
+            {"admin.key", "map.json"}
+        )
+        assert '"peers"' not in (node.directory / "identity.json").read_text("utf-8")
+        shutil.rmtree(node.directory)
+        aside.rename(node.directory)
+        self.set_passwords(name, *passwords)
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Locked]:
+    with Locked(tmp_path / "c") as made:
+        yield made
+
+
+def test_the_name_of_a_stopped_node_admits_nobody_without_the_password(cluster: Locked) -> None:
+    cluster.start()
+    cluster.healthy("eu-1")
+    cluster.call("eu-1", "SET", "k", "v")
+    cluster.refuses_a_stranger_as("eu-3")
+    shutil.rmtree(cluster.nodes["eu-3"].directory)
+    cluster.restart("eu-3", "--refetch")
+    assert cluster.call("eu-3", "GET", "k") == b"v"
+
+
+def test_a_password_is_changed_dropped_and_added_node_by_node(cluster: Locked) -> None:
+    cluster.start()
+    cluster.healthy("eu-3")
+    cluster.stop("eu-3")  # it misses the change
+    for passwords in (("apple", "berry"), ("berry",)):
+        for name in ("eu-1", "eu-2"):
+            cluster.reload(name, *passwords)
+    cluster.restart("eu-3")
+    cluster.set_passwords("eu-3", "berry")
+    shutil.rmtree(cluster.stop("eu-3") and cluster.nodes["eu-3"].directory)
+    cluster.restart("eu-3", "--refetch")  # only the reloaded password admits it
+    for passwords in ((), ("cherry",)):
+        for name in cluster.nodes:
+            cluster.set_passwords(name, *passwords)
+            cluster.restart(name)
+    assert not any(cluster.count(name, '"reason": "password"') for name in cluster.nodes)
+
+
+def test_an_upgrade_turns_authentication_on_and_closes_no_connection(
+    cluster: Locked, tmp_path: Path
+) -> None:
+    older = releases.release(releases.FOURTH, tmp_path / "older")
+    for node in cluster.nodes.values():
+        node.release = older
+    cluster.start()
+    cluster.healthy("eu-1")
+    cluster.call("eu-1", "SET", "k", "v")
+    shutil.rmtree(cluster.stop("eu-3") and cluster.nodes["eu-3"].directory)
+    for name, options in (("eu-3", ["--refetch"]), ("eu-2", []), ("eu-1", [])):
+        cluster.nodes[name].release = None
+        cluster.restart(name, *options)
+    before = [cluster.count(name, 'connected"') for name in cluster.nodes]
+    assert cluster.admin("eu-1", "upgrade", "--finish")["outcome"] == "done"
+    assert cluster.call("eu-3", "GET", "k") == b"v"
+    assert [cluster.count(name, 'connected"') for name in cluster.nodes] == before
+    cluster.refuses_a_stranger_as("eu-2")
