@@ -266,13 +266,15 @@ def test_a_join_with_tls_needs_a_certificate_for_its_name(tmp_path: Path) -> Non
         cluster.says("eu-2", '"reloaded"')
         assert cluster.seen().epoch
 
-        # A removed machine still has the key and its certificate.  It changes nothing with them.
+        # A removed machine's certificate changes nothing, even with the present key.
         shutil.copytree(tmp_path / "renewed", tmp_path / "ca")
         cluster.door, gone = "eu-1", cluster.nodes["eu-2"]
         cluster.grant(requests.Remove("eu-2"))
         wait_until(lambda: not gone.is_running, "it has left")
         cluster.rest()
         epoch, map = cluster.seen().epoch, last_map(gone.directory)
+        refused(run("cluster", "pause", "--dir", gone.directory), "is out of date")
+        admin.replace_key(gone.directory, last_map(cluster.nodes["eu-1"].directory).head.key)
         refused(run("cluster", "pause", "--dir", gone.directory), "eu-2 was removed")
         assert map is not None
         forged = maps.encode(msgspec.structs.replace(map, epoch=epoch + 100))

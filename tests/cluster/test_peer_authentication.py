@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import base64
 import shutil
 import signal
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 from cluster import releases
 from cluster.processes import Cluster, Connection, Node, wait_until
+
+from ringleader.cli.app import app
+from ringleader.node.elastic.effective import last_map
 
 pytestmark = pytest.mark.soak
 
@@ -131,3 +136,61 @@ def test_an_upgrade_turns_authentication_on_and_closes_no_connection(
     assert cluster.call("eu-3", "GET", "k") == b"v"
     assert [cluster.count(name, 'connected"') for name in cluster.nodes] == before
     cluster.refuses_a_stranger_as("eu-2")
+
+
+def copy_of_key(cluster: Locked, name: str, folder: Path) -> Path:
+    folder.mkdir()
+    shutil.copy(cluster.nodes[name].directory / "admin.key", folder)
+    return folder
+
+
+def says(folder: Path, *words: str) -> tuple[int, str]:
+    result = CliRunner().invoke(app, ["cluster", *words, "--dir", str(folder)])
+    return result.exit_code, result.output
+
+
+def is_refused(folder: Path) -> bool:
+    return all(
+        code == 2 and "is out of date" in text
+        for code, text in (says(folder, "status"), says(folder, "pause"))
+    )
+
+
+def test_a_rotation_ends_all_other_copies_and_a_stopped_node_returns(
+    cluster: Locked, tmp_path: Path
+) -> None:
+    cluster.start()
+    cluster.healthy("eu-3")
+    used, other = (copy_of_key(cluster, "eu-1", tmp_path / name) for name in ("used", "other"))
+    cluster.stop("eu-3")
+    assert says(used, "rotate-key", "--dry-run")[0] == says(other, "resume")[0] == 0
+    code, text = says(used, "rotate-key")
+    assert (code, "the admin key is replaced" in text) == (0, True), text
+    assert says(used, "resume")[0] == says(cluster.nodes["eu-2"].directory, "resume")[0] == 0
+    assert is_refused(other)
+    cluster.restart("eu-3")
+
+
+def test_the_key_of_a_removed_node_stops_working(cluster: Locked, tmp_path: Path) -> None:
+    cluster.start()
+    cluster.healthy("eu-1")
+    for name in ("eu-4", "eu-5"):
+        cluster.join(name, "eu-1")
+    cluster.admin("eu-1", "status", "--watch", codes=(0, 1))
+    cluster.healthy("eu-5")
+    cluster.stop("eu-5")  # it learns of its removal only when it returns
+    cluster.admin("eu-1", "remove", "eu-5")
+    cluster.healthy("eu-1")
+    copy = copy_of_key(cluster, "eu-1", tmp_path / "copy")
+    code, text = says(copy, "remove", "eu-4")
+    assert (code, "eu-4 is removed" in text, "copy admin.key" in text) == (0, True, True), text
+    cluster.launch("eu-5")
+    key = last_map(cluster.nodes["eu-1"].directory).head.key
+    for name in ("eu-4", "eu-5"):
+        node = cluster.nodes[name]
+        wait_until(lambda node=node: not node.is_running, f"{name} learns that it was removed")
+        assert name in last_map(node.directory).removed
+        assert is_refused(node.directory)
+        for file in (path for path in node.directory.rglob("*") if path.is_file()):
+            assert not any(form in file.read_bytes() for form in (key, base64.b64encode(key)))
+    assert is_refused(copy)

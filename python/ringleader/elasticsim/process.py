@@ -258,6 +258,9 @@ class Process:
     def now_s(self) -> float:
         return self.computer.clock.now_us / 1e6
 
+    def make_key(self) -> bytes:
+        return f"{self.name} {self.computer.clock.now_us}".encode()
+
     def level_in_force(self) -> int:
         return NEWEST
 

@@ -280,7 +280,7 @@ class Node:
         self.peers.use(
             config, epoch=map.epoch, disks=ids, removed=map.removed, admin_key=map.head.admin_key
         )
-        self.peers.auth.credentials.set_key(map.head.admin_key)
+        self.peers.auth.credentials.set_key(map.head.key)
         shards, table = config.layout.shards, config.layout.shard_of_slot
         self.router.use([it.replicas for it in shards], table, [it.generation for it in shards])
         self.clock.use(map.nodes, leads_alone=self.part.lonely() is not None)

@@ -84,7 +84,7 @@ class Standby:
             client_ssl=tls.peer_dial(config.tls),
             verify_names=config.tls.peers,
         )
-        self.peers.auth.credentials.set_key(map.head.admin_key if map else b"")
+        self.peers.auth.credentials.set_key(map.head.key if map else b"")
         self.peers.calls_back = True
         self.peers.charter = self.charter
         self.peers.restored = identity.restored(directory)

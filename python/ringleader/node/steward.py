@@ -21,7 +21,7 @@ from ringleader.errors import FormatError, RingleaderError
 from ringleader.limits import CELL_GROUP
 from ringleader.node.cluster import disks, earlier, identity, level
 from ringleader.node.cluster.config import ClusterConfig, Tls
-from ringleader.node.elastic import founding, kept, messages
+from ringleader.node.elastic import founding, kept, keys, messages
 from ringleader.node.elastic.agent import Agent
 from ringleader.node.elastic.effective import ADDRESS, effective, is_outgrown, overruled
 from ringleader.node.elastic.host import Held, Kept
@@ -220,7 +220,7 @@ class Steward:
         if not self._has_drafted:
             self._has_drafted = True
             seen = {name: id for name, id in own.seen.items() if id != disks.UNKNOWN}
-            key = secrets.token_bytes(32)
+            key = self.make_key()
             ids = seen | {self.name: own.id}
             self.agent.found(founding.draft(self._part.written, ids, key, self.level_in_force()))
         if len(self._founders) == 2 and MAP_GROUP not in self.agent.replicas.held:
@@ -270,6 +270,9 @@ class Steward:
         self._part.still_fetches(left, is_paused=map.policy.paused)
 
     # --- what the agent calls -------------------------------------------------------------------
+
+    def make_key(self) -> bytes:
+        return secrets.token_bytes(keys.KEY_BYTES)
 
     def level_in_force(self) -> int:
         return self._peers.level.in_force
@@ -341,9 +344,9 @@ class Steward:
             self._write_key(self.agent.map)
 
     def _write_key(self, map: Map | None) -> None:
-        if map is not None:
+        if map is not None and keys.is_whole(map):
             config = self._groups.config
             nodes = sorted(config.nodes, key=lambda node: node.name != self.name)
             addresses = [(node.host, node.peer_port) for node in nodes if node.name in map.nodes]
             with self._key_lock:
-                admin.write_key(self._part.directory, map.head.admin_key, addresses, self._tls)
+                admin.write_key(self._part.directory, map.head.key, addresses, self._tls)

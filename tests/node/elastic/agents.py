@@ -67,6 +67,9 @@ class Host:
     def now_s(self):
         return self.world.ticks * PERIOD_S
 
+    def make_key(self):
+        return f"{self.name} {self.world.ticks}".encode()
+
     def level_in_force(self):
         return self.world.level
 

@@ -57,7 +57,7 @@ def test_a_request_is_refused_or_gives_a_map_that_nodes_can_use(
     purpose: str, whole: object
 ) -> None:
     peers, agent, found = Mock(), Mock(), []
-    peers.name = "n1"
+    peers.name, peers.disks = "n1", None
     agent.adopt = found.append
     agent.wish = lambda wish, done: found.append(granted(MAP, wish))
     Door(peers, agent, None, bytes, Mock()).use(MAP, CONFIG)

@@ -18,7 +18,8 @@ def cluster() -> None:
     """Grow, shrink and change a running cluster.
 
     These commands need the cluster's admin.key, which is in every node's directory.  --dir may
-    also name a directory with a copy of that file.
+    also name a directory with a copy of that file.  A copy works until the key changes: with
+    `rotate-key`, and whenever a node is removed.
 
     It is safe to repeat a command.  Ctrl-C stops the watching, not the work.  Exit codes: 0 done;
     1 not yet; 2 refused, with the reason on standard error and nothing changed.
@@ -33,7 +34,7 @@ _wait = click.option(
 
 def _errand(declared: Callable[[], None]) -> click.Command:
     """Make a command of a function that has only its name, help and options."""
-    name = declared.__name__.rstrip("_")
+    name = declared.__name__.rstrip("_").replace("_", "-")
 
     @cluster.command(name)
     @dir_option
@@ -167,6 +168,16 @@ def cancel() -> None:
     """End a job.  Copies under way are dropped; what has moved stays.
 
     A node that was leaving stays, and `replicas` goes back.  Other settings remain.
+    """
+
+
+@_errand
+@_dry_run
+def rotate_key() -> None:
+    """Replace the admin key, so that all copies of admin.key stop working.
+
+    Running nodes rewrite their admin.key at once, and stopped ones when they return.  If --dir has
+    a copy, it gets the new key too.  Secrets for joining that are still unused end.
     """
 
 

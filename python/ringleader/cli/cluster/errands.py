@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import math
+import secrets
 import shlex
 from collections.abc import Callable, Sequence
 from typing import Any, Final
@@ -17,10 +18,10 @@ from ringleader.cli.cluster.finding import key_directory
 from ringleader.cli.cluster.options import cluster_directory, refusals
 from ringleader.cli.cluster.screens import about, counted
 from ringleader.cli.cluster.wishing import POLL_S, Errand, NotYet, local_cluster
-from ringleader.node.elastic import requests
+from ringleader.node.elastic import keys, requests
 from ringleader.node.elastic.report import Status
 from ringleader.node.elastic.wishes import INVITATION_MS
-from ringleader.node.peers import secret
+from ringleader.node.peers import admin, secret
 
 #: How long replicas get to catch up and to report, before a stop is called unsafe.
 CATCH_UP_S: Final = 10.0
@@ -162,7 +163,14 @@ def _verdict(errand: Errand, node: str, done: str, safe: str, unsafe: str) -> st
     return f"{done}: {safe}"
 
 
+def _has_copy_of_key(errand: Errand) -> bool:
+    return admin.is_copy(errand.directory) and (errand.directory / admin.FILE_NAME).exists()
+
+
 def _removed(errand: Errand, node: str, done: str) -> str:
+    if _has_copy_of_key(errand) and errand.seen.level >= keys.LEVEL and not errand.dry_run:
+        again = f"copy {admin.FILE_NAME} from a node to {errand.directory} again"
+        errand.say(f"note: a removal changes the admin key: {again}", "yellow")
     return _verdict(errand, node, done, "its machine may go", "keep its machine for now")
 
 
@@ -242,8 +250,22 @@ def _split(errand: Errand, shards: int) -> str:
     return f"there are {shards} shards now"
 
 
+def _rotate_key(errand: Errand) -> str:
+    errand.new_key = key = secrets.token_bytes(keys.KEY_BYTES)
+    errand.wish(requests.RotateKey(key), "replace the admin key, and end all copies of it")
+    if errand.dry_run or not _has_copy_of_key(errand):
+        return f"the admin key is replaced: copies of {admin.FILE_NAME} no longer work"
+    file = errand.directory / admin.FILE_NAME
+    try:
+        admin.replace_key(errand.directory, key)
+    except OSError as error:
+        why = f"{file} cannot be written ({error.strerror})"
+        raise NotYet(f"the admin key is replaced, but {why}: copy it from a node") from None
+    return f"the admin key is replaced, also in {file}: other copies no longer work"
+
+
 _COMMANDS: dict[str, Callable[..., str]] = {
     "status": _status, "add": _add, "set": _set, "drain": _drain, "remove": _remove,
     "replace": _replace, "rebalance": _rebalance, "plan": _plan, "pause": _pause,
-    "resume": _resume, "cancel": _cancel, "split": _split,
+    "resume": _resume, "cancel": _cancel, "split": _split, "rotate-key": _rotate_key,
 }  # fmt: skip

@@ -41,9 +41,9 @@ def key_directory(directory: str | None, file: str | None) -> str:
     if directory is not None:
         return directory
     config = load_config(file or "", secrets=False)
-    for node in as_it_is(config).nodes:
-        if (config.directory(node.name) / admin.FILE_NAME).exists():
-            return str(config.directory(node.name))
+    paths = [config.directory(node.name) / admin.FILE_NAME for node in as_it_is(config).nodes]
+    if found := [path for path in paths if path.exists()]:  # a stopped node's may be out of date
+        return str(max(found, key=lambda path: path.stat().st_mtime).parent)
     raise RefusedError(
         f"{file}: none of its nodes has an {admin.FILE_NAME} in {config.data_dir}: run this on a "
         "node's machine, or give --dir with a copy of that file"

@@ -18,6 +18,7 @@ from ringleader.cli.tables import console
 from ringleader.errors import RefusedError, SettingError, UnreachableError
 from ringleader.node.cluster import identity, level, local
 from ringleader.node.cluster.config import ClusterConfig
+from ringleader.node.elastic import keys
 from ringleader.node.elastic.report import Status
 from ringleader.node.elastic.requests import Cancel, Drain, Pause, Plan, Reply, Request, Split, Wish
 from ringleader.node.peers import admin
@@ -71,6 +72,7 @@ class Errand:
         result: what --json prints at the end.
         seen: the last status.
         wait_s: how long to watch.
+        new_key: the admin key that this command is putting in force, or b"".
     """
 
     def __init__(self, directory: str, *, as_json: bool, dry_run: bool = False) -> None:
@@ -81,6 +83,7 @@ class Errand:
         self.out.quiet = as_json
         self.directory = Path(directory)
         self.wait_s = math.inf
+        self.new_key = b""
         self._epoch = 0
 
     def say(self, words: str, style: str = "") -> None:
@@ -96,11 +99,23 @@ class Errand:
             raise RefusedError(f"{self.directory}: no such directory: give a node's with --dir")
         _await_key(self.directory)
         try:
-            return msgspec.msgpack.decode(admin.ask(_with_key(self.directory), data), type=kind)
+            reply = self._send(data, is_watching=request.wish is None and self._epoch > 0)
+            return msgspec.msgpack.decode(reply, type=kind)
         except UnreachableError as error:
             raise NotYet(str(error)) from None
         except msgspec.DecodeError as error:
             raise NotYet(f"cannot read the answer ({error}): use the nodes' release") from None
+
+    def _send(self, data: bytes, *, is_watching: bool) -> bytes:
+        found, purposes = _with_key(self.directory), [admin.PURPOSE]
+        if is_watching:  # older releases do not know that purpose
+            purposes.insert(0 if self.seen.level >= keys.LEVEL else 1, admin.WATCH)
+        try:
+            return admin.ask(found, data, new_key=self.new_key, purposes=purposes)
+        except RefusedError:
+            if _with_key(self.directory) == found:
+                raise
+        return self._send(data, is_watching=is_watching)  # another node has written a newer key
 
     def status(self) -> Status:
         """Ask for the status."""
@@ -164,7 +179,7 @@ class Errand:
                 lines = [Text("waiting for a coordinator")]
             now = time.monotonic()
             if now - heard > SILENCE_S:
-                raise NotYet("no coordinator answers: the work goes on when there is one")
+                raise NotYet(self._silence)
             if now - began >= self.wait_s:
                 raise NotYet("the work goes on: see `ringleader cluster status`")
             bar.instead = Text("\n").join(lines)  # with the coordinator's estimate of the time left
@@ -174,9 +189,13 @@ class Errand:
             time.sleep(POLL_S)
 
     def _is_heard(self) -> bool:
+        self._silence = "no coordinator answers: the work goes on when there is one"
         try:
             return bool(self.status().coordinator) and self.seen.epoch >= self._epoch
-        except (NotYet, RefusedError, OSError):  # the wish is made: this is no refusal of it
+        except RefusedError as error:  # the wish is made: this is no refusal of it
+            self._silence = f"the work goes on, but cannot be watched: {error}"
+            return False
+        except (NotYet, OSError):
             return False
 
     def follow(self, id: int) -> None:

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from ringleader.consensus.driver import Driver
 from ringleader.consensus.paxos.ballot import number_of
-from ringleader.node.elastic import goal, split, upkeep
+from ringleader.node.elastic import goal, keys, split, upkeep
 from ringleader.node.elastic.census import Census
 from ringleader.node.elastic.host import Host
 from ringleader.node.elastic.map import Group, Map, Move, Replica, Step, title
@@ -142,6 +142,7 @@ class Coordinator:
         self._rate = map.policy.rate
         self.put_off = {number: due_s for number, due_s in self.put_off.items() if due_s > now_s}
         map = yield from upkeep.tidy(map, self.facts(map))
+        map = keys.after_removals(old, map, self.host.make_key)
         if not map.policy.paused:
             map = self._begun(map, _renewals(map, reports))
             yield

@@ -157,6 +157,9 @@ def _decide(
     def edit(map: Map) -> Sliced[Map]:
         nonlocal reply
         assert request.wish is not None
+        if request.rotations not in (None, map.head.rotations):
+            reply = Reply("later", "the admin key has changed meanwhile")
+            return map
         try:
             decision = yield from wishes.decide(map, request.wish, coordinator.facts(map))
         except wishes.Refused as error:

@@ -2,10 +2,11 @@
 
 Maps usually spread over the connections between peers.  But a node that was away may know none of
 today's nodes or addresses, and a removed one is nobody's peer.  Then the side that can reach the
-other one visits it with the admin key, and both end up with the newer map.
+other one visits it, and both end up with the newer map.  Such a visit uses the cluster's first key,
+which a node that was away still has, and both sides authenticate as peers do.
 
-The admin key never changes, because a node that was away has nothing else to get back in with.  So
-it is its certificate that takes the power from a removed machine: it may look, but change nothing.
+A removed node gets the map without its secrets (`keys`), and its own map is ignored.  With TLS, its
+certificate changes nothing either, whichever key comes with it.
 """
 
 from __future__ import annotations
@@ -18,10 +19,11 @@ from typing import Final
 
 from msgspec import Struct
 from msgspec.msgpack import encode
+from msgspec.structs import replace
 
 from ringleader.errors import FormatError, RefusedError, UnreachableError
 from ringleader.node.cluster.config import ClusterConfig
-from ringleader.node.elastic import joining
+from ringleader.node.elastic import joining, keys
 from ringleader.node.elastic import map as maps
 from ringleader.node.elastic.agent import Agent
 from ringleader.node.elastic.joining import Application, Denial, Terms, Welcome, decoded
@@ -36,7 +38,12 @@ from ringleader.node.peers.visit import Office, Visit, visit
 _MAP: Final = "map"
 #: The pause between two visits to the same node.
 _SWAP_AGAIN_S: Final = 2.0
-_WRONG_KEY: Final = "the admin key is not this cluster's: use a directory of one of its nodes"
+#: For this long, a command that was watching a job when the key changed still gets the status.
+_WATCH_S: Final = 60.0
+_WRONG_KEY: Final = (
+    "the admin key is not this cluster's, or is out of date: it changes with `rotate-key`, and "
+    "when a node is removed.  Use the directory of a running node, or copy its admin.key again"
+)
 _WRONG_SECRET: Final = (
     "the secret is wrong, has expired, or is another cluster's: get a new one with "
     "`ringleader cluster add`"
@@ -44,10 +51,15 @@ _WRONG_SECRET: Final = (
 
 
 class _Swap(Struct):
-    """The sender's epoch, and its map if it knows that the receiver's is older."""
+    """The sender's epoch, and its map if it knows that the receiver's is older.
+
+    `name` and `disk` are the sender's.  Releases before level 5 leave them out.
+    """
 
     epoch: int
     map: bytes = b""
+    name: str = ""
+    disk: str = ""
 
 
 class Door:
@@ -73,18 +85,25 @@ class Door:
         self._settings = settings
         self._enter = enter
         self._swaps: dict[str, asyncio.Task[None]] = {}
+        #: The admin key in force, after those that it has replaced within `_WATCH_S`.
+        self._recent_keys: list[bytes] = []
         Seal(_MAP, b"")  # the first one loads a library: that must not hold up a turn
 
     def use(self, map: maps.Map, config: ClusterConfig) -> None:
         """Admit the holders of this map's keys."""
         self._map, self._config = map, config
         self._invited = {each.secret: name for name, each in map.invitations.items()}
-        keys = [map.head.admin_key] if map.head.admin_key else []
+        first, current = ([key] if key else [] for key in (map.head.admin_key, map.head.key))
+        if self._recent_keys[-1:] != current:
+            if self._recent_keys:
+                self._peers.loop.call_later(_WATCH_S, self._recent_keys.pop, 0)
+            self._recent_keys += current
         self._peers.on_estranged = self._on_estranged
-        self._peers.offices = {_MAP: Office(keys, self._serve_map, _WRONG_KEY, is_for_peers=True)}
+        self._peers.offices = {_MAP: Office(first, self._serve_map, _WRONG_KEY, is_for_peers=True)}
         if self._peers.name in map.nodes:  # or the visitor should ask another node
             self._peers.offices |= {
-                admin.PURPOSE: Office(keys, self._serve_admin, _WRONG_KEY),
+                admin.PURPOSE: Office(current, self._serve_admin, _WRONG_KEY),
+                admin.WATCH: Office(self._recent_keys, self._serve_watch, _WRONG_KEY),
                 joining.PURPOSE: Office(self._invited, self._serve_join, _WRONG_SECRET),
             }
 
@@ -100,7 +119,20 @@ class Door:
             visit.reply(encode(Reply("refused", why, self._map.epoch)))
         else:
             self._enter()
-            self._agent.admin(request, visit.reply)
+            self._agent.admin(self._with_rotations(request, visit.key), visit.reply)
+
+    def _with_rotations(self, request: bytes, key: bytes) -> bytes:
+        """Tell the coordinator which key was proved.  It may have changed since the knock."""
+        head = self._map.head
+        try:
+            asked = decoded(request, Request)
+        except FormatError:
+            return request  # the agent refuses it, and says why
+        return encode(replace(asked, rotations=head.rotations if key == head.key else -1))
+
+    def _serve_watch(self, visit: Visit, request: bytes) -> None:
+        self._enter()
+        self._agent.admin(encode(Request()), visit.reply)
 
     def _removed(self, visit: Visit) -> str:
         """The removed node that the visitor's certificate is for, or ""."""
@@ -164,20 +196,38 @@ class Door:
 
         # The peers have logged the trouble, and report it again while it lasts.
         with contextlib.suppress(RefusedError, UnreachableError, FormatError):
-            answer = await offer(_Swap(self._map.epoch))
+            answer = await offer(self._own_swap())
             if answer.map:
                 await offer(answer)
         await asyncio.sleep(pause_s)
 
     def _serve_map(self, visit: Visit, request: bytes) -> None:
+        other = decoded(request, _Swap)
         if self._removed(visit):  # it only learns that it is out
-            request = encode(_Swap(decoded(request, _Swap).epoch))
+            request = encode(_Swap(other.epoch))
+        elif other.name and visit.names is not None and other.name not in visit.names:
+            raise FormatError(f"its certificate is not for {other.name!r}")
         visit.reply(encode(self._answer(request)))
 
     def _answer(self, data: bytes) -> _Swap:
         other = decoded(data, _Swap)
-        if other.map:
-            self._enter()
-            self._agent.adopt(maps.decode(other.map))
+        if other.map and not self._is_removed(other):
+            offered, this = maps.decode(other.map), self._own_swap()
+            if keys.is_whole(offered) or not offered.has(this.name, this.disk):
+                self._enter()
+                self._agent.adopt(offered)
         own = self._map
-        return _Swap(own.epoch, maps.encode(own) if own.epoch > other.epoch else b"")
+        if own.epoch <= other.epoch:
+            return self._own_swap()
+        shown = own if own.has(other.name, other.disk) else keys.without_secrets(own)
+        return self._own_swap(maps.encode(shown))
+
+    def _is_removed(self, other: _Swap) -> bool:
+        """A sender that this node does not know may have joined while this node was away."""
+        if not other.name:
+            return self._map.head.level >= keys.LEVEL
+        return self._map.removed.get(other.name) in (other.disk, "")
+
+    def _own_swap(self, map: bytes = b"") -> _Swap:
+        disks = self._peers.disks
+        return _Swap(self._map.epoch, map, self._peers.name, disks.id.hex() if disks else "")

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Final
 
 from ringleader.errors import FormatError
+from ringleader.node.elastic import keys
 from ringleader.node.elastic import map as maps
 from ringleader.node.elastic.changes import changed, decode_change, difference
 from ringleader.node.elastic.map import Map
@@ -57,6 +58,8 @@ class Follower:
 
     def serve(self, node: str, fetch: Fetch) -> None:
         """Send a peer what it lacks."""
+        if self.map and not keys.is_whole(self.map):
+            return
         behind = self.epoch - fetch.epoch
         if self.map and behind > len(self._changes):
             self._send(node, Newer(whole=maps.encode(self.map)))

@@ -51,6 +51,9 @@ class Host(Protocol):
     def level_in_force(self) -> int:
         """The feature level that is in force on this node.  The map's level follows it."""
 
+    def make_key(self) -> bytes:
+        """Return a new admin key that nobody can guess."""
+
     def now_s(self) -> float:
         """Seconds of a clock that never goes back."""
 

@@ -51,7 +51,9 @@ class Head(Struct, frozen=True, omit_defaults=True):
     Attributes:
         cluster_id: never changes.
         level: the feature level in force.  A node of a release that does not know it cannot join.
+        admin_key: the cluster's first admin key.  It never changes; `key` is the one in force.
         cell_founders: the first members of the lock service.
+        rotated_key, rotations: the admin key after the last rotation, and their number (`keys`).
     """
 
     name: str
@@ -60,6 +62,13 @@ class Head(Struct, frozen=True, omit_defaults=True):
     level: int = 4
     admin_key: bytes = b""
     cell_founders: tuple[str, ...] = ()
+    rotated_key: bytes = b""
+    rotations: Count = 0
+
+    @property
+    def key(self) -> bytes:
+        """The admin key in force."""
+        return self.rotated_key if self.rotations else self.admin_key
 
     def __repr__(self) -> str:
         return f"Head({self.name!r})"  # the rest may be secret

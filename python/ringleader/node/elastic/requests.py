@@ -128,17 +128,31 @@ class Split(_Wish, frozen=True):
     shards: int
 
 
+class RotateKey(_Wish, frozen=True):
+    """Replace the admin key with this one."""
+
+    key: bytes
+
+    def __repr__(self) -> str:
+        return "RotateKey()"
+
+
 Wish = (
     Add | Join | Describe | SetNode | SetPolicy | Drain | Remove | Replace
-    | Rebalance | Pause | Resume | Cancel | Split
+    | Rebalance | Pause | Resume | Cancel | Split | RotateKey
 )  # fmt: skip
 
 
 class Request(Struct, frozen=True):
-    """One call of an operator, in MessagePack.  Without a wish, the answer is the status."""
+    """One call of an operator, in MessagePack.  Without a wish, the answer is the status.
+
+    The node that takes the call sets `rotations` to that of the key which the operator has proved.
+    So the coordinator can tell a former key, even if that node's map is out of date.
+    """
 
     wish: Wish | None = None
     dry_run: bool = False
+    rotations: int | None = None
 
 
 class Planned(Struct, frozen=True, gc=False):

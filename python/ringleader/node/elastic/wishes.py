@@ -16,7 +16,7 @@ from msgspec.structs import asdict, replace
 
 from ringleader import limits
 from ringleader.node.cluster.tables import listed
-from ringleader.node.elastic import goal, jobs, refusals, requests
+from ringleader.node.elastic import goal, jobs, keys, refusals, requests
 from ringleader.node.elastic.balance import Sliced, breath, in_all
 from ringleader.node.elastic.forecast import SPLIT_SECONDS, forecast
 from ringleader.node.elastic.goal import Facts
@@ -130,6 +130,8 @@ class _Draft:
                 yield from self._cancel(wish.job)
             case requests.Split():
                 self._split(wish.shards)
+            case requests.RotateKey():
+                self.map, self.notes = keys.rotated(self.map, wish.key, self.facts)
             case _:
                 assert_never(wish)
 

@@ -1,13 +1,15 @@
 """`admin.key`, and the call with which its holder administers a cluster.
 
 The file has all that a call needs: the key, the nodes' addresses, and the paths of the TLS files.
+A running node rewrites it when the key changes.  A copy elsewhere is out of date from then on.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Iterable
+import time
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -16,6 +18,7 @@ from msgspec import Meta
 
 from ringleader.errors import RefusedError, UnreachableError
 from ringleader.limits import CLUSTER_FILE_BYTES_MAX
+from ringleader.node.cluster import identity
 from ringleader.node.cluster.config import Tls
 from ringleader.node.peers.visit import visit
 from ringleader.node.tls import peer_dial
@@ -23,6 +26,11 @@ from ringleader.storage import durable
 
 FILE_NAME: Final = "admin.key"
 PURPOSE: Final = "admin"
+#: A visit that only gets the status.  A key that has just been replaced is still good for it.
+WATCH: Final = "watch"
+#: A node refuses a former key a moment before it has written the new one.
+_REWRITE_S: Final = 2.0
+_POLL_S: Final = 0.05
 
 
 class _File(msgspec.Struct):
@@ -59,24 +67,67 @@ def _read(path: Path) -> _File:
         raise RefusedError(f"{path}: damaged ({error}): copy it from another node") from None
 
 
-def ask(directory: str | os.PathLike[str], request: bytes, seconds: float = 10.0) -> bytes:
+def is_copy(directory: Path) -> bool:
+    """Return whether the file in this directory is a copy, which no node keeps up to date."""
+    return not (directory / identity.FILE_NAME).exists()
+
+
+def replace_key(directory: Path, key: bytes) -> None:
+    """Put a new key into a copy of the file.  Raises RefusedError or OSError."""
+    file = _read(directory / FILE_NAME)
+    write_key(directory, key, file.nodes, file.tls)
+
+
+def ask(
+    directory: str | os.PathLike[str],
+    request: bytes,
+    seconds: float = 10.0,
+    *,
+    new_key: bytes = b"",
+    purposes: Sequence[str] = (PURPOSE,),
+) -> bytes:
     """The reply of the first node that answers.  Several nodes may get the request.
 
     Args:
         directory: has the file.
         seconds: how long to wait for each node.
+        new_key: is tried if the file's key is refused, because the caller is rotating the key.
+        purposes: are tried in this order.  Add `WATCH` to follow work that changes the key.
 
     Raises:
         RefusedError: the file is missing or damaged, or all nodes that answer refuse it.
         UnreachableError: no node answers.
         ClusterFileError: the TLS files cannot be used.
     """
-    file = _read(Path(directory) / FILE_NAME)
+    folder = Path(directory)
+    file = _read(folder / FILE_NAME)
+    refusals = []
+    for purpose in purposes:
+        try:
+            return _ask(file, purpose, file.key, request, seconds)
+        except RefusedError as error:
+            refusals.append(error)
+    if key := _rewritten_key(folder, file.key) or new_key:
+        return _ask(file, PURPOSE, key, request, seconds)
+    raise refusals[0]
+
+
+def _rewritten_key(directory: Path, refused: bytes) -> bytes:
+    """Return the next key that a node writes into its directory, or b"" if none comes soon."""
+    end_s = time.monotonic() + _REWRITE_S
+    while not is_copy(directory) and time.monotonic() < end_s:
+        if (key := _read(directory / FILE_NAME).key) != refused:
+            return key
+        time.sleep(_POLL_S)
+    return b""
+
+
+def _ask(file: _File, purpose: str, key: bytes, request: bytes, seconds: float) -> bytes:
     context = peer_dial(file.tls)
     refusals, failures = [], []
     for address in file.nodes:
         try:
-            return asyncio.run(visit(address, context, PURPOSE, file.key, request, seconds))
+            return asyncio.run(visit(address, context, purpose, key, request, seconds))
         except RefusedError as error:  # another cluster may have this address by now
             refusals.append(error)
         except UnreachableError as error:
