@@ -300,6 +300,10 @@ CLOCK_SLEW: Final = 0.05
 CLOCK_JUMP_MS: Final = 500.0
 #: Time in which a stopping node tries to transfer its leaderships.
 DRAIN_SECONDS_MAX: Final = 3.0
+#: Time for a shard's reads in each turn, even if the replicas have used up REPLICAS_TURN_S.
+SHARD_READS_TURN_S: Final = 0.0005
+#: Reading one string of at most this size is never timed.
+SHARD_QUICK_READ_BYTES: Final = 2**14
 #: If a replica's question how far it lags gets no answer within this time, it asks again.
 SHARD_PROBE_S: Final = 0.25
 #: Commands of a node's clients that wait for a leader. Further commands are refused.
@@ -323,6 +327,8 @@ STREAM_IDLE_SECONDS: Final = 10
 #: A longer value goes to another node in pieces, while those kept for that are below their limit.
 STREAM_VALUE_BYTES: Final = 2**20
 STREAM_VALUES_BYTES_MAX: Final = 2**26
+#: An array with more items than this, at all depths, travels to another node as a stream.
+STREAM_ARRAY_ITEMS: Final = 2**13
 #: A batch that may remove so many due keys runs alone; a shard gets so many before the next shard.
 EXPIRY_KEYS_MANY: Final = 2**7
 EXPIRY_BATCHES_IN_A_ROW: Final = 2**6
@@ -396,6 +402,8 @@ CLIENT_OUTPUT_BYTES_MAX: Final = 2**28
 #: Commands and bytes that a transaction may queue.
 TRANSACTION_COMMANDS_MAX: Final = 2**16
 TRANSACTION_BYTES_MAX: Final = 2**25
+#: A transaction with more commands that touch no data, such as INFO, runs them in steps.
+TRANSACTION_LOCAL_COMMANDS: Final = 4
 #: Keys that one connection may watch.
 CLIENT_WATCHED_KEYS_MAX: Final = 2**12
 CLIENT_NAME_BYTES_MAX: Final = 2**10
@@ -463,6 +471,10 @@ SCAN_COUNT_MAX: Final = 2**12
 STORE_STEP_ITEMS: Final = 2**10
 STORE_STEP_BYTES: Final = 2**18
 STORE_STEP_PAGES: Final = 16
+#: Once the replies of one entry have this many items, further lists of more than
+#: STORE_PACKED_ITEMS_MIN strings are kept as one object each.
+STORE_UNPACKED_ITEMS_MAX: Final = 2**15
+STORE_PACKED_ITEMS_MIN: Final = 2**6
 #: A command costs as much as this many items, besides its arguments.
 STORE_COMMAND_ITEMS: Final = 4
 #: A piece of a store's snapshot as it is written, and what one step restores.

@@ -239,8 +239,8 @@ MUTANTS = (
         "between the question whether a key is due and the read, the clock may go on",
         (
             SHARD,
-            "            return machine.read(args, hide_due_ms=wall_ms)",
-            "            return machine.read(args, hide_due_ms=self.clock.wall_ms())",
+            "reply = machine.read(args, hide_due_ms=wall_ms)",
+            "reply = machine.read(args, hide_due_ms=self.clock.wall_ms())",
         ),
         setting=_UNDER_LEASE,
     ),
@@ -251,8 +251,8 @@ MUTANTS = (
         "a lease is trusted before the ticks that have passed are reported",
         (
             SHARD,
-            "        self.clock.catch_up()\n        behind = ",
-            "        behind = ",
+            "now_s = self.clock.catch_up()\n        behind = ",
+            "now_s = self.clock.now_s()\n        behind = ",
         ),
         setting=_LATE,
     ),
@@ -388,8 +388,8 @@ MUTANTS = (
         "a stale read is answered however old the state is",
         (
             SHARD,
-            "        if age_s <= lag_max_s and self.driver.failed is None",
-            "        if self.driver.failed is None",
+            "        if age_s <= lag_max_s and is_ready",
+            "        if is_ready",
         ),
         setting=_CUT_OFF,
     ),

@@ -636,16 +636,20 @@ class Driver:
     def _apply_slice(self) -> None:
         first = self.core.last_applied + 1
         log = self.core.log
-        if self._steps is None and log.payload_size(first, first + 1) > APPLY_SLICE_BYTES:
-            machine: Any = self.machine
-            if hasattr(machine, "applying"):
-                for index, payload in log.entries(first, first + 1):  # none, if a control entry
-                    self._steps = machine.applying(index, payload)
-                    return
         if self._steps is None:
-            end = min(first + APPLY_SLICE_ENTRIES, self._owed + 1)
-            self._apply(log.entries(first, end, APPLY_SLICE_BYTES))
-            return
+            machine: Any = self.machine
+            if not getattr(machine, "has_costly_entries", False) and not (
+                hasattr(machine, "applying")
+                and log.payload_size(first, first + 1) > APPLY_SLICE_BYTES
+            ):
+                end = min(first + APPLY_SLICE_ENTRIES, self._owed + 1)
+                self._apply(log.entries(first, end, APPLY_SLICE_BYTES))
+                return
+            for index, payload in log.entries(first, first + 1):
+                self._steps = machine.applying(index, payload)
+            if self._steps is None:  # a control entry
+                self._apply(log.entries(first, first + 1))
+                return
         try:
             next(self._steps)
         except StopIteration as stop:

@@ -8,6 +8,8 @@ backlog in slices, and uses these methods where they exist:
     machine.applying(index, payload)
                                     `apply()` of one large entry as a generator, which returns the
                                     entry's result. It is closed early if a snapshot replaces it.
+    machine.has_costly_entries      if true, a small entry can take long too, so `applying` gets
+                                    every entry.
     storage.save_pieces(snapshot, pull, keep_from, done)
                                     `save_snapshot()` for bytes that come from a `Pull`. It sets
                                     `snapshot.checksum`. A cut is used only if this exists.

@@ -120,6 +120,7 @@ class Groups:
             on_refused=self.router.refused if is_shard else ignore,
             on_unknown=self.router.unknown if is_shard else ignore,
             meter=self._meter if is_shard else None,
+            has_time=self._pacer.has_time,
         )
         if is_shard:
             self.resting.add(shard)
@@ -137,8 +138,8 @@ class Groups:
         return shard
 
     def _store(self) -> Store:
-        level = self.peers.level
-        return Store(lambda: level.in_force, self.config.limits.client_output_bytes_max)
+        level, reply_bytes_max = self.peers.level, self.config.limits.client_output_bytes_max
+        return Store(lambda: level.in_force, reply_bytes_max, self._pacer.has_time)
 
     def run(
         self, group: int, life: int, founders: Sequence[str], machine: StateMachine | None

@@ -291,7 +291,7 @@ def _from_ext(
 _decode = msgspec.msgpack.Decoder(ext_hook=_from_ext).decode
 
 
-def unpack(data: bytes, borrow: Callable[[bytes], Stream] | None = None) -> Reply:
+def unpack(data: bytes | bytearray, borrow: Callable[[bytes], Stream] | None = None) -> Reply:
     """The inverse of `pack`.  Tuples come back as lists.  `borrow` replaces each handle.
 
     Raises:

@@ -11,11 +11,12 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, islice
 from typing import Final, Protocol, final
 
-from ringleader.limits import STREAM_PIECE_BYTES, WORK_STEP_ITEMS
-from ringleader.node.replies import CommandError, Reply, Stream, encode
+from ringleader.limits import STREAM_PIECE_BYTES, STREAM_VALUE_BYTES, WORK_STEP_ITEMS
+from ringleader.node.replies import CommandError, Reply, ReplyError, Stream, encode, pack, unpack
 from ringleader.node.work import Later, Steps
 
 _NESTED: Final = (list, tuple, dict)
+_STRINGS: Final = frozenset((bytes, str))
 _FLAT: Final = frozenset((bytes, int, str, type(None)))
 
 
@@ -92,6 +93,29 @@ class Value(Stream):
 
 
 @final
+class Packed(Stream):
+    """A list or map of strings, kept as one object.  Millions of separate strings would hold up the
+    event loop whenever they are freed, or the garbage collector visits them."""
+
+    def __init__(self, strings: list[bytes] | dict[bytes, bytes]) -> None:
+        is_map = isinstance(strings, dict)
+        items = list(chain.from_iterable(strings.items())) if isinstance(strings, dict) else strings
+        super().__init__(len(items), b"%" if is_map else b"*")
+        self.data = pack(items)
+
+    def counted(self) -> Steps[int]:
+        yield None
+        return self.count or 0
+
+    def pieces(self) -> Iterator[bytes]:
+        yield from _bulks(unpack(self.data))
+
+    def whole(self) -> Reply:
+        items = unpack(self.data)
+        return dict(zip(items[::2], items[1::2], strict=True)) if self.kind == b"%" else items
+
+
+@final
 class Joined(Stream):
     """The items of several streams and lists, as one array."""
 
@@ -149,6 +173,47 @@ def room_after(reply: Reply, room: int = WORK_STEP_ITEMS) -> int:
     return room
 
 
+def held_bytes(reply: Reply) -> int:
+    """The bytes of the strings that a reply holds in memory, at all depths."""
+    kind = reply.__class__
+    if kind is bytes or kind is str:
+        return len(reply)
+    if kind is Packed:
+        return len(reply.data)
+    if kind not in _NESTED:
+        return 0
+    items = [*filter(None, chain(reply, reply.values()) if kind is dict else reply)]
+    return sum(map(len if _STRINGS.issuperset(map(type, items)) else held_bytes, items))
+
+
+def too_large(size: int, most: int) -> ReplyError:
+    """The error instead of a reply.  Any other code would promise that nothing was written."""
+    return ReplyError(
+        f"UNCERTAIN the command was executed, but its reply of at least {size} bytes is too large: "
+        f"limits.client_output_bytes_max is {most}"
+    )
+
+
+def is_long(reply: Reply, items_max: int = WORK_STEP_ITEMS) -> bool:
+    """Whether a reply has too many items or bytes to be copied in one step."""
+    return room_after(reply, items_max) < 0 or held_bytes(reply) > STREAM_VALUE_BYTES
+
+
+def portions(items: Iterable[Reply]) -> Iterator[list[Reply]]:
+    """The items in lists that each take one step, unless a single item takes more.
+
+    Each list is let go before the next is made.  So if the caller keeps no other reference to
+    `items`, a long reply is also freed in steps.
+    """
+    rest, count = deque(items), WORK_STEP_ITEMS
+    del items
+    while rest:
+        count = min(len(rest), 2 * count, WORK_STEP_ITEMS)
+        while count > 1 and is_long(list(islice(rest, count))):
+            count //= 2
+        yield [rest.popleft() for _ in range(count)]
+
+
 def _head(count: int, kind: bytes, protocol: int) -> bytes:
     if kind == b"%":
         kind, count = (kind, count // 2) if protocol == 3 else (b"*", count)
@@ -164,13 +229,13 @@ def parts_of(reply: Reply, protocol: int) -> Iterator[list[bytes] | Stream]:
     else:
         is_map = reply.__class__ is dict
         yield [_head(len(reply) * (1 + is_map), b"%" if is_map else b"*", protocol)]
-        rest = chain.from_iterable(reply.items()) if is_map else iter(reply)
-        while items := list(islice(rest, WORK_STEP_ITEMS)):
-            if room_after(items) >= 0:
+        rest = portions(chain.from_iterable(reply.items()) if is_map else reply)
+        del reply
+        for items in rest:
+            if len(items) > 1:
                 yield _without_head(items, protocol)
             else:
-                for item in items:
-                    yield from parts_of(item, protocol)
+                yield from parts_of(items.pop(), protocol)
 
 
 def bytes_of(stream: Stream, protocol: int) -> Iterator[bytes | Later | None]:

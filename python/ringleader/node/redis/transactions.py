@@ -17,9 +17,11 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from ringleader.limits import (
+    CLIENT_OUTPUT_PAUSE_BYTES,
     CLIENT_WATCHED_KEYS_MAX,
     TRANSACTION_BYTES_MAX,
     TRANSACTION_COMMANDS_MAX,
+    TRANSACTION_LOCAL_COMMANDS,
 )
 from ringleader.node.cluster.slots import slot_of
 from ringleader.node.redis.connection_commands import wait_in_transaction
@@ -37,6 +39,7 @@ from ringleader.node.store.commands import (
 )
 from ringleader.node.store.internal import exec_args
 from ringleader.node.store.parts import CROSSSLOT, SPLIT_MEANWHILE
+from ringleader.node.streams import held_bytes, too_large
 from ringleader.node.work import Job, Later, Steps
 
 if TYPE_CHECKING:
@@ -121,6 +124,7 @@ class Transaction:
         if command is None:
             assert local is not None
             self._order.append((local, args))
+            self._is_alone |= len(self._order) - len(self._data) > TRANSACTION_LOCAL_COMMANDS
             return "QUEUED"
         if not has_arity(command, args):
             raise wrong_arity(args[0])
@@ -181,7 +185,7 @@ class Transaction:
         waiter.resolve(reply)
 
     def _steps(self, shard: int, shard_count: int, watched: dict[bytes, int]) -> Steps[Reply]:
-        """`execute`, when local commands may have to wait for shards."""
+        """`execute`, when local commands are many, or may have to wait for shards."""
         session = self._session
         if shard_count == 1:
             shard = 0
@@ -203,6 +207,7 @@ class Transaction:
             if replies.__class__ is not list:
                 return replies
         merged, left = [], iter(replies)
+        size, most = 0, session.service.output_bytes_max
         for queued, plan in zip(self._order, plans, strict=True):
             later = Later()
             if isinstance(plan, Plan):
@@ -212,8 +217,11 @@ class Transaction:
                 reply = next(left)
             else:
                 reply = self._local(*queued, later) if plan is None else plan
-            merged.append((yield from _awaited(later, reply)))
-        return merged
+            reply = yield from _awaited(later, reply)
+            if size <= most + CLIENT_OUTPUT_PAUSE_BYTES:
+                merged.append(reply)
+                size += held_bytes(reply)
+        return merged if len(merged) == len(plans) else too_large(size, most)
 
     def _plan(self, local: Local, args: list[bytes]) -> Plan | ReplyError | None:
         try:

@@ -7,12 +7,16 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final, Protocol, final
 
-from ringleader.limits import CLIENT_OUTPUT_PAUSE_BYTES, CLIENT_OUTPUT_TURN_BYTES
+from ringleader.limits import (
+    CLIENT_OUTPUT_PAUSE_BYTES,
+    CLIENT_OUTPUT_TURN_BYTES,
+    STREAM_PIECE_BYTES,
+)
 from ringleader.node.redis.stats import Client, Stats
 from ringleader.node.redis.turn import Turn
-from ringleader.node.replies import Reply, ReplyError, Stream, encoded
+from ringleader.node.replies import Reply, Stream, encoded
 from ringleader.node.shards.routing import PENDING
-from ringleader.node.streams import bytes_of, in_pieces, parts_of
+from ringleader.node.streams import bytes_of, held_bytes, in_pieces, parts_of, too_large
 from ringleader.node.work import Later
 
 
@@ -132,24 +136,22 @@ class Flow:
         waiter.resolve(self)
 
 
-def too_large(size: int, most: int) -> ReplyError:
-    """The error instead of a reply.  Any other code would promise that nothing was written."""
-    return ReplyError(
-        f"UNCERTAIN the command was executed, but its reply of {size} bytes is too large: "
-        f"limits.client_output_bytes_max is {most}"
-    )
-
-
 def _pieces(
     session: Owner, parts: Iterator[list[bytes] | Stream], protocol: int
 ) -> Iterator[bytes | Later | None]:
-    """The limit of a reply is on what it holds in memory, so streams do not count."""
+    """The limit of a reply is on what it holds in memory, so most streams do not count."""
     service = session.service
     held: deque[tuple[list[bytes] | Stream, int]] = deque()
+    total = 0
     for part in parts:
-        held.append((part, sum(map(len, part)) if isinstance(part, list) else 0))
+        if isinstance(part, list):
+            size = sum(map(len, part))
+            # One string is freed at once, and the garbage collector does not look into it.
+            held.append(([b"".join(part)] if size <= STREAM_PIECE_BYTES else part, size))
+        else:
+            held.append((part, size := held_bytes(part)))
+        total += size
         yield None
-    total = sum(size for _, size in held)
     # The slack lets values that add up to the limit pass with their framing.
     if total > service.output_bytes_max + CLIENT_OUTPUT_PAUSE_BYTES:
         service.errors_count += 1

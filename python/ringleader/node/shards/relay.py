@@ -9,6 +9,9 @@ The response to the command has only a handle.  It leaves at once, so responses 
 A node pulls only while its client reads, and only a few pieces ahead.  So heartbeats on the same
 connection wait for little.  A stream outlives a change of the leader, but not its node.
 
+From level 5 on, a long array of any replies, such as that of a transaction, is a stream too.  The
+client's node pulls all of it in steps (`Relay.collected`), and then has the same array.
+
 A few streams get their first piece before their turn.  Otherwise each reply of a pipeline would
 cost a round trip of its own.
 """
@@ -19,17 +22,21 @@ import os
 import struct
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
-from typing import Final, final
+from functools import partial
+from typing import Any, Final, final
 from weakref import WeakSet, WeakValueDictionary
 
 from ringleader.errors import FormatError
 from ringleader.limits import (
+    PEER_LONG_REPLY_BYTES,
     SHARDS_MAX,
+    STREAM_ARRAY_ITEMS,
     STREAM_IDLE_SECONDS,
     STREAM_PIECE_BYTES,
     STREAM_PULL_SECONDS,
     STREAM_PULL_STEPS,
     STREAM_PULLS_AHEAD,
+    STREAM_VALUE_BYTES,
     STREAM_VALUES_BYTES_MAX,
     STREAMS_LENT_MAX,
 )
@@ -38,16 +45,29 @@ from ringleader.node.cluster.level import FIRST, Level
 from ringleader.node.peers.codec import Request, Response
 from ringleader.node.peers.peer import Done, Responder
 from ringleader.node.replies import CommandError, Handle, Reply, ReplyError, Stream
+from ringleader.node.streams import Value, held_bytes, in_pieces, is_long, portions
 from ringleader.node.work import Job, Later, Steps, Work
 
 #: The shard number of these requests.  No shard has it, so a refusal ends no shard's epoch.
 NO_SHARD: Final = SHARDS_MAX
 _LEVEL: Final = 3
+_ARRAYS_LEVEL: Final = 5
+#: The `Stream.kind` of an array of any replies.
+ARRAY: Final = b"a"
+#: Precedes each packed part of such an array, and holds its size.
+_PART: Final = struct.Struct("<I")
 _COUNT, _NEXT, _KEEP = b"STREAM.COUNT", b"STREAM.NEXT", b"STREAM.KEEP"
 #: The id, `Stream.count` or -1, and `Stream.kind`.
 _HANDLE: Final = struct.Struct("<16sqc")
 _LOST: Final = "TRYAGAIN the leader was lost before it answered this read"
 _TOO_MANY: Final = ReplyError(f"TRYAGAIN the leader has {STREAMS_LENT_MAX} long replies unread")
+
+
+def _held_bytes(stream: Stream) -> int:
+    """The memory that a stream holds beside the store.  Measuring an array would take too long."""
+    if stream.kind == ARRAY:
+        return STREAM_VALUE_BYTES
+    return (stream.count or 0) if stream.kind == b"$" else held_bytes(stream)
 
 
 @final
@@ -59,7 +79,7 @@ class _Loan:
         self._now_s = now_s
         self.wanted_s = now_s()
         self.is_done = False
-        self.held_bytes = (stream.count or 0) if stream.kind == b"$" else 0
+        self.held_bytes = _held_bytes(stream)
         self.pulls: deque[tuple[Request, Responder, float]] = deque()
         self._stream = stream
         self._counting = stream.counted()
@@ -90,11 +110,30 @@ class _Loan:
 
 
 @final
+class _Array(Stream):
+    """A long array of any replies, as a sequence of packed arrays of its next items."""
+
+    def __init__(self, items: list[Reply], lend: Callable[[Stream], Reply]) -> None:
+        super().__init__(len(items), ARRAY)
+        self._portions = portions(items)
+        self._lend = lend
+
+    def counted(self) -> Steps[int]:
+        yield None
+        return self.count or 0
+
+    def pieces(self) -> Iterator[bytes]:
+        for items in self._portions:
+            packed = replies.pack(items, self._lend)
+            yield from in_pieces([_PART.pack(len(packed)), packed])
+
+
+@final
 class _Borrowed(Stream):
     """A stream that another node holds."""
 
     def __init__(self, relay: Relay, peer: str, handle: bytes) -> None:
-        if len(handle) != _HANDLE.size or handle[-1] not in b"*%$":
+        if len(handle) != _HANDLE.size or handle[-1] not in b"*%$" + ARRAY:
             raise FormatError("not the handle of a stream")
         self.id, count, kind = _HANDLE.unpack(handle)
         super().__init__(count if count >= 0 else None, kind)
@@ -144,6 +183,27 @@ class _Borrowed(Stream):
             raise CommandError(_LOST) from None
 
 
+class RemoteWaiter:
+    """A waiter on another node."""
+
+    __slots__ = ("epoch", "id", "pack", "respond")
+
+    def __init__(self, id: int, epoch: int, respond: Responder, pack: Callable[[Any], Any]) -> None:
+        self.pack = pack
+        self.id = id
+        self.epoch = epoch
+        self.respond = respond
+
+    def resolve(self, reply: Any) -> None:
+        is_long = reply.__class__ is bytes and len(reply) > PEER_LONG_REPLY_BYTES
+        if is_long and self.respond.is_full:
+            self.respond(Response(self.id, "unknown"))  # not packed: the reply would be dropped
+        else:
+            if is_long and len(reply) > STREAM_VALUE_BYTES:
+                reply = Value(reply)
+            self.respond(Response(self.id, "done", self.pack(reply), ""))
+
+
 @final
 class Relay:
     """Both ends of one node.  `asked` counts its unanswered requests, by peer."""
@@ -162,6 +222,7 @@ class Relay:
         self._work = work
         self.level = level or Level(FIRST)
         self.loans: dict[bytes, _Loan] = {}
+        self._lent_bytes = 0
         self.asked: Counter[str] = Counter()
         self._borrowed: WeakSet[_Borrowed] = WeakSet()
         #: Streams that nobody reads yet: with their first pull, and without it, oldest first.
@@ -173,16 +234,63 @@ class Relay:
         """What to send instead of a stream.  An older release needs all of it at once."""
         if self.level.in_force < _LEVEL:
             return stream.whole()
-        if stream.kind == b"$" and (
-            len(self.loans) >= STREAMS_LENT_MAX
-            or sum(loan.held_bytes for loan in self.loans.values()) >= STREAM_VALUES_BYTES_MAX
-        ):
+        if _held_bytes(stream) and not self._has_room:
             return stream.whole()
         if len(self.loans) >= STREAMS_LENT_MAX:
             return _TOO_MANY
         id = os.urandom(16)  # means nothing after a restart
-        self.loans[id] = _Loan(stream, self._now_s)
+        self.loans[id] = loan = _Loan(stream, self._now_s)
+        self._lent_bytes += loan.held_bytes
         return Handle(_HANDLE.pack(id, -1 if stream.count is None else stream.count, stream.kind))
+
+    @property
+    def _has_room(self) -> bool:
+        return len(self.loans) < STREAMS_LENT_MAX and self._lent_bytes < STREAM_VALUES_BYTES_MAX
+
+    def _end(self, id: bytes) -> None:
+        if loan := self.loans.pop(id, None):
+            self._lent_bytes -= loan.held_bytes
+
+    def pack(self, reply: Reply) -> bytes:
+        """Pack a reply for another node.  What would take long is lent as a stream instead."""
+        if (
+            reply.__class__ is list
+            and self.level.in_force >= _ARRAYS_LEVEL
+            and self._has_room
+            and is_long(reply, STREAM_ARRAY_ITEMS)
+        ):
+            reply = _Array(reply, self.lend)
+        return replies.pack(reply, self.lend)
+
+    def collected(self, stream: Stream) -> Steps[list[Reply]]:
+        """Pull all items of a borrowed stream of the kind `ARRAY`.
+
+        Raises:
+            CommandError: its node was lost.
+            FormatError: its bytes are invalid.
+        """
+        assert isinstance(stream, _Borrowed)
+        borrow = partial(self.borrow, stream.peer, stream.args)
+        items: list[Reply] = []
+        data = bytearray()
+        for piece in stream.pieces():
+            if not isinstance(piece, bytes):
+                yield piece
+                continue
+            data += piece
+            while len(data) >= _PART.size:
+                end = _PART.size + _PART.unpack_from(data)[0]
+                if len(data) < end:
+                    break
+                part = replies.unpack(data[_PART.size : end], borrow)
+                if part.__class__ is not list or len(items) + len(part) > (stream.count or 0):
+                    raise FormatError("a part of a long array is no array, or is too long")
+                items += part
+                del data[:end]
+                yield None
+        if data or len(items) != stream.count:
+            raise FormatError("a long array ends early")
+        return items
 
     def borrow(self, peer: str, args: list[bytes], handle: bytes) -> Stream:
         """The stream for a handle in the reply to `args`."""
@@ -248,7 +356,7 @@ class Relay:
             for request, respond, _ in loan.pulls:
                 respond(Response(request.id, "unknown"))
         if loan.is_done:
-            self.loans.pop(id, None)
+            self._end(id)
 
     def tick(self, now_s: float) -> None:
         """Keep the streams of this node's clients alive, and end those that nobody wants."""
@@ -257,7 +365,7 @@ class Relay:
         self._due_s = now_s + STREAM_IDLE_SECONDS / 10
         for id, loan in list(self.loans.items()):
             if now_s - loan.wanted_s > STREAM_IDLE_SECONDS:
-                del self.loans[id]
+                self._end(id)
         wanted: dict[str, list[bytes]] = {}
         for stream in self._borrowed:
             wanted.setdefault(stream.peer, []).append(stream.id)

@@ -30,19 +30,18 @@ from typing import Any, Literal, Protocol, TypeAlias
 
 from ringleader.consensus.constants import LEADER
 from ringleader.errors import FormatError
-from ringleader.limits import ERRANDS_MAX, PEER_LONG_REPLY_BYTES, STREAM_VALUE_BYTES, WAITS_PERIOD_S
+from ringleader.limits import ERRANDS_MAX, WAITS_PERIOD_S
 from ringleader.node import replies
 from ringleader.node.cluster.level import Level
 from ringleader.node.peers.codec import Request, Response
 from ringleader.node.peers.peer import Responder
-from ringleader.node.replies import CommandError, ReplyError
+from ringleader.node.replies import CommandError, ReplyError, Stream
 from ringleader.node.shards.expiry import Expiry
 from ringleader.node.shards.machine import Command, Commands
-from ringleader.node.shards.relay import NO_SHARD, Relay
+from ringleader.node.shards.relay import ARRAY, NO_SHARD, Relay, RemoteWaiter
 from ringleader.node.shards.routing import PENDING, Gather, Origin
 from ringleader.node.shards.shard import BUSY, Args, Clock, Shard, Waiter
-from ringleader.node.streams import Value
-from ringleader.node.work import Work
+from ringleader.node.work import Job, Work
 
 Mode: TypeAlias = Literal["write", "read", "ordered"]
 
@@ -142,6 +141,9 @@ class _Errand:
                 reply = replies.unpack(response.reply)
             except FormatError:
                 reply = self._with_streams(peer, response.reply)
+                if isinstance(reply, Stream) and reply.kind == ARRAY:
+                    router.work.add(self._collect(reply))
+                    return
             self.waiter.resolve(reply)
         elif status in ("refused", "unsent"):
             router.learn_refusal(self.number, response.leader)
@@ -164,26 +166,15 @@ class _Errand:
             self.router.uncertain += 1
             return UNCERTAIN
 
-
-class _Remote:
-    """A waiter on another node."""
-
-    __slots__ = ("epoch", "id", "lend", "respond")
-
-    def __init__(self, id: int, epoch: int, respond: Responder, lend: Callable[[Any], Any]) -> None:
-        self.lend = lend
-        self.id = id
-        self.epoch = epoch
-        self.respond = respond
-
-    def resolve(self, reply: Any) -> None:
-        is_long = reply.__class__ is bytes and len(reply) > PEER_LONG_REPLY_BYTES
-        if is_long and self.respond.is_full:
-            self.respond(Response(self.id, "unknown"))  # not packed: the reply would be dropped
-        else:
-            if is_long and len(reply) > STREAM_VALUE_BYTES:
-                reply = Value(reply)
-            self.respond(Response(self.id, "done", replies.pack(reply, self.lend), ""))
+    def _collect(self, stream: Stream) -> Job:
+        """Pull a long array from the leader, and resolve the waiter with it."""
+        reply: Any
+        try:
+            reply = yield from self.router.relay.collected(stream)
+        except (CommandError, FormatError):
+            self.router.uncertain += self.command.is_write
+            reply = UNCERTAIN if self.command.is_write else UNANSWERED
+        self.waiter.resolve(reply)
 
 
 class _Wait:
@@ -654,7 +645,7 @@ class Router:
         number, leader = shard.number, shard.leader
         hint = "" if leader is None or leader == self.name else str(leader)
         for args, waiter, origin in zip(commands, waiters, origins, strict=True):
-            if type(waiter) is _Remote:
+            if type(waiter) is RemoteWaiter:
                 waiter.respond.refuse(waiter.id, number, waiter.epoch, hint)
                 continue
             if type(waiter) is _Errand:
@@ -672,7 +663,7 @@ class Router:
         """Commands that may have been executed."""
         for args, waiter in zip(commands, waiters, strict=True):
             command = self.commands.find(args[0])
-            if type(waiter) is _Remote:
+            if type(waiter) is RemoteWaiter:
                 waiter.respond(Response(waiter.id, "unknown", b"", ""))
             elif command is None or command.is_write:
                 self.uncertain += 1
@@ -687,7 +678,7 @@ class Router:
         """Execute forwarded commands, if this node leads their shards."""
         # If this node was stalled, the sender may have given up these requests already.
         stood_ms = max(self._stood_s, self.clock.now_s() - self._ticked_s) * 1000
-        lend = self.relay.lend
+        pack = self.relay.pack
         for request in requests:
             number, epoch = request.shard, request.epoch
             shard = self.shards[number] if 0 <= number < self.shard_count else None
@@ -707,7 +698,7 @@ class Router:
                 leader = shard.leader if shard is not None else None
                 respond.refuse(request.id, number, epoch, "" if leader is None else str(leader))
                 continue
-            waiter = _Remote(request.id, epoch, respond, lend)
+            waiter = RemoteWaiter(request.id, epoch, respond, pack)
             if request.mode == "read" and not command.is_write:
                 reply = shard.read(command, args, waiter)
                 if reply is not PENDING:

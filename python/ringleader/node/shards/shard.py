@@ -54,13 +54,16 @@ from ringleader.limits import (
     SHARD_KEEP_ENTRIES,
     SHARD_PROBE_S,
     SHARD_QUEUE_COMMANDS_MAX,
+    SHARD_QUICK_READ_BYTES,
     SHARD_SNAPSHOT_BYTES_MIN,
     SHARD_SNAPSHOT_DIVISOR,
 )
 from ringleader.node.cluster.lives import node_of
 from ringleader.node.replies import ReplyError
+from ringleader.node.shards import transferee
 from ringleader.node.shards.arrivals import Arrivals
 from ringleader.node.shards.machine import Command, Machine
+from ringleader.node.shards.reads import ReadBudget, stale_error
 from ringleader.node.shards.routing import PENDING, Origin
 from ringleader.node.shards.surroundings import Clock, Meter, ReplicaStatus, Unmetered, Waiter
 
@@ -166,6 +169,7 @@ class Shard:
             they had arrived; see rule 2.
         on_unknown: called with the shard, commands and their waiters; see rule 3.
         meter: counts commands, in bulk.
+        has_time: tells whether this turn of the event loop has time for more costly reads.
 
     State:
         sequence    number of the last queued command; the first is 1.
@@ -188,6 +192,7 @@ class Shard:
         on_refused: Callable[[Shard, list[Args], list[Waiter], list[Origin | None], float], None],
         on_unknown: Callable[[Shard, list[Args], list[Waiter]], None],
         meter: Meter | None = None,
+        has_time: Callable[[], bool] = lambda: True,
     ) -> None:
         self.number = number
         self.driver = driver
@@ -234,6 +239,7 @@ class Shard:
         #: The earliest time for another probe, unless the last one is answered.
         self._probe_due_s = 0.0
         self._expiring = False
+        self._budget = ReadBudget(has_time, lambda: self.on_dirty(self))
 
     # --- state ---------------------------------------------------------------------------------
 
@@ -332,20 +338,8 @@ class Shard:
         return {node_of(peer.id): peer.held() for peer in self.core.progress.values()}
 
     def heir(self, names: Iterable[str]) -> str | None:
-        """The next leader: the first of these nodes that has all committed entries, else the one
-        with the longest log.  Replicas that do not answer are left out: their disk hangs, or was
-        lost."""
-        is_voter = self.core.membership.is_voter
-        progress = {node_of(id): each for id, each in self.core.progress.items() if is_voter(id)}
-        held: dict[str, int] = {
-            name: progress[name].held()
-            for name in names
-            if name in progress and progress[name].active
-        }
-        for name, index in held.items():
-            if index >= self.core.commit:
-                return name
-        return max(held, key=held.__getitem__, default=None)
+        """The one of these nodes that should lead next; see `transferee.best`."""
+        return transferee.best(self.core, names)
 
     def transfer(self, heir: str) -> None:
         """Hand leadership to the replica on another node.
@@ -470,13 +464,13 @@ class Shard:
                 read is ordered after it.
         """
         machine = self.machine
-        self.clock.catch_up()
+        now_s = self.clock.catch_up()
         behind = after > self.settled
         if self.generation != machine.generation:
             return PENDING if self.enqueue(args, waiter, origin) else BUSY  # refused in its turn
         if behind and self.settled < self.sequence:
             return PENDING if self.enqueue(args, waiter, origin) else BUSY
-        if (behind and self._waiting) or not self.driver.reads_now():
+        if (behind and self._waiting) or self._budget.is_spent or not self.driver.reads_now():
             waiting_count = self.frontier - self.sequence
             if waiting_count + len(self._commands) >= SHARD_QUEUE_COMMANDS_MAX:
                 return BUSY  # they may all have to go through the queue
@@ -492,10 +486,12 @@ class Shard:
             if machine.is_due(command, args, wall_ms):
                 # Through the log, so that all replicas agree on when it expired.
                 return PENDING if self.enqueue(args, waiter, origin) else BUSY
-            self.reads += 1
-            return machine.read(args, hide_due_ms=wall_ms)
         self.reads += 1
-        return machine.read(args)
+        reply = machine.read(args, hide_due_ms=wall_ms) if machine.expires else machine.read(args)
+        is_quick = reply.__class__ is bytes and len(reply) <= SHARD_QUICK_READ_BYTES
+        if reply is not None and not (is_quick and len(args) == 2):
+            self._budget.charge(self.clock.now_s() - now_s)
+        return reply
 
     def flush(self) -> bool:
         """Propose queued commands, and request a barrier for reads.  Called at a turn's end.
@@ -508,6 +504,8 @@ class Shard:
         Returns:
             Whether commands are left.  If so, flush again after `SHARD_GATHER_S`.
         """
+        if self._budget.renew() and not self.restoring and not self.driver.defers(self._read_fresh):
+            self._read_fresh()
         if self._reads:
             reads, self._reads = self._reads, []
             self.driver.read(lambda outcome: self._read_all(reads, outcome))
@@ -625,6 +623,13 @@ class Shard:
         machine = self.machine
         wall_ms = self.time_ms()
         for place, (command, args, waiter, _) in enumerate(taken):
+            if self._budget.is_spent and place:
+                # The next barrier covers the rest.  A write that comes before it queues them.
+                self._waiting_s.insert(0, asked_s)
+                waiting.insert(0, taken[place:])
+                if len(waiting) == 1:
+                    self._reads = waiting[0]
+                return
             if machine.expires and machine.is_due(command, args, wall_ms):
                 # Through the log.  Later reads too: they may have the same caller.
                 self._waiting_s.insert(0, asked_s)
@@ -632,7 +637,9 @@ class Shard:
                 self._order_reads()
                 return
             self.reads += 1
+            since_s = self.clock.now_s()
             self._answer([waiter], [machine.read(args, hide_due_ms=wall_ms)])
+            self._budget.charge(self.clock.now_s() - since_s)
 
     # --- stale reads ---------------------------------------------------------------------------
 
@@ -644,7 +651,8 @@ class Shard:
             self._probe(now_s)
             age_s = now_s - self.fresh_s  # a lease answers the probe at once
         is_whole = not self.driver.restoring and not self.driver.defers(self._read_fresh)
-        if age_s <= lag_max_s and self.driver.failed is None and is_whole and not self.is_astray:
+        is_ready = is_whole and not self._budget.is_spent and self.driver.failed is None
+        if age_s <= lag_max_s and is_ready and not self.is_astray:
             self.stale_reads += 1
             return self._read_here(args)
         if len(self._stale) >= SHARD_QUEUE_COMMANDS_MAX:
@@ -654,9 +662,10 @@ class Shard:
 
     def _read_here(self, args: Args) -> Any:
         """Read the local store, hiding keys that are due by this node's clock."""
-        if self.machine.expires:
-            return self.machine.read(args, hide_due_ms=self.clock.wall_ms())
-        return self.machine.read(args)
+        machine, since_s = self.machine, self.clock.now_s()
+        reply = machine.read(args, hide_due_ms=self.clock.wall_ms() if machine.expires else None)
+        self._budget.charge(self.clock.now_s() - since_s)
+        return reply
 
     def _answer_stale(self, args: Args, waiter: Waiter) -> None:
         if self.is_astray:  # a leader answers it, as if it had come alone
@@ -680,19 +689,21 @@ class Shard:
             return
         waiting, self._stale = self._stale, []
         now_s = self.clock.now_s()
-        for args, waiter, lag_max_s, _ in waiting:
-            if now_s - self.fresh_s <= lag_max_s and self.failed is None and not self.restoring:
-                self._answer_stale(args, waiter)
-            else:
+        for args, waiter, lag_max_s, since_s in waiting:
+            if now_s - self.fresh_s > lag_max_s or self.failed is not None or self.restoring:
                 waiter.resolve(self._too_old(lag_max_s))
+            elif self._budget.is_spent:
+                self._stale.append((args, waiter, lag_max_s, since_s))
+            else:
+                self._answer_stale(args, waiter)
 
     def _read_fresh(self) -> None:
-        """Answer the stale reads that only waited for the end of a large entry."""
+        """Answer the stale reads that only waited for the end of an entry, or for time."""
         age_s = self.clock.now_s() - self.fresh_s
         waiting, self._stale = self._stale, []
         for item in waiting:
             args, waiter, lag_max_s, _ = item
-            if self.failed is None and lag_max_s >= age_s:
+            if self.failed is None and lag_max_s >= age_s and not self._budget.is_spent:
                 self._answer_stale(args, waiter)
             else:
                 self._stale.append(item)
@@ -723,16 +734,7 @@ class Shard:
 
     def _too_old(self, lag_max_s: float) -> ReplyError:
         self.meter.commands("stale_read", "refused", 1)
-        if self.failed is not None:
-            return ReplyError(f"STALE shard {self.number} has failed on this node")
-        if self.driver.restoring:
-            return ReplyError(f"STALE shard {self.number} is loading a snapshot on this node")
-        age_s = self.clock.now_s() - self.fresh_s
-        known = f"{age_s * 1000:.0f} ms old" if age_s < 1e9 else "of unknown age"
-        return ReplyError(
-            f"STALE shard {self.number} is {known} on this node; the bound of this connection is "
-            f"{lag_max_s * 1000:.0f} ms"
-        )
+        return stale_error(self.number, self.driver, self.clock.now_s() - self.fresh_s, lag_max_s)
 
     def count_reads(self) -> None:
         """Report the reads since the last call to the meter."""

@@ -1,19 +1,29 @@
-"""Runs many commands, or a write with many arguments, in short steps.
+"""Runs the commands of an entry in short steps, however few bytes the entry has.
 
-The state and the replies are exactly those of running them at once, down to the marks of watched
-keys: other replicas do that.  Between two steps, nobody may look at the store.
+The state is exactly that of running them at once, down to the marks of watched keys.  So replicas
+agree wherever each of them pauses, and the clock may decide where a step ends.  Between two steps,
+nobody may look at the store.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterator
-from typing import Final, TypeAlias
+from collections.abc import Callable, Generator, Iterable, Iterator
+from typing import Final, TypeAlias, final
 
-from ringleader.limits import STORE_COMMAND_ITEMS, STORE_STEP_BYTES, STORE_STEP_ITEMS
+from ringleader.limits import (
+    CLIENT_OUTPUT_PAUSE_BYTES,
+    STORE_COMMAND_ITEMS,
+    STORE_PACKED_ITEMS_MIN,
+    STORE_STEP_BYTES,
+    STORE_STEP_ITEMS,
+    STORE_UNPACKED_ITEMS_MAX,
+)
 from ringleader.node.replies import NULL_ARRAY, OK, Reply
 from ringleader.node.store.batches import BAD_BATCH, decoding
+from ringleader.node.store.commands import find
 from ringleader.node.store.internal import decode_watches, is_unchanged
 from ringleader.node.store.keys import HIDE_NONE, Keys
+from ringleader.node.streams import Packed, held_bytes, too_large
 
 #: Runs one command at once.  It also gets the invalid ones, and words their errors.
 Run: TypeAlias = Callable[[list[bytes]], Reply]
@@ -21,39 +31,121 @@ Steps: TypeAlias = Generator[None, None, Reply]
 #: With more arguments, the commands below have passed the check of their arity.
 _FEW_ARGS: Final = 16
 _ITEM_BYTES: Final = STORE_STEP_BYTES // STORE_STEP_ITEMS
+_LISTS: Final = frozenset((list, dict))
+#: The commands whose short request can return many strings, without and with a cursor.
+_LISTINGS: Final = frozenset((b"HGETALL", b"HKEYS", b"HVALS", b"KEYS", b"SLOT.KEYS"))
+_SCANS: Final = frozenset((b"HSCAN", b"SCAN"))
 
 
-def running(store: Keys, commands: Iterator[list[bytes]], run: Run, *, is_nested: bool) -> Steps:
-    """Returns the replies.  It empties long commands, because freeing them takes time too."""
-    replies = []
-    work = 0
-    for args in commands:
-        work += STORE_COMMAND_ITEMS + len(args) + len(args[-1]) // _ITEM_BYTES
-        if len(args) > _FEW_ARGS and (long := _LONG.get(args[0].upper())):
-            replies.append((yield from long(store, args, run)))
-            while args:
-                del args[-8 * STORE_STEP_ITEMS :]
+@final
+class Runner:
+    """Runs the commands of one entry.
+
+    Args:
+        run: runs a command of the batch.
+        has_time: tells whether the current turn of the event loop may run another command.
+        reply_bytes_max: the limit of a transaction's reply; 0: there is none.
+    """
+
+    __slots__ = ("_has_time", "_listed", "_reply_bytes_max", "_run", "_store", "_work")
+
+    def __init__(
+        self, store: Keys, run: Run, has_time: Callable[[], bool], reply_bytes_max: int
+    ) -> None:
+        self._store = store
+        self._run = run
+        self._has_time = has_time
+        self._reply_bytes_max = reply_bytes_max
+        #: The estimated cost of the current step, in items.
+        self._work = 0
+        #: The strings in all listings that this entry has returned.
+        self._listed = 0
+
+    def batch(self, commands: Iterable[list[bytes]]) -> Steps:
+        """Run a batch, and return the list of its replies."""
+        replies, run = [], self._run
+        for args in commands:
+            if self._ends_step(args):
                 yield
-        elif args[0] == b"EXEC" and len(args) == 3 and not is_nested:
-            replies.append((yield from _exec(store, args, run)))
-            work = STORE_STEP_ITEMS
-        else:
-            replies.append(run(args))
-        if work >= STORE_STEP_ITEMS:
-            work = 0
+            if len(args) > _FEW_ARGS:
+                reply = yield from self._long(args, run)
+            elif args[0] == b"EXEC" and len(args) == 3:
+                reply = yield from self._transaction(args)
+            elif (reply := run(args)).__class__ in _LISTS:
+                reply = self._kept(args, reply)
+            replies.append(reply)
+        return replies
+
+    def _ends_step(self, args: list[bytes]) -> bool:
+        """Whether this command must wait for the next step.  The first of a step never does.
+
+        The arguments give only a lower bound of the cost.  The rest depends on the data, such as
+        the keys that a SCAN visits or the value that APPEND copies, and shows in the time used.
+        """
+        cost = STORE_COMMAND_ITEMS + len(args) + len(args[-1]) // _ITEM_BYTES
+        work = self._work
+        is_over = work >= STORE_STEP_ITEMS or (work > 0 and not self._has_time())
+        self._work = cost if is_over else work + cost
+        return is_over
+
+    def _long(self, args: list[bytes], run: Run) -> Steps:
+        """Run a command with many arguments.  Empty it too, because freeing them takes time."""
+        if (long := _LONG.get(args[0].upper())) is None:
+            return self._kept(args, run(args))
+        reply = yield from long(self._store, args, run)
+        while len(args) > STORE_STEP_ITEMS:
+            del args[-8 * STORE_STEP_ITEMS :]
             yield
-    return replies
+        return reply
 
+    def _transaction(self, args: list[bytes]) -> Steps:
+        """Run an EXEC.  Once its reply is too large, only its writes are still executed."""
+        try:
+            watches = decode_watches(args[1])
+            commands = yield from decoding(args[2])
+        except BAD_BATCH:
+            return self._run(args)
+        if not is_unchanged(self._store, watches):
+            return NULL_ARRAY
+        replies, size, most = [], 0, self._reply_bytes_max
+        is_too_large = False
+        for inside in commands:
+            if self._ends_step(inside):
+                yield
+            if is_too_large and (command := find(inside[0])) and not command.is_write:
+                continue
+            if len(inside) > _FEW_ARGS:
+                reply = yield from self._long(inside, self._run_inside)
+            else:
+                reply = self._kept(inside, self._run_inside(inside))
+            if not is_too_large:
+                replies.append(reply)
+                size += held_bytes(reply)
+                is_too_large = 0 < most < size - CLIENT_OUTPUT_PAUSE_BYTES
+        if not is_too_large:
+            return replies
+        while replies:
+            del replies[-STORE_STEP_ITEMS // 8 :]
+            yield
+        return too_large(size, most)
 
-def _exec(store: Keys, args: list[bytes], run: Run) -> Steps:
-    try:
-        watches = decode_watches(args[1])
-        commands = yield from decoding(args[2])
-    except BAD_BATCH:
-        return run(args)
-    if not is_unchanged(store, watches):
-        return NULL_ARRAY
-    return (yield from running(store, commands, lambda it: store.run_all([it])[0], is_nested=True))
+    def _run_inside(self, args: list[bytes]) -> Reply:
+        return self._store.run_all([args])[0]
+
+    def _kept(self, args: list[bytes], reply: Reply) -> Reply:
+        """Return the form in which a reply waits for the end of the entry."""
+        if reply.__class__ not in _LISTS or not self._reply_bytes_max:
+            return reply
+        name = args[0].upper()
+        if name in _SCANS:
+            return [reply[0], self._packed(reply[1])]
+        return self._packed(reply) if name in _LISTINGS else reply
+
+    def _packed(self, strings: list[bytes] | dict[bytes, bytes]) -> Reply:
+        self._work += len(strings)
+        self._listed += len(strings)
+        is_long = self._listed > STORE_UNPACKED_ITEMS_MAX and len(strings) > STORE_PACKED_ITEMS_MIN
+        return Packed(strings) if is_long else strings
 
 
 def _parts(args: list[bytes], first: int) -> Iterator[list[bytes]]:
@@ -96,6 +188,17 @@ def _delete(store: Keys, args: list[bytes], run: Run) -> Steps:
     return count
 
 
+def _exists(store: Keys, args: list[bytes], run: Run) -> Steps:
+    count = 0
+    for part in _parts(args, 1):
+        found = run([args[0], *part])
+        if found.__class__ is not int:
+            return found  # this replica skips reads
+        count += found
+        yield
+    return count
+
+
 def _change_hash(store: Keys, args: list[bytes], run: Run) -> Steps:
     name, key, data = args[0].upper(), args[1], store.data
     sets = name != b"HDEL"
@@ -116,6 +219,8 @@ _LONG: Final = {
     b"MSETNX": _mset,
     b"DEL": _delete,
     b"UNLINK": _delete,
+    b"EXISTS": _exists,
+    b"TOUCH": _exists,
     b"HSET": _change_hash,
     b"HMSET": _change_hash,
     b"HDEL": _change_hash,

@@ -81,7 +81,8 @@ class Store(Keys):
     answering   whether `apply` returns replies.  If not, it skips reads.
     faults      number of invalid entries, and of commands that hit a bug.
     level       returns the level in force, which decides the version of snapshots.
-    reply_bytes_max     if set, long reads give a `Stream`, and larger MGETs are refused.
+    reply_bytes_max     if set, long reads give a `Stream`, and larger replies become errors.
+    has_time    tells whether `applying` may run another command in this step.
     generation, seed    see `halves`.
     division    its halves, if somebody prepares a split.  It saves time, and changes no result.
     slots       those of its keys; empty in generation 0, which does not know them.
@@ -96,6 +97,7 @@ class Store(Keys):
         "division",
         "faults",
         "generation",
+        "has_time",
         "level",
         "on_split",
         "released",
@@ -105,8 +107,17 @@ class Store(Keys):
         "slots",
     )
 
-    def __init__(self, level: Callable[[], int] = lambda: 1, reply_bytes_max: int = 0) -> None:
+    #: See `consensus.pacing`.
+    has_costly_entries: Final = True
+
+    def __init__(
+        self,
+        level: Callable[[], int] = lambda: 1,
+        reply_bytes_max: int = 0,
+        has_time: Callable[[], bool] = lambda: True,
+    ) -> None:
         super().__init__()
+        self.has_time = has_time
         self.level = level
         self.reply_bytes_max = reply_bytes_max
         self.applied = 0
@@ -171,7 +182,8 @@ class Store(Keys):
                 return self._bad_batch()
             try:
                 self._begin_batch(now)
-                replies = yield from slices.running(self, commands, self._one, is_nested=False)
+                runner = slices.Runner(self, self._one, self.has_time, self.reply_bytes_max)
+                replies = yield from runner.batch(commands)
             finally:
                 self.hide_ms = HIDE_NONE
         return replies if self.answering else None

@@ -1,0 +1,243 @@
+"""A short request that costs much is served in steps, and its replies are the same."""
+
+from __future__ import annotations
+
+from collections import deque
+from functools import partial
+from itertools import count, pairwise
+from random import Random
+from types import SimpleNamespace
+from typing import Any
+
+import node_group
+import pytest
+from node.conversation import Talk
+from node.test_long_requests import Client, cluster
+
+from ringleader.errors import FormatError
+from ringleader.node import replies, streams
+from ringleader.node.replies import NULL_ARRAY, ReplyError
+from ringleader.node.shards import reads, relay
+from ringleader.node.shards.routing import PENDING
+from ringleader.node.store import slices
+from ringleader.node.store.internal import exec_args
+from ringleader.node.store.store import Store, encode_batch
+from ringleader.node.work import Work
+
+PAIRS = [item for at in range(300) for item in (b"{t}%d" % at, b"value")]
+SCAN = [b"SCAN", b"0", b"COUNT", b"300"]
+COSTLY = [
+    SCAN,
+    [b"SCAN", b"0", b"MATCH", b"[a-z]*" * 100],
+    [b"KEYS", b"*9"],
+    [b"HSCAN", b"h", b"0", b"COUNT", b"300"],
+    [b"HGETALL", b"h"],
+    [b"STRLEN", b"large"],
+    [b"APPEND", b"large", b"x"],
+    [b"SETRANGE", b"large", b"9", b"x"],
+    [b"INCRBYFLOAT", b"float", b"1e4000"],
+    [b"DEL", b"large"],
+]
+
+
+def filled(**options: Any) -> Store:
+    store = Store(**options)
+    commands = [[b"MSET", *PAIRS], [b"HSET", b"h", *PAIRS], [b"SET", b"large", bytes(10**5)]]
+    store.apply([(1, encode_batch(1, commands))])
+    return store
+
+
+def finished(steps: Any) -> tuple[int, Any]:
+    """The number of steps of a generator, and its result."""
+    number = 0
+    while True:
+        number += 1
+        try:
+            next(steps)
+        except StopIteration as stop:
+            return number, stop.value
+
+
+class Paced:
+    """A group whose turns have no time left, once `is_busy` is set."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, consensus: str = "raft") -> None:
+        self.calls: deque[Any] = deque()
+        self.is_busy = False
+        pacer = SimpleNamespace(costly=(), has_time=self.has_time, soon=self.calls.append)
+        monkeypatch.setattr(node_group, "Driver", partial(node_group.Driver, pacer=pacer))
+        monkeypatch.setattr(node_group, "Shard", partial(node_group.Shard, has_time=self.has_time))
+        monkeypatch.setattr(node_group, "Store", partial(Store, has_time=self.has_time))
+        monkeypatch.setattr(reads, "SHARD_READS_TURN_S", 0.0)
+        self.group = node_group.NodeGroup(consensus=consensus)
+        self.shard = self.group.lead("a")
+        self.group["a"].ask("MSET", *PAIRS)
+        self.group.settle()
+        self.shard.attend()
+
+    def has_time(self) -> bool:
+        return not self.is_busy
+
+
+@pytest.mark.parametrize("command", COSTLY, ids=lambda args: args[0].decode())
+@pytest.mark.parametrize("is_transaction", [False, True])
+def test_a_step_ends_when_the_time_is_used_up(command: list[bytes], is_transaction: bool) -> None:
+    commands = [exec_args([], [command] * 20)] if is_transaction else [command] * 20
+    payload, sliced, whole = encode_batch(2, commands), filled(has_time=lambda: False), filled()
+    steps, got = finished(sliced.applying(2, payload))
+    assert steps >= 20
+    assert [got] == whole.apply([(2, payload)])
+    assert sliced.snapshot() == whole.snapshot()
+
+
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+def test_a_small_transaction_takes_many_turns_and_no_read_sees_half_of_it(
+    consensus: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    paced = Paced(monkeypatch, consensus)
+    group, store, paced.is_busy = paced.group, paced.shard.machine, True
+    written = group["a"].ask(*exec_args([], [SCAN, [b"INCR", b"n"]] * 20))
+    group.settle()
+    seen, asked = [0], []
+    while paced.calls:
+        paced.calls.popleft()()
+        seen.append(int(store.data.get(b"n", 0)))
+        if 0 < seen[-1] < 20:
+            asked.append(group["a"].ask("GET", "n"))
+        group.settle()
+    assert max(after - before for before, after in pairwise(seen)) == 1
+    assert written[0][1::2] == list(range(1, 21))
+    assert len(asked) >= 19
+    assert all(read == [b"20"] for read in asked)
+
+
+def test_costly_reads_wait_for_later_turns_but_see_no_later_write(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    paced = Paced(monkeypatch)
+    node, paced.is_busy = paced.group["a"], True
+    asked = [node.ask("EXISTS", PAIRS[0]) for _ in range(10)]
+    for turn in range(1, 5):
+        assert sum(map(len, asked)) == turn
+        paced.shard.flush()
+    node.ask("DEL", PAIRS[0])
+    paced.is_busy = False
+    paced.group.settle()
+    assert asked == [[1]] * 10
+
+
+def test_costly_stale_reads_wait_for_later_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+    paced = Paced(monkeypatch)
+    shard, answers, paced.is_busy = paced.shard, [node_group.Answer() for _ in range(5)], True
+    first = shard.read_stale(SCAN, node_group.Answer(), 10.0)
+    assert all(shard.read_stale(SCAN, answer, 10.0) is PENDING for answer in answers)
+    for turn in range(1, 6):
+        shard.flush()
+        assert [answer.got for answer in answers] == [[first]] * turn + [[]] * (5 - turn)
+
+
+def test_a_transaction_with_too_large_a_reply_still_writes_but_stops_reading() -> None:
+    commands = [[b"GET", b"large"]] * 1000 + [[b"SET", b"last", b"1"]]
+    store = filled(reply_bytes_max=10**5)
+    _, [reply] = finished(store.applying(2, encode_batch(2, [exec_args([], commands)])))
+    assert reply == streams.too_large(12 * 10**5, 10**5)
+    assert store.data[b"last"] == b"1"
+
+
+@pytest.mark.parametrize(("name", "level"), [("a", 5), ("b", 5), ("b", 4), ("b", 2)])
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_long_replies_are_the_same_through_any_node_and_level(
+    name: str, level: int, protocol: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lines = ["HGETALL {t}h", "HSCAN {t}h 0 COUNT 300", "GET {t}none", "INCR {t}h", "KEYS {t}1*"]
+    commands = [line.split() for line in [*lines, "SCAN 0 COUNT 200", "HKEYS {t}h"] * 3]
+
+    def asked(name: str, level: int) -> tuple[Any, int]:
+        group = cluster(level)
+        for node in group.nodes.values():
+            for shard in node.shards:
+                shard.machine.apply = partial(in_steps, shard.machine)
+        client = Client(group, name)
+        client.session.protocol = protocol
+        client.ask(["MSET", *PAIRS], ["HSET", "{t}h", *PAIRS])
+        got = client.ask(["MULTI"], *commands, ["EXEC"], ["SET", "{t}x", "1"], *commands)
+        assert not group["a"].router.relay.loans
+        return got, len(group[name].router.relay.asked)
+
+    def in_steps(store: Store, entries: Any) -> list[Any]:
+        return [finished(store.applying(*entry))[1] for entry in entries]
+
+    monkeypatch.setattr(node_group, "Store", type("Open", (Store,), {}))
+    expected, _ = asked("a", level)
+    monkeypatch.setattr(slices, "STORE_UNPACKED_ITEMS_MAX", 500)
+    monkeypatch.setattr(relay, "STREAM_ARRAY_ITEMS", 500)
+    assert asked(name, level) == (expected, name == "b" and level > 2)
+
+
+@pytest.mark.parametrize("level", [4, 5])
+def test_a_long_array_is_a_stream_only_from_level_five_on(level: int) -> None:
+    lender = cluster(level)["a"].router.relay
+    packed = lender.pack(["OK"] * 10_000)
+    if level == 4:
+        assert replies.unpack(packed) == ["OK"] * 10_000
+    else:
+        (id,) = lender.loans
+        assert packed == b"\xc7\x19\x04" + id + (10_000).to_bytes(8, "little") + b"a"
+
+
+def collected(pieces: list[bytes], count: int) -> Any:
+    borrower = cluster(5)["b"].router.relay
+    stream = borrower.borrow("a", [], bytes(16) + count.to_bytes(8, "little") + b"a")
+    stream.pieces = lambda: iter(pieces)
+    return finished(borrower.collected(stream))[1]
+
+
+def test_the_parts_of_a_long_array_keep_their_format_and_bad_ones_are_refused() -> None:
+    items = ["OK", 1, None, [b"0", [b"k"]], ReplyError("ERR x"), NULL_ARRAY]
+    data = bytes.fromhex("19000000 96 a24f4b 01 c0 92c4013091c4016b c70501 4552522078 c70002")
+    assert b"".join(relay._Array(items, None).pieces()) == data
+    assert collected([data[:2], data[2:] + data[:9], data[9:]], 12) == items * 2
+    for pieces, length in (([data], 5), ([data], 7), ([data, b"\0"], 6), ([b"\1\0\0\0\1"], 1)):
+        with pytest.raises(FormatError):
+            collected(pieces, length)
+    random = Random(1)
+    for at in range(len(data)):
+        try:
+            got = collected([data[:at], random.randbytes(1), data[at + 1 :]], 6)
+        except FormatError:
+            continue
+        assert len(got) == 6
+
+
+def test_a_transaction_whose_long_reply_is_lost_is_uncertain() -> None:
+    group = cluster(5)
+    client = Client(group, "b")
+    client.ask(["HSET", "h", *PAIRS])
+    lender = group["a"].router.relay
+    pack = lender.pack
+    lender.pack = lambda reply: (pack(reply), lender.loans.clear())[0]
+    got = client.ask(["MULTI"], *[["HKEYS", "h"]] * 30, ["EXEC"])
+    assert got[-1].startswith("UNCERTAIN the outcome of this command is not known")
+
+
+def test_many_commands_without_data_in_a_transaction_run_in_steps() -> None:
+    talk, turns = Talk(), deque()
+    talk.router.work = Work(turns.append, clock_s=count().__next__)
+    for command in (["MULTI"], *[["ECHO", at] for at in range(50)], ["EXEC"]):
+        talk.send(*command)
+    assert talk.read()[-1] == b"QUEUED"
+    taken = 0
+    while turns:
+        turns.popleft()()
+        taken += 1
+    talk.session.drain()
+    assert taken >= 50
+    assert talk.read() == [[b"%d" % at for at in range(50)]]
+
+
+def test_a_long_reply_is_cut_by_items_at_all_depths_and_by_bytes() -> None:
+    nested, large = [[b"0", [b"key"] * 500]] * 40, [bytes(2**19)] * 9
+    for reply, most in ((nested, 4), (large, 2)):
+        cut = list(streams.portions(reply))
+        assert [item for items in cut for item in items] == reply
+        assert max(map(len, cut)) <= most
