@@ -60,13 +60,14 @@ class Relay:
     """Stands between one client and a server.
 
     is_down        no connection lasts.
+    is_silent      connections stay open, but all their bytes are lost.
     lose_request   once, the connection breaks instead of passing on a request with these bytes.
     lose_reply     the same for a reply.
     stays_down     after such a loss.
     """
 
     def __init__(self, hosts: str) -> None:
-        self.is_down = self.stays_down = self._is_closed = False
+        self.is_down = self.is_silent = self.stays_down = self._is_closed = False
         self.lose_request = self.lose_reply = b""
         self._port = int(hosts.rpartition(":")[2])
         self._listener = socket.create_server(("127.0.0.1", 0))
@@ -92,10 +93,13 @@ class Relay:
     def _pass_on(self, client: socket.socket, server: socket.socket) -> None:
         for each in (client, server):
             each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        while not self.is_down:
+        has_lost = False
+        while not self.is_down and (self.is_silent or not has_lost):
             for source in select.select([client, server], [], [], 0.02)[0]:
                 if not (data := source.recv(2**16)) or self.is_down:
                     return
+                if has_lost := has_lost or self.is_silent:
+                    continue
                 lost = self.lose_request if source is client else self.lose_reply
                 if lost and lost in data:
                     self.lose_request = self.lose_reply = b""

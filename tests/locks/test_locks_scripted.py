@@ -14,8 +14,9 @@ import pytest
 from cluster.processes import wait_until
 
 from ringleader import errors, locks
-from ringleader.locks import cache, client, jute, lock, session, watch, wire
+from ringleader.locks import jute, options, wire
 from ringleader.locks.jute import INT, Op, Reader, Xid
+from ringleader.locks.protocol import session, watch
 
 STAT = jute.STAT.pack(*[1] * 11)
 
@@ -73,8 +74,8 @@ class Server:
 @pytest.fixture
 def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
     with closing(Server()) as made:
-        for module in (cache, client, lock, session, watch):
-            monkeypatch.setattr(module, "now", lambda: made.now_s)
+        monkeypatch.setattr(wire, "now", lambda: made.now_s)
+        monkeypatch.setattr(wire, "SLEEP_S_MAX", 0.02)
         yield made
 
 
@@ -110,10 +111,14 @@ def test_jeopardy_grace_and_loss(server: Server, cell: locks.Cell) -> None:
     held, changes, failures = cell.lock("/a"), [], []
     cell.watch("/a", changes.append)
     server.cut()
-    wait_until(lambda: cell._session._wire is None, "it has noticed")
+    wait_until(lambda: not cell._session.is_attached, "it has noticed")
     assert held
     server.now_s += 40
     assert (bool(held), held.lost.is_set(), cell.state) == (False, False, "jeopardy")
+    server.is_down = False
+    wait_until(lambda: held and changes, "the lock has survived")
+    server.cut()
+    wait_until(lambda: not cell._session.is_attached, "it has noticed again")
 
     def write() -> None:
         with pytest.raises(errors.CellUnavailable) as caught:
@@ -125,15 +130,18 @@ def test_jeopardy_grace_and_loss(server: Server, cell: locks.Cell) -> None:
         server.now_s += 20
         writer.join(0.05)
     assert failures
+    assert held.lost.is_set()
     server.is_down = False
-    wait_until(lambda: held and changes, "the session has survived")
+    wait_until(lambda: len(changes) == 2, "the session has survived")
+    assert (bool(held), cell.state) == (False, "safe")
+    held = cell.lock("/a")
     assert Op.SET_DATA not in server.seen
     server.timeout_ms = 0
     server.peer.shutdown(socket.SHUT_RDWR)
     assert held.lost.wait(60)
     with pytest.raises(errors.SessionLost, match="expired"):
         cell.get("/a")
-    wait_until(lambda: changes == [("unknown", "/a")] * 2, "the watch hears of the end")
+    wait_until(lambda: changes == [("unknown", "/a")] * 3, "the watch hears of the end")
 
 
 def test_a_cache_is_empty_once_trust_has_lapsed(server: Server, cell: locks.Cell) -> None:
@@ -192,7 +200,7 @@ def test_a_slow_callback_has_a_bounded_backlog(server: Server, cell: locks.Cell)
     assert len(changes) <= 6
 
 
-@pytest.mark.parametrize("size", [-1, 0, 15, wire.FRAME_BYTES_MAX + 1])
+@pytest.mark.parametrize("size", [-1, 0, 15, session.FRAME_BYTES_MAX + 1])
 def test_a_frame_of_a_wrong_size(server: Server, cell: locks.Cell, size: int) -> None:
     server.alter = lambda frame: INT.pack(size)
     with pytest.raises(errors.FormatError):
@@ -202,7 +210,8 @@ def test_a_frame_of_a_wrong_size(server: Server, cell: locks.Cell, size: int) ->
 
 
 def test_damaged_replies(server: Server, cell: locks.Cell, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(session.Session, "_pause", lambda self, seconds: None)
+    attempt = wire.Servers.next
+    monkeypatch.setattr(wire.Servers, "next", lambda self: attempt(self)._replace(pause_s=0))
     random, config = Random(1), cell.cache("/a")
 
     def damaged(frame: bytes) -> bytes:
@@ -241,7 +250,11 @@ def test_bad_arguments_of_lock(server: Server, cell: locks.Cell, wrong: dict[str
 
 
 def test_hosts() -> None:
-    assert wire.addresses("a, b:1,[::1]:2") == [("a", 2181), ("b", 1), ("::1", 2)]
-    for wrong in ("", [], "a,", "a:0", "a:65536", "a:1/chroot", "::1"):
+    assert options.parse_hosts("a, b:1,[::1]:2") == ([("a", 2181), ("b", 1), ("::1", 2)], b"")
+    for hosts in ("a,b:1/x/y", ["a", "b:1/x/y"]):
+        assert options.parse_hosts(hosts) == ([("a", 2181), ("b", 1)], b"/x/y")
+    assert options.parse_hosts("a/") == ([("a", 2181)], b"")
+    chroots = ("a/x/", "a//x", "a/..", "/x", "a:1/x,b:1/x", "a/x,b/x", ["a/x", "b/x"])
+    for wrong in ("", [], "a,", "a:0", "a:65536", "::1", *chroots):
         with pytest.raises(errors.SettingError):
-            wire.addresses(wrong)
+            options.parse_hosts(wrong)

@@ -6,23 +6,24 @@ its former session expires, and a `create` whose reply was lost can be sent agai
 
 from __future__ import annotations
 
-import math
 import ssl
 from abc import abstractmethod
 from collections.abc import Iterable
 from threading import Event
-from typing import Any, Self
+from typing import Any, Self, TypeVar
 
 from ringleader import limits
 from ringleader.errors import MisuseError, SessionLost
 from ringleader.live import entries
 from ringleader.live.ring import LiveRing, Source
 from ringleader.live.worker import Worker
-from ringleader.locks import calls, connect
-from ringleader.locks.calls import AGAIN, Call
+from ringleader.locks import options
 from ringleader.locks.jute import INT, Code, Op
-from ringleader.locks.session import Session
-from ringleader.locks.wire import now
+from ringleader.locks.protocol import calls, znodes
+from ringleader.locks.protocol.calls import AGAIN, Call
+from ringleader.locks.protocol.session import Session, Subscriber
+from ringleader.locks.protocol.steps import Steps
+from ringleader.locks.session import finish, opened, run
 from ringleader.placement.node import Node, as_node
 
 #: Reads in one packet.  Each reply can have 1 MiB.
@@ -30,6 +31,7 @@ _BATCH = 32
 #: How often the members are read, if they change meanwhile, before the result is used anyway.
 _READS_MAX = 3
 _LABEL = b"member-%016x"
+_T = TypeVar("_T")
 
 
 def from_cell(
@@ -118,21 +120,22 @@ def _entry(node: str | Node) -> bytes:
     return data
 
 
-class _Watch:
-    """A `session.Subscriber` to a znode and its children.  The session's mutex guards it.
+class _Watch(Subscriber):
+    """A subscriber to a znode and its children.  The session's mutex guards it.
 
     connection   stands for the connection that has the watch; None if none has.
     known        czxid and data of the znodes that have not changed since they were read.
     """
 
-    ping_s = math.inf
-
     def __init__(self, session: Session, path: bytes, wake: Event) -> None:
         self.session, self.path, self._wake = session, path, wake
         self.connection: object = None
         self.known: dict[bytes, tuple[int, bytes]] = {}
-        with session.mutex:
+        with session.transport.mutex:
             session.subscribers.append(self)
+
+    def run(self, steps: Steps[_T]) -> _T:
+        return run(self.session.transport.mutex, steps)
 
     def renew(self) -> object:
         """Watch on the present connection, and return what stands for it."""
@@ -143,7 +146,7 @@ class _Watch:
         while (connection := self.connection) is None:
             persistent_and_recursive = INT.pack(1)
             call = Call(Op.ADD_WATCH, self.path, persistent_and_recursive, AGAIN, begun)
-            self.session.ask(call).result()
+            self.run(self.session.ask(call)).result()
         return connection
 
     def keep(self, call: Call) -> None:
@@ -161,10 +164,6 @@ class _Watch:
         self.known.clear()
         self._wake.set()
 
-    def on_connect(self) -> None: ...
-    def on_pong(self, sent_s: float) -> None: ...
-    def on_stale(self, zxid: int, paths: list[bytes]) -> None: ...
-
 
 def _content(call: Call) -> tuple[int, bytes]:
     reply = call.result()
@@ -175,10 +174,10 @@ def _content(call: Call) -> tuple[int, bytes]:
 class _Client(Worker):
     """Keeps a session with a watch, and runs `_work` whenever that sees a change or a gap."""
 
-    def __init__(self, hosts: str | Iterable[str], path: str, **options: Any) -> None:
-        self._path = calls.encoded(path)
+    def __init__(self, hosts: str | Iterable[str], path: str, **given: Any) -> None:
+        self._options = options.checked(hosts, grace=given["timeout"], **given)
+        self._path = calls.encoded(path, self._options.root)
         super().__init__(f"the path {path}")
-        self._hosts, self._options = hosts, options
         self._watch: _Watch | None = None
         #: The connection on which the last step has succeeded.
         self._done_on: object = None
@@ -187,7 +186,7 @@ class _Client(Worker):
         watch, done_on = self._watch, self._done_on
         if watch is None or done_on is None:
             return False
-        return watch.connection is done_on and now() < watch.session.safe_until
+        return watch.connection is done_on and watch.session.state == "safe"
 
     @abstractmethod
     def _watched(self, session: Session) -> bytes: ...
@@ -210,18 +209,17 @@ class _Client(Worker):
         if self._watch:
             if not self._watch.session.ended:
                 return self._watch
-            self._hosts = self._watch.session.hosts()  # the cell may have moved
-        session = connect(self._hosts, **self._options)._session
-        session.grace_s = session.timeout_s
+            self._options = self._watch.session.successor()
+        session = opened(self._options, self._options.timeout_s)
         self._watch = _Watch(session, self._watched(session), self._wake)
         if self._closed.is_set():  # `close` has not seen this session
-            session.close()
+            finish(session)
             raise SessionLost("the session is closed")
         return self._watch
 
     def _release(self) -> None:
         if self._watch:
-            self._watch.session.close()
+            finish(self._watch.session)
 
 
 class _Roster(_Client, Source):
@@ -241,10 +239,10 @@ class _Roster(_Client, Source):
         self.tell([(label, data) for _, label, data in oldest_first])
 
     def _read(self, watch: _Watch) -> dict[bytes, tuple[int, bytes]]:
-        listing = watch.session.read(Op.GET_CHILDREN, self._path)
+        listing = watch.run(watch.session.read(Op.GET_CHILDREN, self._path))
         labels = [] if listing.code == Code.NO_NODE else listing.result().strings()
         paths = {calls.child(self._path, label): label for label in labels}
-        with watch.session.mutex:
+        with watch.session.transport.mutex:
             found = {paths[path]: watch.known[path] for path in paths if path in watch.known}
         missing = [path for path, label in paths.items() if label not in found]
         for start in range(0, len(missing), _BATCH):
@@ -252,7 +250,7 @@ class _Roster(_Client, Source):
                 Call(Op.GET_DATA, path, calls.NO_WATCH, then=watch.keep)
                 for path in missing[start : start + _BATCH]
             ]
-            watch.session.ask(*batch)
+            watch.run(watch.session.ask(*batch))
             for call in batch:
                 if call.code == Code.NO_AUTH:  # as an invalid entry, it hides no others
                     found[paths[call.path]] = 0, b""
@@ -263,28 +261,28 @@ class _Roster(_Client, Source):
 
 class _Presence(_Client):
     def __init__(
-        self, hosts: str | Iterable[str], path: str, node: str | Node, **options: Any
+        self, hosts: str | Iterable[str], path: str, node: str | Node, **given: Any
     ) -> None:
-        super().__init__(hosts, path, **options)
         self.data, self.written = _entry(node), b""
+        super().__init__(hosts, path, **given)
 
     def _watched(self, session: Session) -> bytes:
         return calls.child(self._path, _LABEL % (session.id % 2**64))
 
     def _work(self, watch: _Watch) -> None:
         session, data = watch.session, self.data
-        call = session.read(Op.GET_DATA, watch.path)
+        call = watch.run(session.read(Op.GET_DATA, watch.path))
         if call.code == Code.NO_NODE:
             self.written = b""
             if self._path != b"/":
-                session.make(self._path)
-            call = session.ask(calls.create(watch.path, data, calls.EPHEMERAL, AGAIN))
+                watch.run(znodes.make(session, self._path))
+            call = watch.run(session.ask(calls.create(watch.path, data, calls.EPHEMERAL, AGAIN)))
             if call.code != Code.NODE_EXISTS:
                 call.result()
         elif call.result().string() != data:
             self.written = b""
             fields = calls.data_field(data) + calls.ANY_VERSION
-            session.ask(Call(Op.SET_DATA, watch.path, fields)).result()
+            watch.run(session.ask(Call(Op.SET_DATA, watch.path, fields))).result()
         self.written = data
 
     def _after_fork(self) -> None:

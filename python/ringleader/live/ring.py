@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, NoReturn, Self, TypeVar
 from ringleader.errors import EmptyRingError, MisuseError
 from ringleader.live.entries import Entries, members
 from ringleader.live.worker import Worker, log
-from ringleader.locks.watch import checked
+from ringleader.locks.protocol.watch import checked
 from ringleader.placement.ring import HashRing
 
 _Callback = TypeVar("_Callback", bound=Callable[[HashRing, HashRing], object])

@@ -8,7 +8,7 @@ from typing import Any
 
 from ringleader.errors import SettingError, SettingTypeError
 from ringleader.live.ring import LiveRing, Source
-from ringleader.locks.calls import seconds
+from ringleader.locks.protocol.calls import seconds
 from ringleader.locks.wire import now
 
 #: How late a poll may be before the ring is stale, besides a whole interval.

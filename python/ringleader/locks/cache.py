@@ -1,31 +1,43 @@
-"""The client's half of invalidating caches: rules C4 and C5 of `cell.caches`."""
+"""A subtree that is read from memory."""
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable
 from typing import TypeVar, overload
 
-from ringleader.errors import MisuseError, ZnodeNotFound
-from ringleader.locks import calls, claims
-from ringleader.locks.calls import Call
-from ringleader.locks.jute import Code, Op
-from ringleader.locks.session import Session
-from ringleader.locks.watch import Subscription, checked
-from ringleader.locks.wire import now
-
-#: A cache with so many replies starts again.  Missing keys count, and there is no end to those.
-REPLIES_MAX = 250_000
-#: The share of `cache_ms` for which a ping is trusted.  The rest is for clocks that drift.
-_TRUST = 0.9
-#: Sequencers, sessions and the usage of quotas change without an invalidation.
-_MADE_UP = (claims.OWN + b"/", b"/zookeeper/quota/")
+from ringleader.errors import ZnodeNotFound
+from ringleader.locks.jute import Op, Reader
+from ringleader.locks.protocol.cache import Replies
+from ringleader.locks.protocol.calls import text
+from ringleader.locks.protocol.watch import checked
+from ringleader.locks.session import run
+from ringleader.locks.watch import Watch
 
 _T = TypeVar("_T")
 _Callback = TypeVar("_Callback", bound=Callable[[], object])
 
 
-class Cache(Subscription):
+class BaseCache(Watch):
+    """What `Cache` has with threads and with asyncio."""
+
+    __iter__ = None  # or Python would try the keys 0, 1, 2
+
+    def __init__(self, replies: Replies) -> None:
+        super().__init__(replies)
+        self._replies = replies
+        self.strict = replies.strict
+
+    def on_change(self, callback: _Callback) -> _Callback:
+        """Call `callback()` in another thread or task whenever the subtree may have changed.
+
+        Several changes can share one call.  This also works as a decorator.
+        """
+        checked(callback)
+        self._replies.callbacks.append(callback)
+        return callback
+
+
+class Cache(BaseCache):
     """A subtree, read from memory.  `cache["/rate"]` is the data of its child "rate".
 
     The key "/" is the subtree's own znode.  The first read of a key asks the cell, as does each
@@ -36,22 +48,8 @@ class Cache(Subscription):
             cache learns of a write a little later.
     """
 
-    __iter__ = None  # or Python would try the keys 0, 1, 2
-
-    def __init__(self, session: Session, path: bytes) -> None:
-        super().__init__(session, path)
-        self.strict = session.is_ours
-        if self.strict:
-            self._begin, self._end = (Op.CACHE, b""), (Op.UNCACHE, b"")
-        self._replies: dict[tuple[int, bytes], Call] = {}
-        self._callbacks: list[Callable[[], object]] = []
-        #: For how long a ping is trusted; 0 until this connection has the subscription.
-        self._trust_s = 0.0
-        self._trusted_until = 0.0
-        self._stale_zxid = 0
-
     def __getitem__(self, key: str) -> bytes:
-        return self._read(Op.GET_DATA, key).result().string()
+        return self._read(Op.GET_DATA, key).string()
 
     def __contains__(self, key: str) -> bool:
         return self.get(key) is not None
@@ -69,78 +67,10 @@ class Cache(Subscription):
 
     def children(self, key: str = "/") -> list[str]:
         """The names below a key, sorted."""
-        return sorted(map(calls.text, self._read(Op.GET_CHILDREN, key).result().strings()))
+        return sorted(map(text, self._read(Op.GET_CHILDREN, key).strings()))
 
-    def on_change(self, callback: _Callback) -> _Callback:
-        """Call `callback()` in another thread whenever the subtree may have changed.
-
-        Several changes can share one call.  This also works as a decorator.
-        """
-        checked(callback)
-        self._callbacks.append(callback)
-        return callback
-
-    def _read(self, op: int, key: str) -> Call:
-        path = self._path if key == "/" else self._path.rstrip(b"/") + calls.encoded(key)
-        # In this order no mutex is needed: replies are dropped before trust is renewed.
-        if self._is_trusted() and (known := self._replies.get((op, path))):
-            return known
-        if self._is_closed and not self._session.ended:
-            raise MisuseError("the cache is closed")
-        return self._session.ask(calls.sync(), Call(op, path, calls.NO_WATCH, then=self._keep))
-
-    def _is_trusted(self) -> bool:
-        return self._trusted_until > now() < self._session.safe_until
-
-    def _keep(self, call: Call) -> None:
-        if call.path.startswith(_MADE_UP):
-            return
-        if len(self._replies) >= REPLIES_MAX:
-            self._replies.clear()
-        is_current = self._is_trusted() and call.zxid >= self._stale_zxid  # C5
-        if is_current and call.code in (Code.OK, Code.NO_NODE):
-            self._replies[call.op, call.path] = call
-
-    def _drop(self, path: bytes) -> None:
-        if not path:
-            self._replies.clear()
-        elif self._covers(path):
-            self._replies.pop((Op.GET_DATA, path), None)
-            self._replies.pop((Op.GET_CHILDREN, path), None)
-            self._replies.pop((Op.GET_CHILDREN, calls.parent(path)), None)
-        else:
-            return
-        for callback in self._callbacks:
-            if callback not in self._backlog:
-                self._call_soon(callback)
-
-    # --- for the session ------------------------------------------------------------------------
-
-    def _on_begun(self, sent_s: float, call: Call) -> None:
-        if not (call.code or self._is_closed):
-            self._trust_s = call.result().int32() / 1000 * _TRUST if self.strict else math.inf
-            self.ping_s = self._trust_s / 3
-            self.on_pong(sent_s)
-        super()._on_begun(sent_s, call)
-
-    def _on_gap(self) -> None:
-        self._drop(b"")
-
-    def on_disconnect(self) -> None:
-        self._trust_s = self._trusted_until = 0.0
-        self._replies.clear()
-        super().on_disconnect()
-
-    def on_pong(self, sent_s: float) -> None:
-        if not self._is_trusted():
-            self._replies.clear()
-        self._trusted_until = max(self._trusted_until, sent_s + self._trust_s)  # C4
-
-    def on_event(self, kind: int, path: bytes) -> None:
-        if not self.strict:
-            self._drop(path)
-
-    def on_stale(self, zxid: int, paths: list[bytes]) -> None:
-        self._stale_zxid = zxid
-        for path in paths:
-            self._drop(path)
+    def _read(self, op: int, key: str) -> Reader:
+        replies = self._replies
+        path = replies.path_of(key)
+        call = replies.known(op, path)
+        return (call or run(replies.session.transport.mutex, replies.fetch(op, path))).result()

@@ -1,23 +1,31 @@
-"""What users call."""
+"""What users of the threaded client call."""
 
 from __future__ import annotations
 
 import math
-import random
 import ssl
 from collections.abc import Callable, Iterable
-from typing import Literal, Self
+from typing import Self, TypeVar
 
 from ringleader import errors
-from ringleader.limits import CELL_DELAY_MS_MAX, CELL_PATH_BYTES_MAX
-from ringleader.locks import calls, claims, jute
+from ringleader.locks import options
 from ringleader.locks.cache import Cache
-from ringleader.locks.calls import ONCE, Call, encoded, seconds, text
-from ringleader.locks.jute import Code, Op, Stat
-from ringleader.locks.lock import NAMES, Contender, Held, contenders
-from ringleader.locks.session import Session
-from ringleader.locks.watch import Change, Watch
-from ringleader.locks.wire import addresses, now
+from ringleader.locks.jute import Stat
+from ringleader.locks.lock import Held
+from ringleader.locks.protocol import lock as recipe
+from ringleader.locks.protocol import znodes
+from ringleader.locks.protocol.cache import Replies
+from ringleader.locks.protocol.calls import seconds
+from ringleader.locks.protocol.lock import Contender, Like
+from ringleader.locks.protocol.session import Session, State
+from ringleader.locks.protocol.steps import Steps
+from ringleader.locks.protocol.watch import Change, Changes, StateChanges
+from ringleader.locks.session import finish, opened, run
+from ringleader.locks.watch import Watch
+
+__all__ = ["BaseCell", "Cell", "connect", "errors"]
+
+_T = TypeVar("_T")
 
 
 def connect(
@@ -27,66 +35,41 @@ def connect(
     grace: float = 45.0,
     password: str | None = None,
     tls: ssl.SSLContext | bool | None = None,
+    connect_timeout: float | None = None,
 ) -> Cell:
     """Open a session with a lock service, or with a ZooKeeper.
 
     Args:
-        hosts: "HOST:PORT,HOST:PORT", or a list.  The default port is 2181.  If the lock service
-            moves to other nodes, the session follows it.
+        hosts: "HOST:PORT,HOST:PORT", or a list.  The default port is 2181.  A name may stand for
+            several servers.  If the lock service moves to other nodes, the session follows it.  A
+            path after the last host is a chroot, below which all paths are then.
         timeout: the cell frees this client's locks after so many seconds of silence.  It may choose
             another value: see `Cell.timeout`.
-        grace: for how many seconds a call waits while no server can be reached.
+        grace: for how many seconds a call waits while no server answers; at least 1 on an
+            open connection.
         password: the cluster's.
         tls: a context, or True to trust the system's authorities.
+        connect_timeout: for how many seconds to try to connect.  The default is `timeout`.
 
     Raises:
-        CellUnavailable: no server answered within `timeout`.
+        CellUnavailable: no server answered in time.
         AccessDenied: the password is wrong or missing.
     """
-    found = addresses(hosts)
-    random.SystemRandom().shuffle(found)
-    seconds("timeout", timeout, 0.1, 86_400)
-    seconds("grace", grace, 0, math.inf)
-    if not isinstance(password, str | None):
-        raise errors.SettingTypeError(f"password must be str, not {type(password).__name__}")
-    if not isinstance(tls, ssl.SSLContext | bool | None):
-        raise errors.SettingTypeError(f"tls must be an SSLContext, not {type(tls).__name__}")
-    context = ssl.create_default_context() if tls is True else tls or None
-    session = Session(found, timeout, timeout, password, context)
-    try:
-        code = session.ask(Call(Op.EXISTS, claims.SESSIONS, calls.NO_WATCH)).code
-        if code == Code.NO_AUTH:
-            raise errors.AccessDenied("the lock service needs a password")
-        if code not in (Code.OK, Code.NO_NODE):
-            raise errors.CellError(f"the server is no lock service: it answers with error {code}")
-    except BaseException:
-        session.close()
-        raise
-    session.is_ours, session.grace_s = code == Code.OK, grace
-    if session.is_ours:
-        session.follow()
-    return Cell(session)
+    checked = options.checked(hosts, timeout, grace, password, tls)
+    wait_s = timeout if connect_timeout is None else connect_timeout
+    return Cell(opened(checked, seconds("connect_timeout", wait_s, 0, math.inf)))
 
 
-class Cell:
-    """A session with the lock service, from `connect`.  Leaving its `with` block closes it.
-
-    Threads and callbacks may share it.  Signal handlers may not call it, and the child of a fork
-    must connect again.  All reads are linearizable.
-
-    Each call can raise `CellUnavailable` and `SessionLost`.  `create`, `set` and `delete` raise
-    `OutcomeUnknown` if their reply is lost; they are never sent twice.
-    """
+class BaseCell:
+    """What `Cell` has with threads and with asyncio."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
 
     @property
-    def state(self) -> Literal["safe", "jeopardy", "lost"]:
-        """Whether the session certainly lives, is in doubt, or has ended."""
-        if self._session.ended:
-            return "lost"
-        return "safe" if now() < self._session.safe_until else "jeopardy"
+    def state(self) -> State:
+        """Whether the session certainly lives ("safe"), is in "jeopardy", or is "lost"."""
+        return self._session.state
 
     @property
     def session(self) -> int:
@@ -98,9 +81,36 @@ class Cell:
         """The session's timeout in seconds, as the cell has granted it."""
         return self._session.timeout_s
 
-    def close(self) -> None:
-        """End the session, and so release its locks.  This also happens when Python exits."""
-        self._session.close()
+    def on_state(self, callback: Callable[[State], object]) -> Watch:
+        """Call `callback(state)` for each change of `state`, in order, in another thread or task.
+
+        "jeopardy" is reported before the session can expire, "safe" if it has survived, and "lost"
+        when a server says that it has expired.  `close` reports nothing.
+        """
+        with self._session.transport.mutex:
+            return Watch(StateChanges(self._session, callback))
+
+    def __repr__(self) -> str:
+        return f"<Cell, session {self.session:#x}: {self.state}>"
+
+
+class Cell(BaseCell):
+    """A session with the lock service, from `connect`.  Leaving its `with` block closes it.
+
+    Threads and callbacks may share it.  Signal handlers may not call it, and the child of a fork
+    must connect again.  All reads are linearizable.
+
+    Each call can raise `CellUnavailable` and `SessionLost`.  `create`, `set` and `delete` raise
+    `OutcomeUnknown` if their reply is lost; they are never sent twice.
+    """
+
+    def close(self, timeout: float | None = None) -> None:
+        """End the session, and so release its locks.  This also happens when Python exits.
+
+        Args:
+            timeout: wait at most so many seconds for the cell to confirm it.
+        """
+        finish(self._session, self._session.deadline(timeout))
 
     def __enter__(self) -> Self:
         return self
@@ -108,8 +118,8 @@ class Cell:
     def __exit__(self, *error: object) -> None:
         self.close()
 
-    def __repr__(self) -> str:
-        return f"<Cell, session {self.session:#x}: {self.state}>"
+    def _run(self, steps: Steps[_T]) -> _T:
+        return run(self._session.transport.mutex, steps)
 
     # --- locks ----------------------------------------------------------------------------------
 
@@ -121,35 +131,33 @@ class Cell:
         shared: bool = False,
         timeout: float | None = None,
         delay: float | None = None,
-        like: Literal["kazoo", "curator", "curator-rw"] = "kazoo",
+        like: Like = "kazoo",
     ) -> Held:
         """Wait for a lock, and acquire it.  Locks are fair, and not reentrant.
 
         Args:
-            path: the lock's znode.  It is created if it is missing, and stays.
+            path: the lock's znode.  If it is missing, it is created as a container, as are those
+                above it.  The cell removes a container a minute after its last child.
             data: what `contenders` shows of this client.
             shared: hold it together with other shared holders.  kazoo's `WriteLock` waits for
                 them, but its `Lock` does not.
-            timeout: raise `LockTimeout` after so many seconds; 0: try once.
+            timeout: raise `LockTimeout` after so many seconds; 0: try once.  A server that does
+                not answer gets at least 1 s, and withdrawing the claim up to 0.25 s more.
             delay: after a holder's session *expires*, the lock stays taken for so many seconds, at
                 most 60.  The lock keeps this setting for all holders, until one gives another.
             like: whose locks must respect this one: kazoo's, Curator's `InterProcessMutex`, or
                 ("curator-rw") its `InterProcessReadWriteLock`.  This one respects them all.
         """
-        if like not in NAMES:
-            raise errors.SettingError(f"like must be one of {', '.join(NAMES)}, not {like!r}")
-        if shared and like == "curator":
-            raise errors.SettingError("Curator's mutex ignores shared holders: use curator-rw")
-        until_s = math.inf if timeout is None else now() + seconds("timeout", timeout, 0, math.inf)
-        delay_ms = None
-        if delay is not None:
-            seconds("delay", delay, 0, CELL_DELAY_MS_MAX / 1000)
-            if self._session.is_ours:
-                delay_ms = math.ceil(delay * 1000)
-            elif delay:
-                raise errors.SettingError("this server is a ZooKeeper, which has no lock-delay")
-        held = Held(self._session, encoded(path), like, bool(shared))
-        return held._acquire(data, delay_ms, until_s)
+        session = self._session
+        claim = recipe.Claim(session, recipe.request(session.path(path), data, shared, delay, like))
+        until_s = session.deadline(timeout)
+        try:
+            self._run(claim.acquire(until_s))
+            return Held(claim)
+        except BaseException:  # a KeyboardInterrupt may come after the lock was acquired
+            with session.transport.mutex:
+                claim.withdraw()
+            raise
 
     def check(
         self, sequencer: str | bytes, path: str | None = None, *, exclusive: bool = False
@@ -163,28 +171,11 @@ class Cell:
         Raises:
             SequencerError: it does not, or is no sequencer at all.
         """
-        raw = sequencer.encode(errors="surrogatepass") if isinstance(sequencer, str) else sequencer
-        is_short = isinstance(raw, bytes) and len(raw) <= CELL_PATH_BYTES_MAX
-        parts = claims.Sequencer.parse(raw) if is_short else None
-        if parts is None or not jute.is_path(parts.lock):
-            raise errors.SequencerError(f"{sequencer!r:.80} is not a sequencer")
-        if path is not None and parts.lock != encoded(path):
-            raise errors.SequencerError(f"{text(raw)} is not of the lock {path}")
-        if exclusive and parts.is_shared:
-            raise errors.SequencerError(f"{text(raw)} is not exclusive")
-        if self._session.is_ours:
-            call = self._session.ask(Call(Op.EXISTS, claims.HELD + raw, calls.NO_WATCH))
-            holds = call.code != Code.NO_NODE and call.result().int64() == parts.generation
-        else:
-            queue = contenders(self._session, parts.lock)
-            holds = any(each.state == "holds" and each.sequencer == text(raw) for each in queue)
-        if not holds:
-            raise errors.SequencerError(f"{text(raw)} does not hold its lock")
-        return parts.generation
+        return self._run(recipe.check(self._session, sequencer, path, exclusive))
 
     def contenders(self, path: str) -> list[Contender]:
         """Who holds a lock and who waits for it, in order."""
-        return contenders(self._session, encoded(path))
+        return self._run(recipe.contenders(self._session, self._session.path(path)))
 
     # --- znodes ---------------------------------------------------------------------------------
 
@@ -194,18 +185,15 @@ class Cell:
 
     def read(self, path: str) -> tuple[bytes, Stat]:
         """A znode's data, and its metadata of the same moment.  Raises `ZnodeNotFound`."""
-        reply = self._session.read(Op.GET_DATA, encoded(path)).result()
-        return reply.string(), reply.stat()
+        return self._run(znodes.read(self._session, path))
 
     def exists(self, path: str) -> Stat | None:
         """A znode's metadata, or None."""
-        call = self._session.read(Op.EXISTS, encoded(path))
-        return None if call.code == Code.NO_NODE else call.result().stat()
+        return self._run(znodes.exists(self._session, path))
 
     def children(self, path: str) -> list[str]:
         """The names below a znode, sorted.  Raises `ZnodeNotFound`."""
-        reply = self._session.read(Op.GET_CHILDREN, encoded(path)).result()
-        return sorted(map(text, reply.strings()))
+        return self._run(znodes.children(self._session, path))
 
     def create(
         self, path: str, data: bytes = b"", *, ephemeral: bool = False, sequential: bool = False
@@ -216,8 +204,7 @@ class Cell:
             ephemeral: it ends with this session.
             sequential: append ten digits that count up.
         """
-        flags = (calls.EPHEMERAL if ephemeral else 0) | (calls.SEQUENTIAL if sequential else 0)
-        return text(self._create(encoded(path), data, flags).result().string())
+        return self._run(znodes.create(self._session, path, data, ephemeral, sequential))
 
     def set(self, path: str, data: bytes, *, version: int | None = None) -> Stat:
         """Write a znode's data.  Without `version`, a missing znode is created.
@@ -225,35 +212,22 @@ class Cell:
         Raises:
             ZnodeChanged: `version` is not the znode's.
         """
-        raw, fields = encoded(path), calls.data_field(data) + calls.version_field(version)
-        call = self._session.ask(Call(Op.SET_DATA, raw, fields, ONCE))
-        if call.code == Code.NO_NODE and version is None:
-            call = self._create(raw, data, 0)
-            if call.code != Code.NODE_EXISTS:
-                reply = call.result()
-                reply.string()
-                return reply.stat()
-            call = self._session.ask(Call(Op.SET_DATA, raw, fields, ONCE))  # another was faster
-        return call.result().stat()
+        return self._run(znodes.write(self._session, path, data, version))
 
     def delete(self, path: str, *, version: int | None = None) -> None:
         """Delete a znode.  Raises `ZnodeNotFound`, `ZnodeNotEmpty` or `ZnodeChanged`."""
-        call = Call(Op.DELETE, encoded(path), calls.version_field(version), ONCE)
-        self._session.ask(call).result()
-
-    def _create(self, path: bytes, data: bytes, flags: int) -> Call:
-        call = self._session.ask(calls.create(path, data, flags))
-        if call.code != Code.NO_NODE:
-            return call
-        self._session.make(calls.parent(path))
-        return self._session.ask(calls.create(path, data, flags))
+        self._run(znodes.delete(self._session, path, version))
 
     # --- changes --------------------------------------------------------------------------------
 
     def watch(self, path: str, callback: Callable[[Change], object]) -> Watch:
         """Call back for each change at or below a path, in order, in another thread."""
-        return Watch(self._session, encoded(path), callback)._open()
+        changes = Changes(self._session, self._session.path(path), callback)
+        self._run(changes.open())
+        return Watch(changes)
 
     def cache(self, path: str) -> Cache:
         """Cache the subtree at a path, which need not exist yet."""
-        return Cache(self._session, encoded(path))._open()
+        replies = Replies(self._session, self._session.path(path))
+        self._run(replies.open())
+        return Cache(replies)

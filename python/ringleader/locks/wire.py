@@ -1,25 +1,23 @@
-"""One connection to one server: frames in, bytes out."""
+"""What the threaded and the asyncio client share to reach a server: the clock, and whom to dial."""
 
 from __future__ import annotations
 
-import re
+import ipaddress
+import random
 import socket
-import ssl
 import sys
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
+from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
+from threading import Thread
+from typing import Any, NamedTuple, TypeVar
 
-from ringleader.errors import FormatError, SettingError
-from ringleader.locks.jute import INT, REPLY
+from ringleader.locks.options import Host
+from ringleader.locks.protocol.session import ANSWER_S_MIN, PING, SAFE, Session
 
-PORT = 2181
-#: A ZooKeeper can have far longer listings than a cell.
-FRAME_BYTES_MAX = 2**24
-_HOST = re.compile(r"(?:\[([\w:.%]+)\]|([\w.-]+))(?::([0-9]{1,5}))?")
-_SERVERS_MAX = 64
-_NOT_NOW = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+_T = TypeVar("_T")
 
 #: Seconds on a steady clock that goes on while the machine sleeps, as the cell's timeouts do.
 now: Callable[[], float]
@@ -30,70 +28,99 @@ elif sys.platform == "darwin":
 else:
     now = time.monotonic
 
-
-def addresses(hosts: str | Iterable[str]) -> list[tuple[str, int]]:
-    found = []
-    for host in hosts.split(",") if isinstance(hosts, str) else list(hosts) or [""]:
-        parts = _HOST.fullmatch(str(host).strip())
-        if not parts or not 0 < (port := int(parts[3] or PORT)) < 2**16:
-            raise SettingError(f"{host!r} is not HOST, HOST:PORT or [IPV6]:PORT")
-        found.append((parts[1] or parts[2], port))
-    return found
+#: No wait is longer, because the timers of threads and loops stand still while the machine sleeps.
+SLEEP_S_MAX = 1.0
+#: How long a lookup may take before the addresses that the name had earlier are used.
+_LOOKUP_S = 0.25
 
 
-def servers(config: bytes) -> list[tuple[str, int]]:
-    """The addresses for clients in the data of /zookeeper/config.  Other lines are skipped."""
-    found = []
-    for line in config.split(b"\n", _SERVERS_MAX)[:_SERVERS_MAX]:
-        with suppress(SettingError):
-            found += addresses([line.partition(b";")[2].decode(errors="replace")])
-    return found
+def in_thread(work: Callable[[], _T]) -> Future[_T]:
+    """Run a call that blocks.  Unlike an executor's thread, this one does not delay the exit."""
+    future: Future[_T] = Future()
+    future.set_running_or_notify_cancel()
 
-
-class Wire:
-    """A socket that never blocks once it is open.  One thread at a time may use it: TLS says so."""
-
-    def __init__(self, address: tuple[str, int], tls: ssl.SSLContext | None, wait_s: float) -> None:
-        self.socket = socket.create_connection(address, wait_s)
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if tls:
-            self.socket = tls.wrap_socket(self.socket, server_hostname=address[0])
-        self.socket.setblocking(False)
-        self.unsent = bytearray()
-        self._received = bytearray()
-
-    def flush(self) -> None:
-        """Send what the socket takes.  The next `frames` reports a failure."""
+    def run() -> None:
         try:
-            while self.unsent:
-                del self.unsent[: self.socket.send(self.unsent)]
-        except _NOT_NOW:
-            pass
-        except OSError:
-            self.abort()
+            future.set_result(work())
+        except Exception as error:
+            future.set_exception(error)
 
-    def frames(self) -> list[bytes]:
-        """The whole frames that have arrived.  Each is at least as long as a reply's header."""
-        try:
-            data = self.socket.recv(2**16)
-        except _NOT_NOW:
-            return []
-        if not data:
-            raise ConnectionError("the connection was closed")
-        received, found = self._received, []
-        received += data
-        while len(received) >= 4:
-            (size,) = INT.unpack_from(received)
-            if not REPLY.size <= size <= FRAME_BYTES_MAX:
-                raise FormatError(f"the server sent a frame of {size} bytes")
-            if len(received) < 4 + size:
-                break
-            found.append(bytes(received[4 : 4 + size]))
-            del received[: 4 + size]
-        return found
+    Thread(target=run, name="ringleader.locks dialing", daemon=True).start()
+    return future
 
-    def abort(self) -> None:
-        with suppress(OSError):
-            # Not SSLSocket's own method, which would go on without TLS.
-            socket.socket.shutdown(self.socket, socket.SHUT_RDWR)
-        self.unsent.clear()
+
+class Attempt(NamedTuple):
+    """Whom to dial next, after which pause, and how long each stage of the attempt may take."""
+
+    host: Host
+    pause_s: float
+    wait_s: float
+
+    def __str__(self) -> str:
+        name, port = self.host
+        return f"[{name}]:{port}" if ":" in name else f"{name}:{port}"
+
+
+class Servers:
+    """Takes a session's hosts in turn, and the addresses of each host in turn.
+
+    A name is looked up again for each attempt, so the session follows changes in DNS.
+    """
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._random = random.SystemRandom()  # the program may have seeded the shared generator
+        self._given = self._shuffled(session.options.hosts)
+        self._turn = -1
+        self._lookups: dict[Host, Future[None]] = {}
+        #: The addresses of each host, with the one that was tried longest ago first.
+        self._addresses: dict[Host, list[Host]] = {}
+        self._failures, self._began_s = -1, session.now()
+
+    def next(self) -> Attempt:
+        session, timeout_s = self._session, self._session.timeout_s
+        has_worked = session.safe_until > self._began_s + timeout_s * (SAFE + PING)
+        self._failures, self._began_s = 0 if has_worked else self._failures + 1, session.now()
+        hosts = [*self._given, *session.learned]
+        self._turn = (self._turn + 1) % len(hosts)
+        count = sum(len(self._addresses.get(host, [host])) for host in hosts)
+        rounds = self._failures // count
+        pause_s = min(0.02 * rounds, timeout_s * PING / count)
+        wait_s = max(ANSWER_S_MIN, timeout_s * PING) * min(1 + rounds, 3)
+        return Attempt(hosts[self._turn], pause_s, wait_s)
+
+    def look_up(self, attempt: Attempt) -> tuple[Future[None], float] | None:
+        """Start to look up a name.  Returns what to wait for, and for how long at most."""
+        host = attempt.host
+        with suppress(ValueError):
+            ipaddress.ip_address(host[0])
+            self._addresses[host] = [host]
+            return None
+        if host not in self._lookups or self._lookups[host].done():
+            self._lookups[host] = in_thread(partial(self._resolve, host))
+        return self._lookups[host], _LOOKUP_S if host in self._addresses else attempt.wait_s
+
+    def address(self, attempt: Attempt) -> Host:
+        """The address to dial.  Raises the error of the lookup if the name never had one."""
+        if attempt.host not in self._addresses:
+            lookup = self._lookups[attempt.host]
+            if not lookup.done():
+                raise TimeoutError("the lookup of the name got no reply")
+            lookup.result()
+        first, *others = self._addresses[attempt.host]
+        self._addresses[attempt.host] = [*others, first]
+        return first
+
+    def _resolve(self, host: Host) -> None:
+        found = [_numeric(each[4]) for each in socket.getaddrinfo(*host, type=socket.SOCK_STREAM)]
+        known = [each for each in self._addresses.get(host, ()) if each in found]
+        self._addresses[host] = self._shuffled([*{*found} - {*known}]) + known
+
+    def _shuffled(self, hosts: list[Host]) -> list[Host]:
+        return self._random.sample(hosts, len(hosts))
+
+
+def _numeric(address: tuple[Any, ...]) -> Host:
+    """The address of a socket as a host.  An IPv6 address keeps its zone."""
+    ip, port, *more = address
+    return f"{ip}%{more[1]}" if more and more[1] and "%" not in ip else ip, port

@@ -137,7 +137,7 @@ def holders(connect: Connect, path: str, as_json: bool) -> None:
 @finds_cell
 def sessions(connect: Connect, as_json: bool) -> None:
     """Show the sessions of all other clients."""
-    with connect() as client:
+    with connect(chroot=False) as client:
         try:
             lines = client.children(claims.SESSIONS.decode())
         except ZnodeNotFound:

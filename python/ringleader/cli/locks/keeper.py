@@ -20,7 +20,7 @@ from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
 
 from ringleader.locks import Held
-from ringleader.locks.session import SAFE
+from ringleader.locks.protocol.session import SAFE
 from ringleader.locks.wire import now
 
 EXIT_LOST, EXIT_CANNOT_RUN, EXIT_NOT_FOUND, EXIT_SIGNAL = 76, 126, 127, 128

@@ -15,6 +15,8 @@ from ringleader.cli.locks.options import Connect, duration, finds_cell
 from ringleader.cli.progress import working
 from ringleader.errors import LockTimeout
 from ringleader.locks.lock import NAMES
+from ringleader.locks.protocol.session import CLEANUP_S
+from ringleader.locks.wire import now
 
 EXIT_TAKEN = 75
 
@@ -53,7 +55,8 @@ def lock(
 
     The command gets RINGLEADER_SEQUENCER in its environment, and the signals of this process.  If
     the lock is in doubt, the command and its children get SIGTERM, and SIGKILL a sixth of --timeout
-    later, before another can hold the lock.  So do children that outlive the command.
+    later, before another can hold the lock.  So do children that outlive the command.  If
+    the processes of ringleader are killed, the command and its children get SIGKILL at once.
 
     Exit codes: the command's, or 128 and its signal; 2 refused; 75 not acquired within --wait; 76
     the lock was lost or in doubt; 126 the command cannot be run; 127 it was not found.
@@ -65,11 +68,14 @@ def lock(
     label = os.fsencode(f"{socket.gethostname()}:{os.getpid()}" if data is None else data)
     keeper = Keeper(command)
     on_signals(PASSED_ON, lambda number: sys.exit(EXIT_SIGNAL + number))  # withdraws the claim
-    try:
-        with connect() as cell, ExitStack() as stack:
-            with working(f"waiting for {path}", seconds=wait, at_most=True):
-                held = stack.enter_context(cell.lock(path, data=label, timeout=wait, **options))
-            sys.exit(keeper.run(held, cell.timeout))
-    except LockTimeout as error:
-        click.echo(error, err=True)
-        sys.exit(EXIT_TAKEN)
+    began_s = now()
+    with connect(wait=wait) as cell, ExitStack() as stack:
+        left_s = None if wait is None else max(0.0, began_s + wait - now())
+        try:
+            with working(f"waiting for {path}", seconds=left_s, at_most=True):
+                held = stack.enter_context(cell.lock(path, data=label, timeout=left_s, **options))
+        except LockTimeout as error:
+            click.echo(error, err=True)
+            cell.close(CLEANUP_S)
+            sys.exit(EXIT_TAKEN)
+        sys.exit(keeper.run(held, cell.timeout))

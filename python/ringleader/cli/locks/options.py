@@ -7,7 +7,7 @@ import os
 import re
 import ssl
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 
@@ -15,9 +15,27 @@ from ringleader import locks
 from ringleader.cli.cluster.options import cluster_directory, config_option, dir_option
 from ringleader.cli.extras import needed
 from ringleader.errors import ClusterFileError, SettingError
+from ringleader.locks.protocol.session import ANSWER_S_MIN
 
-Connect = Callable[[], locks.Cell]
 _UNITS = {"ms": 0.001, "s": 1, "": 1, "m": 60, "h": 3600}
+
+
+class Connect(NamedTuple):
+    """What the options say about the cell.  Call it to open a session."""
+
+    hosts: str
+    timeout: float
+    password: str | None
+    tls: ssl.SSLContext | None
+
+    def __call__(self, *, chroot: bool = True, wait: float | None = None) -> locks.Cell:
+        return locks.connect(
+            self.hosts if chroot else self.hosts.partition("/")[0],
+            timeout=self.timeout,
+            password=self.password,
+            tls=self.tls,
+            connect_timeout=None if wait is None else min(self.timeout, max(wait, ANSWER_S_MIN)),
+        )
 
 
 def duration(given: str) -> float:
@@ -33,7 +51,11 @@ def finds_cell(command: Callable[..., None]) -> Callable[..., None]:
 
     @dir_option
     @config_option
-    @click.option("--hosts", metavar="HOST:PORT,...", help="Servers of a cell, or of a ZooKeeper.")
+    @click.option(
+        "--hosts",
+        metavar="HOST:PORT,...",
+        help="Servers of a cell or a ZooKeeper, and maybe a /CHROOT.",
+    )
     @click.option(
         "--password-env", metavar="NAME", help="Environment variable that contains the password."
     )
@@ -68,7 +90,7 @@ def finds_cell(command: Callable[..., None]) -> Callable[..., None]:
         if hosts is None:
             hosts, password, ca = _of_cluster(directory, file, password, ca)
         tls = None if ca is None else _tls(ca)
-        command(lambda: locks.connect(hosts, timeout=timeout, password=password, tls=tls), **others)
+        command(Connect(hosts, timeout, password, tls), **others)
 
     return found
 

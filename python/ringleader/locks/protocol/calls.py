@@ -4,17 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import lru_cache
-from threading import Lock
 from typing import Final
 
 from ringleader import errors
 from ringleader.limits import CELL_DATA_BYTES_MAX, CELL_PATH_BYTES_MAX, CELL_REQUEST_BYTES_MAX
 from ringleader.locks import jute
 from ringleader.locks.jute import INT, Code, Op, Reader
+from ringleader.locks.protocol.steps import Signal
 
 #: The flags of `create`.
 EPHEMERAL: Final = 1
 SEQUENTIAL: Final = 2
+CONTAINER: Final = 4
 #: Fields behind a path.
 NO_WATCH: Final = b"\0"
 WATCH: Final = b"\1"
@@ -46,8 +47,8 @@ _ERRORS: dict[int, tuple[type[Exception], str]] = {
 class Call:
     """A request, and later its reply.
 
-    `then` gets the answered call in the session's thread, in order with events.  `xid` is 0 until
-    the call is sent.  `done` is released at its end: a bare lock is the cheapest way to wake.
+    `then` gets the answered call, in order with events.  `xid` is 0 until the call is sent.  `done`
+    is set when it has been answered or given up, if somebody waits for that.
     """
 
     __slots__ = ("body", "code", "done", "op", "path", "reply", "retry", "then", "xid", "zxid")
@@ -70,7 +71,7 @@ class Call:
         self.xid = self.zxid = 0
         self.code = NO_REPLY
         self.reply = b""
-        self.done: Lock | None = None
+        self.done: Signal | None = None
 
     def result(self) -> Reader:
         """The fields of the reply.  Raises the error that it stands for, if any."""
@@ -81,7 +82,8 @@ class Call:
 
 
 def create(path: bytes, data: bytes = b"", flags: int = 0, retry: int = ONCE) -> Call:
-    return Call(Op.CREATE2, path, data_field(data) + jute.OPEN_ACL + INT.pack(flags), retry)
+    op = Op.CREATE_CONTAINER if flags == CONTAINER else Op.CREATE2
+    return Call(op, path, data_field(data) + jute.OPEN_ACL + INT.pack(flags), retry)
 
 
 def sync() -> Call:
@@ -114,15 +116,25 @@ def seconds(name: str, value: float, least: float, most: float) -> float:
 
 
 @lru_cache(maxsize=1024)
-def encoded(path: str) -> bytes:
+def encoded(path: str, root: bytes = b"") -> bytes:
+    """The server's path for a user's path.  `root` is the chroot, or empty."""
     if not isinstance(path, str):
         raise errors.SettingTypeError(f"a path must be str, not {type(path).__name__}")
     raw = path.encode(errors="surrogatepass")
-    if len(raw) > CELL_PATH_BYTES_MAX:
-        raise errors.LimitError(f"a path of {len(raw)} bytes: at most {CELL_PATH_BYTES_MAX}")
+    if (size := len(root) + len(raw)) > CELL_PATH_BYTES_MAX:
+        raise errors.LimitError(f"a path of {size} bytes: at most {CELL_PATH_BYTES_MAX}")
     if not jute.is_path(raw):
         raise errors.SettingError(f"{path!r} is not a path such as '/jobs/leader'")
-    return raw
+    return root if root and raw == b"/" else root + raw
+
+
+def decoded(path: bytes, root: bytes) -> str:
+    """The user's path for a server's path."""
+    return text(path.removeprefix(root)) or "/"
+
+
+def is_within(path: bytes, subtree: bytes) -> bool:
+    return path == subtree or path.startswith(child(subtree, b""))
 
 
 def text(raw: bytes) -> str:

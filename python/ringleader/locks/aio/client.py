@@ -1,0 +1,302 @@
+"""What users of the asyncio client call.  `ringleader.locks` describes the arguments."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import ssl
+from collections.abc import Callable, Coroutine, Generator, Iterable
+from contextlib import AbstractAsyncContextManager
+from typing import Any, Generic, Self, TypeVar, overload
+
+from ringleader.errors import SessionLost, ZnodeNotFound
+from ringleader.locks import options
+from ringleader.locks.aio.session import run, start
+from ringleader.locks.cache import BaseCache
+from ringleader.locks.client import BaseCell
+from ringleader.locks.election import BaseElection
+from ringleader.locks.jute import Op, Reader, Stat
+from ringleader.locks.lock import BaseHeld
+from ringleader.locks.options import Options
+from ringleader.locks.protocol import lock as recipe
+from ringleader.locks.protocol import znodes
+from ringleader.locks.protocol.cache import Replies
+from ringleader.locks.protocol.calls import seconds, text
+from ringleader.locks.protocol.lock import Claim, Contender, Like
+from ringleader.locks.protocol.session import CLEANUP_S, Session
+from ringleader.locks.protocol.watch import Change, Changes
+from ringleader.locks.watch import Watch
+
+_T = TypeVar("_T")
+_Resource = TypeVar("_Resource", bound=AbstractAsyncContextManager[Any, None])
+
+
+class Opening(Coroutine[Any, Any, _Resource], Generic[_Resource]):
+    """A coroutine that opens something.  Await it, or use it in `async with` to also close that.
+
+    There is no `await` between the opening and the block, so a cancellation cannot fall between.
+    """
+
+    def __init__(self, coroutine: Coroutine[Any, Any, _Resource]) -> None:
+        self._coroutine = coroutine
+
+    def __await__(self) -> Generator[Any, None, _Resource]:
+        return self._coroutine.__await__()
+
+    def send(self, value: Any) -> Any:
+        return self._coroutine.send(value)
+
+    def throw(self, *error: Any) -> Any:
+        return self._coroutine.throw(*error)
+
+    def close(self) -> None:
+        self._coroutine.close()
+
+    async def __aenter__(self) -> _Resource:
+        self._resource = await self._coroutine
+        return self._resource
+
+    async def __aexit__(self, *error: Any) -> None:
+        await self._resource.__aexit__(*error)
+
+
+def _exit_timeout(kind: type[BaseException] | None) -> float | None:
+    """How long leaving a block may wait.  A cancellation must not wait for a silent server."""
+    if kind is GeneratorExit:  # a coroutine that is being closed may not wait at all
+        return 0
+    return CLEANUP_S if kind and not issubclass(kind, Exception) else None
+
+
+class _Lost(asyncio.Event):
+    """It also looks at the clock, so it is right at once after the loop was blocked."""
+
+    def __init__(self, claim: Claim) -> None:
+        super().__init__()
+        self._claim = claim
+        claim.lost.waiters.append(self.set)
+
+    def is_set(self) -> bool:
+        self._claim.session.check_clock()
+        return super().is_set()
+
+
+class Held(BaseHeld):
+    """As `ringleader.locks.Held`.  Leaving its `async with` block releases it.
+
+    Attributes:
+        lost: an `asyncio.Event`.
+    """
+
+    def __init__(self, claim: Claim) -> None:
+        super().__init__(claim)
+        self.lost: asyncio.Event = _Lost(claim)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *error: object) -> None:
+        await self.release(_exit_timeout(kind))
+
+    async def release(self, timeout: float | None = None) -> bool:
+        """Give the lock up, and return whether the cell has confirmed that it is free.
+
+        A cancellation ends only the wait for that confirmation.
+        """
+        return await run(self._claim.release(self._claim.session.deadline(timeout)))
+
+
+class Cache(BaseCache):
+    """As `ringleader.locks.Cache`, but reads are awaited: `await cache["/rate"]`."""
+
+    async def __getitem__(self, key: str) -> bytes:
+        return (await self._read(Op.GET_DATA, key)).string()
+
+    @overload
+    async def get(self, key: str) -> bytes | None: ...
+    @overload
+    async def get(self, key: str, default: _T) -> bytes | _T: ...
+    async def get(self, key: str, default: object = None) -> object:
+        """The data at a key, or `default` if there is no such znode."""
+        try:
+            return await self[key]
+        except ZnodeNotFound:
+            return default
+
+    async def children(self, key: str = "/") -> list[str]:
+        """The names below a key, sorted."""
+        return sorted(map(text, (await self._read(Op.GET_CHILDREN, key)).strings()))
+
+    async def _read(self, op: int, key: str) -> Reader:
+        path = self._replies.path_of(key)
+        return (self._replies.known(op, path) or await run(self._replies.fetch(op, path))).result()
+
+
+class Cell(BaseCell):
+    """As `ringleader.locks.Cell`, from `connect`.  The tasks of one event loop may share it.
+
+    Nothing closes it when Python exits, so use `async with`.  A write that is cancelled may still
+    take effect.
+    """
+
+    async def close(self, timeout: float | None = None) -> None:
+        """End the session, and so release its locks."""
+        await run(self._session.close(self._session.deadline(timeout)))
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *error: object) -> None:
+        await self.close(_exit_timeout(kind))
+
+    def lock(
+        self,
+        path: str,
+        *,
+        data: bytes = b"",
+        shared: bool = False,
+        timeout: float | None = None,
+        delay: float | None = None,
+        like: Like = "kazoo",
+    ) -> Opening[Held]:
+        """Wait for a lock, and acquire it.  If the wait is cancelled, the claim is withdrawn.
+
+        Use it in `async with`.  If you await it instead, you have to release the result.
+        """
+
+        async def acquire() -> Held:
+            await run(claim.acquire(session.deadline(timeout)))
+            return Held(claim)
+
+        session = self._session
+        claim = Claim(session, recipe.request(session.path(path), data, shared, delay, like))
+        return Opening(acquire())
+
+    async def check(
+        self, sequencer: str | bytes, path: str | None = None, *, exclusive: bool = False
+    ) -> int:
+        """Make sure that a sequencer holds its lock now.  Returns its generation."""
+        return await run(recipe.check(self._session, sequencer, path, exclusive))
+
+    async def contenders(self, path: str) -> list[Contender]:
+        """Who holds a lock and who waits for it, in order."""
+        return await run(recipe.contenders(self._session, self._session.path(path)))
+
+    async def get(self, path: str) -> bytes:
+        """A znode's data."""
+        return (await self.read(path))[0]
+
+    async def read(self, path: str) -> tuple[bytes, Stat]:
+        """A znode's data, and its metadata of the same moment."""
+        return await run(znodes.read(self._session, path))
+
+    async def exists(self, path: str) -> Stat | None:
+        """A znode's metadata, or None."""
+        return await run(znodes.exists(self._session, path))
+
+    async def children(self, path: str) -> list[str]:
+        """The names below a znode, sorted."""
+        return await run(znodes.children(self._session, path))
+
+    async def create(
+        self, path: str, data: bytes = b"", *, ephemeral: bool = False, sequential: bool = False
+    ) -> str:
+        """Create a znode, and missing ones above it.  Returns its path."""
+        return await run(znodes.create(self._session, path, data, ephemeral, sequential))
+
+    async def set(self, path: str, data: bytes, *, version: int | None = None) -> Stat:
+        """Write a znode's data.  Without `version`, a missing znode is created."""
+        return await run(znodes.write(self._session, path, data, version))
+
+    async def delete(self, path: str, *, version: int | None = None) -> None:
+        """Delete a znode."""
+        await run(znodes.delete(self._session, path, version))
+
+    def watch(self, path: str, callback: Callable[[Change], object]) -> Opening[Watch]:
+        """Call back for each change at or below a path, in order, in another task."""
+
+        async def begin() -> Watch:
+            await run(changes.open())
+            return Watch(changes)
+
+        changes = Changes(self._session, self._session.path(path), callback)
+        return Opening(begin())
+
+    def cache(self, path: str) -> Opening[Cache]:
+        """Cache the subtree at a path, which need not exist yet."""
+
+        async def begin() -> Cache:
+            await run(replies.open())
+            return Cache(replies)
+
+        replies = Replies(self._session, self._session.path(path))
+        return Opening(begin())
+
+
+def connect(
+    hosts: str | Iterable[str],
+    *,
+    timeout: float = 10.0,
+    grace: float = 45.0,
+    password: str | None = None,
+    tls: ssl.SSLContext | bool | None = None,
+    connect_timeout: float | None = None,
+) -> Opening[Cell]:
+    """Open a session, as `ringleader.locks.connect` does.  Await it, or use it in `async with`."""
+
+    async def begin() -> Cell:
+        cell = Cell(session := start(checked))
+        try:
+            await run(session.open(session.deadline(wait_s)))
+        except BaseException as error:
+            await cell.close(0 if isinstance(error, GeneratorExit) else CLEANUP_S)
+            raise
+        return cell
+
+    checked = options.checked(hosts, timeout, grace, password, tls)
+    wait_s = timeout if connect_timeout is None else connect_timeout
+    seconds("connect_timeout", wait_s, 0, math.inf)
+    return Opening(begin())
+
+
+class Election(BaseElection):
+    """As `ringleader.locks.Election`, with `async with` and `async for`."""
+
+    async def cell(self) -> Cell:
+        """The present session, for other calls.  Ask for it again in each term."""
+        return Cell(await run(self._candidate.ready()))
+
+    def campaign(self, timeout: float | None = None) -> Opening[Held]:
+        """Give up the last term, if any, and wait until this candidate leads."""
+
+        async def stand() -> Held:
+            return Held(await run(self._candidate.campaign(timeout)))
+
+        return Opening(stand())
+
+    async def leader(self) -> Contender | None:
+        """Who leads now, if anybody.  This does not make the caller a candidate."""
+        return await run(self._candidate.leader())
+
+    async def close(self, timeout: float | None = None) -> None:
+        """Stop leading or waiting, and end the session."""
+        await run(self._candidate.close(timeout))
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Held:
+        try:
+            return await self.campaign()
+        except SessionLost:
+            if self._candidate.is_closed:
+                raise StopAsyncIteration from None
+            raise
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *error: object) -> None:
+        await self.close(_exit_timeout(kind))
+
+    def _start(self, checked: Options) -> Session:
+        return start(checked)

@@ -1,0 +1,110 @@
+"""An election that outlives its sessions."""
+
+from __future__ import annotations
+
+import os
+import ssl
+from collections.abc import Iterable
+from threading import RLock
+from typing import Self, TypeVar
+
+from ringleader.errors import SessionLost
+from ringleader.locks import options
+from ringleader.locks.client import Cell
+from ringleader.locks.lock import Held
+from ringleader.locks.options import Options
+from ringleader.locks.protocol.calls import encoded
+from ringleader.locks.protocol.election import Candidate
+from ringleader.locks.protocol.lock import Contender, Like, request
+from ringleader.locks.protocol.session import Session
+from ringleader.locks.protocol.steps import Steps
+from ringleader.locks.session import run, start
+
+_T = TypeVar("_T")
+
+
+class BaseElection:
+    """What `Election` has with threads and with asyncio."""
+
+    def __init__(
+        self,
+        hosts: str | Iterable[str],
+        path: str,
+        *,
+        data: bytes = b"",
+        delay: float | None = None,
+        like: Like = "kazoo",
+        timeout: float = 10.0,
+        grace: float = 45.0,
+        password: str | None = None,
+        tls: ssl.SSLContext | bool | None = None,
+    ) -> None:
+        checked = options.checked(hosts, timeout, grace, password, tls)
+        wanted = request(encoded(path, checked.root), data, False, delay, like)
+        self._mutex, self._pid = RLock(), os.getpid()
+        self._candidate = Candidate(checked, wanted, self._start)
+
+    def _start(self, checked: Options) -> Session:
+        raise NotImplementedError
+
+
+class Election(BaseElection):
+    """A candidate for the lock at a path, with a session of its own that it replaces on expiry.
+
+    Iterate over it to lead again and again.  Each pass gets the `Held` of one term, and the next
+    pass gives that term up and stands again.  The loop ends when the election is closed.
+
+    Args:
+        hosts, timeout, grace, password, tls: as for `connect`.
+        path, data, delay, like: as for `Cell.lock`.
+    """
+
+    def cell(self) -> Cell:
+        """The present session, for other calls.  Ask for it again in each term."""
+        return Cell(self._run(self._candidate.ready()))
+
+    def campaign(self, timeout: float | None = None) -> Held:
+        """Give up the last term, if any, and wait until this candidate leads.
+
+        It waits through outages and expiries, and logs a warning for each.
+
+        Raises:
+            LockTimeout: it does not lead after `timeout` seconds.
+            SessionLost: the election is closed.
+            AccessDenied: the password is wrong, or an ACL forbids the lock.
+        """
+        return Held(self._run(self._candidate.campaign(timeout)))
+
+    def leader(self) -> Contender | None:
+        """Who leads now, if anybody.  This does not make the caller a candidate."""
+        return self._run(self._candidate.leader())
+
+    def close(self, timeout: float | None = None) -> None:
+        """Stop leading or waiting, and end the session.  Any thread may call this."""
+        if self._pid == os.getpid():
+            self._run(self._candidate.close(timeout))
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Held:
+        try:
+            return self.campaign()
+        except SessionLost:
+            if self._candidate.is_closed:
+                raise StopIteration from None
+            raise
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.close()
+
+    def _start(self, checked: Options) -> Session:
+        return start(checked, self._mutex)
+
+    def _run(self, steps: Steps[_T]) -> _T:
+        if self._pid != os.getpid():
+            raise SessionLost("the election belongs to the parent process: make one after fork")
+        return run(self._mutex, steps)

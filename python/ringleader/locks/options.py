@@ -1,0 +1,75 @@
+"""The arguments of `connect`, checked."""
+
+from __future__ import annotations
+
+import math
+import re
+import ssl
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import NamedTuple, TypeAlias
+
+from ringleader.errors import SettingError, SettingTypeError
+from ringleader.locks.protocol.calls import encoded, seconds
+
+PORT = 2181
+_HOST = re.compile(r"(?:\[([\w:.%]+)\]|([\w.-]+))(?::([0-9]{1,5}))?")
+_SERVERS_MAX = 64
+
+#: A name or an address, and a port.
+Host: TypeAlias = tuple[str, int]
+
+
+class Options(NamedTuple):
+    """What a session is opened with.  `root` is the chroot, or empty."""
+
+    hosts: list[Host]
+    root: bytes
+    timeout_s: float
+    grace_s: float
+    password: str | None
+    tls: ssl.SSLContext | None
+
+
+def checked(
+    hosts: str | Iterable[str],
+    timeout: float,
+    grace: float,
+    password: str | None,
+    tls: ssl.SSLContext | bool | None,
+) -> Options:
+    found, root = parse_hosts(hosts)
+    seconds("timeout", timeout, 0.1, 86_400)
+    seconds("grace", grace, 0, math.inf)
+    if not isinstance(password, str | None):
+        raise SettingTypeError(f"password must be str, not {type(password).__name__}")
+    if not isinstance(tls, ssl.SSLContext | bool | None):
+        raise SettingTypeError(f"tls must be an SSLContext, not {type(tls).__name__}")
+    context = ssl.create_default_context() if tls is True else tls or None
+    return Options(found, root, timeout, grace, password, context)
+
+
+def parse_hosts(hosts: str | Iterable[str]) -> tuple[list[Host], bytes]:
+    """The servers, and the chroot that follows the last of them."""
+    *others, last = [hosts] if isinstance(hosts, str) else list(map(str, hosts)) or [""]
+    last, slash, root = last.partition("/")
+    if "," in root or any("/" in each for each in others):
+        raise SettingError("give the chroot once, after the last host, as in 'a:2181,b:2181/app'")
+    found = [_host(each) for each in (*others, *last.split(","))]
+    return found, encoded(slash + root.rstrip()).rstrip(b"/") if slash else b""
+
+
+def servers(config: bytes) -> list[Host]:
+    """The addresses for clients in the data of /zookeeper/config.  Other lines are skipped."""
+    found = []
+    for line in config.split(b"\n", _SERVERS_MAX)[:_SERVERS_MAX]:
+        with suppress(SettingError):
+            found.append(_host(line.partition(b";")[2].decode(errors="replace")))
+    return found
+
+
+def _host(host: str) -> Host:
+    parts = _HOST.fullmatch(host.strip())
+    if not parts or not 0 < (port := int(parts[3] or PORT)) < 2**16:
+        raise SettingError(f"{host!r} is not HOST, HOST:PORT or [IPV6]:PORT")
+    return parts[1] or parts[2], port

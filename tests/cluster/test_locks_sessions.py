@@ -1,0 +1,326 @@
+"""What only real sockets, threads, processes and event loops can show of `ringleader.locks`.
+
+tests/locks/test_locks_protocol.py has the rules themselves, on a clock that it moves.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import socket
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from queue import Queue
+
+import pytest
+from click.testing import CliRunner
+from cluster.cell_servers import Relay, cell_of, ready, zookeeper_in
+from cluster.processes import wait_until
+
+from ringleader import Node, errors, live, locks
+from ringleader.cli.app import app
+from ringleader.locks import aio
+
+LONG_S = 60
+#: The shortest timeout that the ZooKeeper of these tests grants.
+SHORT_S = 2
+_numbers = itertools.count()
+
+
+@pytest.fixture(scope="module", params=["ours", pytest.param("zookeeper", marks=pytest.mark.soak)])
+def hosts(request, tmp_path_factory):
+    directory = tmp_path_factory.mktemp(request.param)
+    with cell_of(directory, 1) if request.param == "ours" else zookeeper_in(directory) as at:
+        yield ready(at)
+
+
+@pytest.fixture
+def cell(hosts):
+    with locks.connect(hosts, timeout=LONG_S) as made:
+        yield made
+
+
+@pytest.fixture
+def relay(hosts):
+    with closing(Relay(hosts)) as made:
+        yield made
+
+
+@pytest.fixture
+def path():
+    return f"/sessions/{next(_numbers)}"
+
+
+def in_loop(main):
+    """Run a coroutine.  No callback of the loop may fail, and no task may be left."""
+
+    async def checked():
+        asyncio.get_running_loop().set_exception_handler(
+            lambda _, context: failures.append(context)
+        )
+        async with asyncio.timeout(2 * LONG_S):
+            await main
+            while len(asyncio.all_tasks()) > 1:
+                await asyncio.sleep(0.001)
+
+    failures = []
+    asyncio.run(checked())
+    assert not failures
+
+
+# --- threads ------------------------------------------------------------------------------------
+
+
+def test_a_released_lock_is_free_for_another_session(hosts, cell, path):
+    with locks.connect(hosts, timeout=LONG_S) as other:
+        for _ in range(20):
+            with cell.lock(path) as held:
+                pass
+            assert other.contenders(path) == []
+            with pytest.raises(errors.SequencerError):
+                other.check(held.sequencer)
+        held = cell.lock(path)
+        with pytest.raises(errors.SettingError):
+            held.release(-1)
+        assert (bool(held), held.release(), bool(held)) == (True, True, False)
+
+
+def test_an_election_outlives_a_partition(relay, cell, path):
+    states = Queue()
+    with locks.Election(relay.host, path, data=b"a", timeout=SHORT_S) as election:
+        first, session = next(election), election.cell()
+        session.on_state(states.put)
+        relay.is_silent = True
+        with cell.lock(path, timeout=LONG_S):
+            assert threading.Event.is_set(first.lost), "its waiters were woken in time"
+        relay.is_silent = False
+        second = election.campaign(LONG_S)
+        assert election.leader()[1:] == (second.sequencer, election.cell().session, b"a")
+        assert election.cell().session != session.session
+        assert [*iter(lambda: states.get(timeout=LONG_S), "lost")][-1] == "jeopardy"
+    assert (second.lost.is_set(), [*election], cell.contenders(path)) == (True, [], [])
+
+
+def test_close_ends_the_loop_of_a_waiting_candidate(hosts, cell, path):
+    with ThreadPoolExecutor() as pool, cell.lock(path):
+        with locks.Election(hosts, path, timeout=LONG_S) as election:
+            terms = pool.submit(list, election)
+            wait_until(lambda: len(cell.contenders(path)) == 2, "it stands")
+        assert (terms.result(LONG_S), len(cell.contenders(path))) == ([], 1)
+
+
+@pytest.fixture
+def name(hosts, relay, monkeypatch):
+    """A name for two addresses: the relay's, and once `healthy` is set also the server's."""
+    real, healthy = socket.getaddrinfo, threading.Event()
+
+    def resolve(host, port, *args, **hints):
+        if host != "cell.test":
+            return real(host, port, *args, **hints)
+        ports = [int(each.rpartition(":")[2]) for each in (relay.host, hosts)]
+        found = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", each)) for each in ports]
+        return found if healthy.is_set() else found[:1]
+
+    monkeypatch.setattr(socket, "getaddrinfo", resolve)
+    # Our cell would tell the session its own address.
+    monkeypatch.setattr("ringleader.locks.protocol.session.servers", lambda config: [])
+    return "cell.test", healthy
+
+
+def test_a_name_fails_over_to_its_other_addresses(name, relay, path):
+    host, healthy = name
+    with locks.connect(host, timeout=LONG_S) as cell, cell.lock(path) as held:
+        healthy.set()
+        relay.is_down = True
+        assert cell.check(held.sequencer)
+
+
+def test_a_chroot_also_holds_for_caches_members_and_commands(hosts, cell, path):
+    rooted = hosts + path
+    with locks.connect(rooted, timeout=LONG_S) as inside, inside.cache("/") as cache:
+        inside.set("/rate", b"5")
+        assert cache["/rate"] == cell.get(f"{path}/rate") == b"5"
+    with live.announce(rooted, "/ring", Node("a")), live.from_cell(hosts, f"{path}/ring") as ring:
+        assert ring["key"] == "a"
+    assert CliRunner().invoke(app, ["cell", "get", "/rate", "--hosts", rooted]).output == "5"
+    plain, chrooted = (
+        CliRunner().invoke(app, ["cell", "sessions", "--hosts", each]) for each in (hosts, rooted)
+    )
+    assert chrooted.exit_code == plain.exit_code
+
+
+# --- asyncio ------------------------------------------------------------------------------------
+
+
+def test_asyncio_has_all_calls(hosts, path):
+    async def main():
+        async with aio.connect(hosts + path, timeout=LONG_S) as cell:
+            changes = asyncio.Queue()
+
+            async def on_change(change):
+                await changes.put((*change, await cell.exists("/nothing")))
+                raise ValueError("this ends nothing")
+
+            async with cell.watch("/a", on_change), cell.cache("/") as cache:
+                assert await cell.create("/a", b"1") == "/a"
+                assert (await cell.set("/a", b"2")).version == (await cell.read("/a"))[1].version
+                assert await cell.get("/a") == await cache["/a"] == b"2"
+                assert await cell.children("/") == await cache.children() == ["a"]
+                await cell.delete("/a")
+                assert await cache.get("/a", 7) == 7
+                for kind in ("created", "changed", "deleted"):
+                    assert await changes.get() == (kind, "/a", None)
+            held = await asyncio.create_task(cell.lock("/l", data=b"me"))
+            assert await cell.check(held.sequencer, "/l") == held.generation
+            with pytest.raises(errors.LockTimeout):
+                await cell.lock("/l", timeout=0)
+            assert [each.data for each in await cell.contenders("/l")] == [b"me"]
+            assert (bool(held), await held.release(), bool(held)) == (True, True, False)
+        with pytest.raises(errors.SessionLost, match="closed"):
+            await cell.get("/")
+
+    in_loop(main())
+
+
+def test_tasks_and_threads_exclude_each_other(hosts, cell, path):
+    def in_thread():
+        for _ in range(5):
+            with cell.lock(f"{path}/lock"):
+                cell.set(path, b"%d" % (int(cell.get(path)) + 1))
+
+    async def in_task(own):
+        for _ in range(5):
+            async with own.lock(f"{path}/lock"):
+                await own.set(path, b"%d" % (int(await own.get(path)) + 1))
+
+    async def main():
+        async with aio.connect(hosts, timeout=LONG_S) as own:
+            await asyncio.gather(asyncio.to_thread(in_thread), *map(in_task, [own] * 3))
+
+    cell.set(path, b"0")
+    in_loop(main())
+    assert cell.get(path) == b"20"
+
+
+class CancelledAt:
+    """Awaits a coroutine, and cancels the task at its n-th suspension: as it begins to wait, or
+    when what it waits for has just happened."""
+
+    def __init__(self, coroutine, number, is_late):
+        self.coroutine, self.number, self.is_late = coroutine, number, is_late
+
+    def __await__(self):
+        steps, task = self.coroutine.__await__(), asyncio.current_task()
+        with suppress(StopIteration):
+            for _ in range(self.number):
+                yield next(steps)
+            awaited = next(steps)
+            if self.is_late and awaited is not None:
+                awaited.add_done_callback(lambda _: task.cancel())
+            else:
+                task.cancel()
+            try:
+                yield awaited
+            except asyncio.CancelledError as error:
+                awaited = steps.throw(error)
+            while True:
+                yield awaited
+                awaited = next(steps)
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_task_that_is_cancelled_at_any_await_strands_no_lock(hosts, path, is_late):
+    async def use(cell, lock):
+        async with cell.lock(lock):
+            await asyncio.sleep(0)
+
+    async def give_way(cell, holder, lock, task):
+        while len(await cell.contenders(lock)) < 2 and not task.done():
+            pass
+        await holder.release()
+
+    async def main():
+        async with aio.connect(hosts, timeout=LONG_S) as cell:
+            for is_taken in (False, True):
+                for number in itertools.count():
+                    lock = f"{path}/{is_taken}/{number}"
+                    holder = await cell.lock(lock) if is_taken else None
+                    task = asyncio.ensure_future(CancelledAt(use(cell, lock), number, is_late))
+                    if holder:
+                        await give_way(cell, holder, lock, task)
+                    await asyncio.wait([task])
+                    async with cell.lock(lock, timeout=LONG_S):
+                        assert len(await cell.contenders(lock)) == 1
+                    if not task.cancelled():
+                        break
+                assert (task.result(), number >= 4) == (None, True)
+
+    in_loop(main())
+
+
+def test_tasks_release_their_locks_when_all_tasks_are_cancelled(hosts, cell, path):
+    async def hold(own):
+        async with own.lock(path):
+            await asyncio.Event().wait()
+
+    async def main():
+        async with aio.connect(hosts, timeout=LONG_S) as own:
+            tasks = [asyncio.create_task(hold(own)) for _ in range(3)]
+            while len(await own.contenders(path)) < 3:
+                pass
+            for task in asyncio.all_tasks() - {asyncio.current_task()}:
+                task.cancel()
+            await asyncio.wait(tasks)
+            assert await own.lock(path, timeout=LONG_S)
+
+    in_loop(main())
+    assert cell.contenders(path) == []
+
+
+def test_an_asyncio_election_outlives_a_partition(hosts, relay, path):
+    async def main():
+        sessions, states = [], asyncio.Queue()
+        async with (
+            aio.connect(hosts, timeout=LONG_S) as other,
+            aio.Election(relay.host, path, timeout=SHORT_S) as election,
+        ):
+            async for held in election:
+                sessions.append(await election.cell())
+                if len(sessions) == 2:
+                    assert (await election.leader()).sequencer == held.sequencer
+                    await election.close()
+                    continue
+                sessions[0].on_state(states.put)
+                told = asyncio.create_task(held.lost.wait())
+                relay.is_silent = True
+                async with other.lock(path):
+                    assert told.done()
+                relay.is_silent = False
+                while await states.get() != "lost":
+                    pass
+        assert sessions[0].session != sessions[1].session
+
+    in_loop(main())
+
+
+def test_asyncio_fails_over_to_the_other_addresses_of_a_name(name, relay, path):
+    async def main():
+        async with aio.connect(host, timeout=LONG_S) as cell, cell.lock(path) as held:
+            healthy.set()
+            relay.is_down = True
+            assert await cell.check(held.sequencer)
+
+    host, healthy = name
+    in_loop(main())
+
+
+def test_a_connect_that_fails_or_is_cancelled_leaves_nothing_behind(relay):
+    async def main():
+        with pytest.raises(errors.CellUnavailable, match="does not answer"):
+            await aio.connect(relay.host, connect_timeout=0.05)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(aio.connect(relay.host), 0.05)
+
+    relay.is_silent = True
+    in_loop(main())
