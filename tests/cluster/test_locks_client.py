@@ -12,7 +12,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from queue import Queue
 from typing import Any
@@ -460,6 +460,26 @@ def test_lock_command(hosts: str, cell: locks.Cell, path: str, python: Start) ->
     assert (holder.wait(), missing.wait()) == (7, 127)
     assert not Path("/proc", child).exists()
     assert states(cell, path) == []
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows environments in /proc")
+def test_a_command_ends_when_both_processes_of_ringleader_are_killed(
+    hosts: str, path: str, python: Start
+) -> None:
+    """The command has dropped its environment, and an orphan has left its process group."""
+    script = "(setsid sleep 99 & echo $! $$ $PPID); exec env -i sleep 99"
+    holder = python("-m", "ringleader", "lock", path, "--hosts", hosts, "--", "sh", "-c", script)
+    *job, keeper = map(int, holder.stdout.readline().split())
+    for number in (signal.SIGSTOP, signal.SIGKILL):  # so that neither reacts to the other's end
+        os.kill(keeper, number)
+        holder.send_signal(number)
+
+    def runs(pid: int) -> bool:
+        with suppress(OSError):
+            return bool(Path(f"/proc/{pid}/cmdline").read_bytes())  # a zombie has none
+        return False
+
+    wait_until(lambda: not any(map(runs, job)), "the command and its child have ended")
 
 
 def test_a_command_ends_before_another_holds(

@@ -2,7 +2,8 @@
 
 It is told again and again until when the lock is safe, and ends the command when that time has
 come.  So the command also ends in time if `ringleader lock` is killed or stopped.  The command
-stays in our process group, and so keeps its terminal.
+stays in our process group, and so keeps its terminal.  If both processes are killed, `watchdog`
+kills the command.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from contextlib import suppress
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
 
+from ringleader.cli.locks.watchdog import Watchdog
 from ringleader.locks import Held
 from ringleader.locks.protocol.session import SAFE
 from ringleader.locks.wire import now
@@ -39,6 +41,7 @@ class Keeper:
     """Forks, so make it before the session has a thread."""
 
     def __init__(self, command: Sequence[str]) -> None:
+        self._watchdog = Watchdog()  # before this process adopts orphans, so it is no descendant
         self._strangers = _descendants()  # of a shell that this process has replaced
         self._pipe, other = Pipe()
         self._pid = os.fork()
@@ -48,7 +51,8 @@ class Keeper:
             try:
                 self._pipe.close()
                 with suppress(EOFError):  # the lock was not acquired
-                    code = _keep(other, command)
+                    code = _keep(other, command, self._watchdog)
+                self._watchdog.cancel()
             except Exception:
                 traceback.print_exc()
             finally:
@@ -71,13 +75,14 @@ class Keeper:
         status = os.waitpid(self._pid, 0)[1]
         if os.WIFSIGNALED(status):
             _end_all(0.0, self._strangers)
+            self._watchdog.cancel()
         return _exit_code(status)
 
 
-def _keep(pipe: Connection, command: Sequence[str]) -> int:
+def _keep(pipe: Connection, command: Sequence[str], watchdog: Watchdog) -> int:
     on_signals((*PASSED_ON, "SIGTSTP", "SIGTTIN"), lambda number: None)
     sequencer, notice_s, safe_until = pipe.recv()
-    environment = {**os.environ, "RINGLEADER_SEQUENCER": sequencer}
+    environment = {**os.environ, "RINGLEADER_SEQUENCER": sequencer, watchdog.mark: "1"}
     if now() < safe_until:
         try:
             ignored = signal.SIGPIPE, signal.SIGXFSZ  # by Python
@@ -85,6 +90,7 @@ def _keep(pipe: Connection, command: Sequence[str]) -> int:
         except OSError as error:
             _say(f"{command[0]}: {error.strerror}")
             return EXIT_NOT_FOUND if isinstance(error, FileNotFoundError) else EXIT_CANNOT_RUN
+        watchdog.guard(child)
     try:
         with suppress(EOFError):
             while now() < safe_until:

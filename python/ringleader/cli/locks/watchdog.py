@@ -1,0 +1,71 @@
+"""Kills the command of `ringleader lock` if all processes of ringleader are killed.
+
+The watchdog is a shell in a session of its own.  It is not a child of ours and does not have our
+name, so a signal for a name, a process group or a tree of processes misses it.  It reads a pipe
+that only our processes hold open.  If the pipe closes before they have cancelled the watchdog, it
+kills the command.  On Linux it also kills every process that has inherited the command's `mark`.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from contextlib import suppress
+
+#: A command in the background would read /dev/null, so the pipe is passed as descriptor 3.
+_SCRIPT = """
+exec 3<&0
+{
+    read -r mark
+    while read -r line; do
+        [ "$line" = cancel ] && exit
+        pids=$line
+    done
+    while
+        kill -KILL $pids
+        pids=$(grep -lF "$mark=" /proc/[0-9]*/environ | cut -d/ -f3)
+        [ "$pids" ] && [ "$pids" != "$before" ]
+    do before=$pids; done
+} <&3 &
+"""
+
+
+class Watchdog:
+    """`mark` is the name of a variable that the command must have in its environment."""
+
+    def __init__(self) -> None:
+        #: Each run has its own name, so that a command under two locks has both.
+        self.mark = f"RINGLEADER_LOCK_{os.urandom(8).hex().upper()}"
+        reader, self._writer = os.pipe()
+        try:
+            subprocess.run(
+                ["/bin/sh", "-c", _SCRIPT],
+                stdin=reader,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                cwd="/",
+                env={"PATH": f"{os.defpath}:{os.environ.get('PATH', os.defpath)}"},
+                start_new_session=True,
+                check=True,
+            )
+        except (OSError, subprocess.CalledProcessError):
+            print(
+                "Warning: /bin/sh cannot be run, so the command would go on if all processes of "
+                "ringleader were killed.",
+                file=sys.stderr,
+            )
+        finally:
+            os.close(reader)
+        self._tell(self.mark)
+
+    def guard(self, pid: int) -> None:
+        self._tell(str(pid))
+
+    def cancel(self) -> None:
+        """The command and its children are gone."""
+        self._tell("cancel")
+
+    def _tell(self, line: str) -> None:
+        with suppress(BrokenPipeError):
+            os.write(self._writer, f"{line}\n".encode())
