@@ -16,15 +16,17 @@ from typing import Any
 
 from cellsim import cell_mutants
 
+from ringleader.elasticsim.faults import fail_replica
 from ringleader.elasticsim.operator import SHARDS
 from ringleader.elasticsim.process import Process
 from ringleader.elasticsim.scenario import Elastic, OldOrders
 from ringleader.elasticsim.wire import Frame
-from ringleader.node.elastic import goal, member, split, steps
+from ringleader.node.elastic import goal, inspector, member, split, steps
 from ringleader.node.elastic.map import MAP_GROUP, Map, Step
 from ringleader.node.elastic.member import Member
 from ringleader.node.elastic.replicas import Replicas
 from ringleader.node.elastic.requests import Split
+from ringleader.node.monitor import verdict
 from ringleader.node.shards.router import Router
 from ringleader.node.shards.shard import Shard
 from ringleader.sim.runner import Settings, run
@@ -75,6 +77,45 @@ class Lagging(Elastic):
         self.clock.after(settings.end_us // 2, self.operator.ask, Split(SHARDS + 1))
 
 
+class Failing(Elastic):
+    """Nothing moves.  One replica fails, and stays so for a while."""
+
+    def run(self) -> None:
+        self.site.is_calm = False
+        self.operator.found(3, 3)
+        self.wait(self.unfinished)
+        self.clock.run(self.clock.now_us + 2 * self.site.election_us)
+        self.break_replica()
+        self.clock.run(self.clock.now_us + 14_000_000)
+        self.site.is_healed = True
+        self.finish()
+
+    def break_replica(self) -> None:
+        fail_replica(self.site, self.random)
+
+
+def _has_data(message: object) -> bool:
+    return bool(getattr(message, "block", None) or getattr(message, "data", None))
+
+
+class _Stuck(Process):
+    def receive(self, frame: Frame) -> None:
+        if self.name == "n3" and self.truth.coverage["stuck"] and not self.site.is_healed:
+            frame.messages = [it for it in frame.messages if not _has_data(it[1])]
+        super().receive(frame)
+
+
+class Stuck(Failing):
+    """The replicas of n3 answer heartbeats, but get no more entries or snapshots."""
+
+    def __init__(self, settings: Settings) -> None:
+        super().__init__(settings)
+        self.site.boot, self.clients.think_us = _Stuck, 400_000
+
+    def break_replica(self) -> None:
+        self.checker.coverage["stuck"] += 1
+
+
 # fmt: off
 MUTANTS = {
     "swap-before-catching-up": Mutant(
@@ -113,6 +154,13 @@ MUTANTS = {
         Lagging),
     "old-slots-after-a-split": Mutant(
         "6", Router._switch, "self.shard_of_slot[:], ", "_, ", "membership"),
+    "healthy-with-a-failed-replica": Mutant(
+        "8", verdict.node_problems, "if is_own or not found:", "if False:", "none", Failing),
+    "stop-relies-on-a-replica-that-is-behind": Mutant(
+        "8", inspector._behind, "or now_s - since_s >= BEHIND_S", "", "none", Stuck),
+    "stop-counts-nodes-and-not-replicas": Mutant(
+        "8", verdict._assess_group, "if name not in reasons]", "if name in faults]", "none",
+        Failing),
 }
 # fmt: on
 

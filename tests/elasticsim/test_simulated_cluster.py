@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 import pytest
-from elasticsim.cluster_mutants import MUTANTS, SEEDS, Lagging, recorded, settings
+from elasticsim.cluster_mutants import MUTANTS, SEEDS, Failing, Lagging, Stuck, recorded, settings
 from scale import seeds
 
 from ringleader.elasticsim import ending
@@ -29,6 +29,7 @@ MUST_HAPPEN = (
     "disks lost in a move of one or two replicas",
     "moves undone",
     "nodes that learn of their removal",
+    "replicas failed",
     "replicas seen at rest",
     "step 3: copy",
     "step 5: lead",
@@ -68,6 +69,17 @@ def test_a_move_ends_whoever_dies_at_any_step(step: Step, role: str, consensus: 
 
 def test_replicas_may_lag_behind_a_swap_or_a_split() -> None:
     assert sound(settings(2, faults="none"), Lagging).coverage["splits"]
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", [1, 4])
+@pytest.mark.parametrize("scenario", [Failing, Stuck])
+def test_the_status_tells_of_a_broken_replica(scenario: Subject, seed: int) -> None:
+    coverage = sound(settings(seed, faults="none"), scenario).coverage
+    assert coverage["unhealthy"] > 10
+    assert coverage["not safe to stop"] > 20
+    assert coverage["healthy"]
+    assert coverage["safe to stop"]
 
 
 @pytest.mark.parametrize("seed", [1, 4])

@@ -17,13 +17,15 @@ from ringleader.elasticsim.wire import Frame
 from ringleader.errors import MembershipError, NotLeader, ProposalRefused
 from ringleader.node.cluster.lives import node_of
 from ringleader.node.elastic import requests
-from ringleader.node.elastic.map import MAP_GROUP, Move, Step
+from ringleader.node.elastic.map import MAP_GROUP, Move, Step, title
 from ringleader.node.elastic.messages import Order
 from ringleader.node.elastic.replicas import placed
 from ringleader.sim.nemesis import Decision, Nemesis
 from ringleader.sim.profiles import DiskFaults
 
 ROLES: Final = ("coordinator", "source", "target", "leader")
+#: How long a failed replica waits for the restart of its node.
+FAILED_US: Final = 10_000_000
 
 
 def in_role(site: Site, role: str, number: int, move: Move) -> Computer | None:
@@ -40,6 +42,19 @@ def repeat(node: Computer, order: bytes, delay_us: int) -> None:
     frame.data.append(order)
     node.site.truth.coverage["old orders repeated"] += 1
     node.later(delay_us, node.process.receive, frame)
+
+
+def fail_replica(site: Site, random: Random) -> None:
+    """Stop one replica for good, as an error of its machine does, until its node is restarted."""
+    nodes = [node for node in site.running() if node.process.drivers]
+    if nodes and not site.is_healed:
+        node = random.choice(nodes)
+        number = random.choice(sorted(node.process.drivers))
+        site.truth.note(node.id, "has a failed replica of", title(number))
+        site.truth.coverage["replicas failed"] += 1
+        node.run(node.process.drivers[number].close)
+        life = node.life
+        site.clock.after(FAILED_US, lambda _: node.crash(0) if node.life == life else None)
 
 
 def _group_of(order: bytes) -> int:

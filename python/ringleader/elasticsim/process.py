@@ -16,6 +16,7 @@ from ringleader.elasticsim.computer import TICK_US, Computer
 from ringleader.elasticsim.truth import Truth
 from ringleader.elasticsim.wire import Frame, Wire
 from ringleader.errors import StorageError
+from ringleader.limits import DISK_SILENT_S
 from ringleader.node.cluster.level import NEWEST
 from ringleader.node.cluster.lives import member, node_of
 from ringleader.node.elastic import messages
@@ -24,6 +25,7 @@ from ringleader.node.elastic.host import Kept
 from ringleader.node.elastic.map import MAP_GROUP, Map, Step
 from ringleader.node.elastic.newborn import Newborn, hurry
 from ringleader.node.elastic.pace import Pace
+from ringleader.node.monitor.state import NodeState
 from ringleader.node.shards import resting
 from ringleader.node.shards.router import Router
 from ringleader.node.shards.shard import Shard
@@ -142,10 +144,13 @@ class Process:
             self.wire.send_data,
             lambda: self.wal.failed is None,
         )
+        boot = computer.random.getrandbits(62)
+        self._reported_us = self.truth.reported_us[boot] = []
         self.agent = Agent(
             self,
             msgspec.json.decode(msgspec.json.encode(computer.kept), type=Kept),
-            boot=computer.random.getrandbits(62),
+            boot=boot,
+            node_state=self._state,
             election_s=site.election_us / 1e6,
         )
 
@@ -177,6 +182,8 @@ class Process:
                 else:
                     shard.attend()
                 shard.end_waits(PATIENCE_S)
+                if shard.failed is not None:
+                    self.router.lose(shard)
 
     def _claim(self) -> None:
         claims = self.router.claims()
@@ -244,6 +251,14 @@ class Process:
     def _flush_late(self, shard: Shard) -> None:
         self._late.remove(shard)
         self._dirty[shard] = None
+
+    def _state(self) -> NodeState:
+        """Return the node's state.  The agent asks once for each report."""
+        self._reported_us.append(self.site.clock.now_us)
+        working = [it for it in self.drivers.values() if it.failed is None and not it.restoring]
+        silent_us = TICK_US * max((it.core.disk_silent_ticks for it in working), default=0)
+        hangs = silent_us >= max(DISK_SILENT_S * 1e6, self.site.election_us)
+        return NodeState(disk_hangs="the disk has not answered" if hangs else "")
 
     def take_snapshot(self, number: int) -> None:
         if number in self.drivers:

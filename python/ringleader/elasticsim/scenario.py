@@ -11,7 +11,8 @@ from typing import Final
 from ringleader.elasticsim import ending
 from ringleader.elasticsim.clients import KEYS, THINK_US, Clients
 from ringleader.elasticsim.computer import Site
-from ringleader.elasticsim.faults import ClusterNemesis, in_role, repeat
+from ringleader.elasticsim.faults import ClusterNemesis, fail_replica, in_role, repeat
+from ringleader.elasticsim.health import HealthCheck
 from ringleader.elasticsim.operator import Operator
 from ringleader.elasticsim.process import Process
 from ringleader.node.elastic import requests
@@ -36,6 +37,7 @@ class Elastic:
         self.count = settings.nodes or self.random.randint(3, len(profile.nodes))
         self.operator = Operator(site, min(self.count, self.random.choice((1, 2, 2, 3, 3, 3))))
         self.clients = Clients(site, settings.clients)
+        self.health = HealthCheck(site)
 
     def run(self) -> None:
         site, operator = self.site, self.operator
@@ -45,6 +47,10 @@ class Elastic:
         else:
             operator.add(self.random)
         nemesis = ClusterNemesis(operator, self.clients, self.settings.decisions())
+        random = Random(f"{site.seed}:failed replica")
+        if "crash" in site.faults.parts and random.random() < 0.4:
+            at_us = random.randrange(self.settings.duration_us)
+            self.clock.after(at_us, lambda _: fail_replica(site, random))
         self.clock.run(self.settings.end_us)
         site.truth.note("all is healed")
         site.is_healed = True
@@ -89,6 +95,7 @@ class Elastic:
         for read in reads:
             if not read.is_ok:
                 self.checker.violate(12, f"a cluster at rest refuses {read}")
+        self.wait(self.health.problems)
         self.clients.check(ending.values(self.site))
 
     def digest(self) -> str:

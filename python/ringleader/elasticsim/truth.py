@@ -29,6 +29,8 @@ INVARIANTS: Final = {
     5: "no life is used twice, and no member comes back with an empty disk",
     6: "a term has one leader, and a shard's replicas end with the same keys: those of its slots",
     7: "if nothing fails, clients get no errors but those of a change of leader",
+    8: "the status is healthy only if every replica works and is up to date, and calls a stop safe "
+    "only if every group keeps a majority of such replicas",
     12: "after healing, the goal is reached, nothing is left over, and every client is answered",
     13: "the history is linearizable, and a connection's commands take effect in order",
     14: "nothing raises",
@@ -95,6 +97,7 @@ class Truth:
     Attributes:
         map: the newest committed one.
         suspected_us: when a coordinator last took each node for down.
+        reported_us: when each process, by its boot number, made its reports.
         on_step: is told when a move reaches a step for the first time.
         on_leader: is told the group and the node of each new leader.
     """
@@ -106,6 +109,7 @@ class Truth:
         self.groups: dict[int, Facts] = {}
         self.coverage: Counter[str] = Counter()
         self.suspected_us: dict[str, int] = {}
+        self.reported_us: dict[int, list[int]] = {}
         self.on_step: Callable[[int, Move, Step], None] = lambda *_: None
         self.on_leader: Callable[[int, str], None] = lambda *_: None
         self.story: deque[tuple[int, tuple[object, ...]]] = deque(maxlen=STORY_EVENTS)
