@@ -108,6 +108,7 @@ NODE_ASSEMBLY = {
     "__init__",
     "certificates",
     "groups",
+    "moved",
     "node",
     "observer",
     "part",

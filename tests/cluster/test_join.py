@@ -302,11 +302,8 @@ def test_a_wrong_address_can_be_corrected(tmp_path: Path) -> None:
         wait_until(lambda: "cluster set eu-3 peer_port=" in run(*check).output, "it knows")
         cluster.kill("eu-3")
         cluster.grant(requests.SetNode("eu-3", peer_port=node.peer_port))
-        cluster.launch("eu-3")
-        assert node.process is not None
-        assert node.process.wait(30) == 1
-        assert "start it again" in node.log.read_text("utf-8")
         cluster.start("eu-3")
+        assert "it starts again there" in node.log.read_text("utf-8")
         wait_until(lambda: not cluster.seen().problems, "it is back")
 
 

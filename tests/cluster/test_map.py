@@ -6,10 +6,12 @@ import signal
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 from cluster.cells import CellCluster
 from cluster.processes import wait_until
 from ports import free_ports
 
+from ringleader.cli.app import app
 from ringleader.node.elastic.effective import last_map
 from ringleader.node.elastic.map import EMPTY, Map
 
@@ -33,6 +35,11 @@ def test_new_addresses_and_a_lock_service_for_a_cluster_that_has_grown(tmp_path:
         for node in cluster.nodes.values():
             node.port, node.peer_port = next(ports), next(ports)
         cluster.write_config(locks={})
+        words = ["readdress", "--dir", str(newcomer.directory)]
+        for node in cluster.nodes.values():
+            words += [node.name, f"port={node.port}", f"peer-port={node.peer_port}"]
+        # The founders could be copies, so they wait until it dials them.
+        assert CliRunner().invoke(app, words).exit_code == 0
         cluster.nodes["eu-3"] = newcomer
         cluster.whole()
         wanted = [node.port for node in cluster.nodes.values()]

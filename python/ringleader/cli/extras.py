@@ -26,7 +26,7 @@ NODE_PACKAGES = ("uvloop", "hiredis", "msgspec", "cryptography", "prometheus_cli
 #: late, and in a process of its own.
 _START_NODES = {"demo", "join", "serve", "up"}
 #: The commands that run nodes, or work with their directories.
-_NEED_LINUX = _START_NODES | {"backup", "cluster", "restore", "status"}
+_NEED_LINUX = _START_NODES | {"backup", "cluster", "fork", "readdress", "restore", "status"}
 _POSIX_MODULES = {"fcntl", "grp", "pwd", "resource", "termios"}
 
 _WORKBOOK = re.compile(r"\.xlsx(\.(gz|zstd?|bz2|xz))?$", re.IGNORECASE)

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import errno
 import gc
 import os
 import signal
 import sys
 import traceback
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from ringleader.errors import ClusterFileError, IdentityError
-from ringleader.node import certificates, standby
+from ringleader.node import certificates, moved, standby
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.elastic.effective import at_start
 from ringleader.node.monitor import logs
@@ -80,42 +80,78 @@ async def _serve(
         raise ClusterFileError("\n".join(certificate.fatal))
     for warning in (*certificate.faults, *certificate.advice, *now.warnings()):
         logger.warning("advice on the cluster file", advice=warning)
+    if not await moved.wait(config, name, directory, logger, stop, refetch=refetch):
+        return 0
     if refetch and not await standby.wait(config, name, directory, logger, stop):
         return 0
-    with progress(logger, "opening the data directory") as on_step:
-        node = Node(
-            config, name, directory, logger, refetch=refetch, is_new=is_new, on_step=on_step
+    while True:
+        code = await _run_node(
+            partial(Node, config, name, directory, logger, refetch=refetch, is_new=is_new),
+            as_written,
+            logger,
+            certificate.end_s,
+            stop,
+            reload,
         )
-        node.observer.certificate_end_s = certificate.end_s
+        if code is not None or stop.is_set():
+            return code or 0
+        logger.info("this node's address was set while it was down: it starts again there")
+        refetch = False  # a refetch that has begun goes on without it
+        gc.unfreeze()
+        gc.collect()
+
+
+async def _run_node(
+    make: Callable[..., Node],
+    as_written: ClusterConfig,
+    logger: Logger,
+    certificate_end_s: float | None,
+    stop: asyncio.Event,
+    reload: asyncio.Event,
+) -> int | None:
+    """Run a node.  Returns the exit code, or None if it has to start again at another address."""
+    with progress(logger, "opening the data directory") as on_step:
+        node = make(on_step=on_step)
+        node.observer.certificate_end_s = certificate_end_s
         # The recovered data stays: the garbage collector need not scan it each time.
         gc.collect()
         gc.freeze()
         gc.set_threshold(GC_THRESHOLD, 20, 20)
         on_step("opening the ports")
         try:
-            await _start(node)
+            moved.record(node)
+            has_started = await _start(node)
         except BaseException:
             await node.stop()
             raise
+    if not has_started:
+        await node.stop()
+        return None
     logger.info(
         "serving",
         host=node.own.host,
         port=node.own.port,
-        shards=len(node.config.layout.of(name)),
+        shards=len(node.config.layout.of(node.name)),
         dc=node.dc,
     )
-    reloader = Reloader(node, as_written)
-    reloading = asyncio.create_task(reloader.follow(reload), name="reload")
-    leaving = asyncio.create_task(_stop_when_removed(node, stop), name="removal")
-    fencing = asyncio.create_task(node.part.fenced.wait(), name="fence")
-    fencing.add_done_callback(lambda _: stop.set())
+    end = asyncio.Event()
+    moving = asyncio.create_task(moved.until_missed_change(node), name="new address")
+    ends = [
+        moving,
+        asyncio.create_task(stop.wait(), name="stop"),
+        asyncio.create_task(_stop_when_removed(node, stop), name="removal"),
+        asyncio.create_task(node.part.fenced.wait(), name="fence"),
+    ]
+    for task in ends:
+        task.add_done_callback(lambda _: end.set())
+    reloading = asyncio.create_task(Reloader(node, as_written).follow(reload), name="reload")
     try:
         await until(
-            stop, lambda: node.loaded, name, logger, lambda: node.observer.certificate_end_s
+            end, lambda: node.loaded, node.name, logger, lambda: node.observer.certificate_end_s
         )
-        reloading.cancel()
-        leaving.cancel()
-        fencing.cancel()
+        has_moved = moving.done() and moving.result()
+        for task in (reloading, *ends):
+            task.cancel()
         logger.info("stopping")
         await node.stop()
     except Exception as error:  # a failure while running, not a refusal to start
@@ -125,20 +161,23 @@ async def _serve(
         return 1
     logger.info("stopped")
     if node.part.fenced.is_set():
-        raise IdentityError(f"{directory}: {node.waiting}")
-    return 0 if node.failed is None else 1
+        raise IdentityError(f"{node.directory}: {node.waiting}")
+    if node.failed is not None:
+        return 1
+    return None if has_moved else 0
 
 
-async def _start(node: Node) -> None:
+async def _start(node: Node) -> bool:
+    """Open the node's ports.  Returns False if that failed, and it has another address now."""
     try:
         await node.start()
-    except OSError as error:
+    except OSError:
         # Its address may have been corrected while it was down, and nobody can dial it to say so.
         await node.door.ask_around()
-        if node.config.node(node.name) != node.own:
-            words = f"{node.name} has learnt its new address: start it again"
-            raise OSError(errno.EAGAIN, words) from error
+        if await moved.has_saved_new_address(node):
+            return False
         raise
+    return True
 
 
 async def _stop_when_removed(node: Node, stop: asyncio.Event) -> None:

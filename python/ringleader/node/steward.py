@@ -19,14 +19,14 @@ from typing import Final
 from ringleader import __version__
 from ringleader.errors import FormatError, RingleaderError
 from ringleader.limits import CELL_GROUP
-from ringleader.node.cluster import disks, earlier, identity, level
+from ringleader.node.cluster import addresses, disks, earlier, identity, level
 from ringleader.node.cluster.config import ClusterConfig, Tls
-from ringleader.node.elastic import founding, kept, keys, messages
+from ringleader.node.elastic import founding, kept, keys, messages, relocation
 from ringleader.node.elastic.agent import Agent
 from ringleader.node.elastic.effective import ADDRESS, effective, is_outgrown, overruled
 from ringleader.node.elastic.host import Held, Kept
 from ringleader.node.elastic.map import MAP_GROUP, Group, Map, Replica
-from ringleader.node.elastic.requests import Describe, Reply
+from ringleader.node.elastic.requests import Describe, Reply, SetNode
 from ringleader.node.groups import Groups
 from ringleader.node.monitor.state import NodeState
 from ringleader.node.part import Part
@@ -79,6 +79,7 @@ class Steward:
         self._describe_due_s = 0.0
         #: The groups that have caught up since --refetch.
         self._fetched: set[int] = set()
+        self._overrides = addresses.read(part.directory).overrides
         found = kept.read(part.directory)
         part.is_enrolled = found is not None
         election_s = groups.config.election_ms / 1000
@@ -232,14 +233,20 @@ class Steward:
         """Tell the coordinator where the map differs from this node."""
         part, node, own = self._part, map.nodes[self.name], self._groups.config.node(self.name)
         edits = {k: getattr(own, k) for k in node.filed if getattr(own, k) != getattr(node, k)}
+        moved = relocation.new_values(self._overrides, map, self.name)
+        edits = {key: value for key, value in edits.items() if key not in moved}
         cell = None if CELL_GROUP in map.groups else part.wanted_cell()
         disk = self._disk
-        differs = edits or cell is not None or (node.disk, node.knows) != (disk, level.NEWEST)
+        differs = (
+            edits or moved or cell is not None or (node.disk, node.knows) != (disk, level.NEWEST)
+        )
         if differs and self.now_s() >= self._describe_due_s:
             self._describe_due_s = self.now_s() + AGAIN_S
             count = part.written.locks.replicas if part.written.locks else 0
             wish = Describe(self.name, disk, level.NEWEST, edits, cell, count)
             self.agent.wish(wish, self._described)
+            if moved:
+                self.agent.wish(SetNode(self.name, **moved), self._described)
 
     def _described(self, reply: Reply) -> None:
         if reply.outcome == "refused":
@@ -289,7 +296,8 @@ class Steward:
         if CELL_GROUP in map.groups and CELL_GROUP not in self.agent.replicas.held:
             self._join_cell(map)
         cell = part.cell if part.charter.is_founded else None
-        self._on_map(map, effective(part.written, map, self._born, cell))
+        readdressed = relocation.overridden(map, self._overrides)
+        self._on_map(map, effective(part.written, readdressed, self._born, cell))
 
     def send(self, node: str, data: bytes) -> None:
         if self._peers.connected(node):
@@ -330,6 +338,9 @@ class Steward:
     def _write(self, state: Kept) -> None:
         self._leave_mark(state.map)
         kept.write(self._part.directory, state)
+        if state.map and self._overrides:
+            self._overrides = relocation.in_force(self._overrides, state.map)
+            addresses.note(self._part.directory, overrides=self._overrides)
         self._write_key(state.map)
 
     def _leave_mark(self, map: Map | None) -> None:

@@ -5,10 +5,12 @@
 from __future__ import annotations
 
 import socket
+from dataclasses import replace
 from typing import Any
 
 import pytest
 from node.peers.test_peers import (  # noqa: F401
+    LOOPS,
     ByHand,
     Cluster,
     CutPeers,
@@ -89,5 +91,30 @@ def test_the_original_keeps_its_name_whenever_a_copy_starts(run: Any, is_first: 
             await copy.stop()
             assert made.data["eu-1"] == [("us-1", b"original")]
             assert eu.status()[0]["incarnation"] == 1
+
+    run(test)
+
+
+@pytest.mark.parametrize("run", [LOOPS["asyncio"]], ids=["asyncio"], indirect=True)
+def test_a_node_is_followed_to_the_new_address_of_its_dns_name(run: Any, monkeypatch: Any) -> None:
+    async def test() -> None:
+        async with cluster("eu-1", "us-1") as made:
+            look_up = socket.getaddrinfo
+
+            def resolved(host: str, port: int, *more: Any) -> Any:
+                return look_up(*made.addresses[host], *more)
+
+            monkeypatch.setattr(socket, "getaddrinfo", resolved)
+            nodes = tuple(replace(node, host=node.name) for node in made.config().nodes)
+            config = replace(made.config(), nodes=nodes)
+            eu = await start(made, "eu-1", config=config)
+            for incarnation in (2, 1):
+                made.close("us-1")
+                made.sockets["us-1"] = socket.create_server(("127.0.0.1", 0))
+                made.addresses["us-1"] = made.sockets["us-1"].getsockname()
+                us = await start(made, "us-1", config=config, incarnation=incarnation)
+                await made.connected()
+                assert eu.status()[0]["incarnation"] == incarnation
+                await us.stop()
 
     run(test)

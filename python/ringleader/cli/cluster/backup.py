@@ -105,7 +105,7 @@ def backup(
     from ringleader.node.backup.file import Backup
     from ringleader.node.backup.salvage import salvage
 
-    with _working() as report:
+    with reporting() as report:
         if verify:
             Backup(path).verify(report)
         elif not directories:
@@ -130,7 +130,7 @@ def backup(
                     with_locks=not no_locks,
                     older=Backup(fill_from) if fill_from else None,
                     allow_empty=allow_empty,
-                    read_map=_read_map,
+                    read_map=read_map,
                 )
                 if writer.doubtful and not accept_loss:
                     advice = "Add the directories of more nodes, or give --accept-loss"
@@ -184,7 +184,7 @@ def restore(
         raise SettingError(f"{path}: holds a lock service: add [locks] to {file}, or --no-locks")
     directory = directory or config.directory(name)
     token = int(time.time()) if token is None else token
-    with durable.removed_if_empty(directory), _working() as report:
+    with durable.removed_if_empty(directory), reporting() as report:
         restoring.restore(saved, config, name, directory, token, report)
     if as_json:
         own = {"node": name, "directory": str(directory), "token": token}
@@ -218,7 +218,7 @@ def _check_free(path: Path) -> None:
         raise OutputExists(f"{path}: exists, and a backup replaces nothing: choose another name")
 
 
-def _read_map(directory: Path) -> Known | None:
+def read_map(directory: Path) -> Known | None:
     """What a salvage needs of a directory's cluster map."""
     from ringleader.node.backup.salvage import Known
     from ringleader.node.cluster import identity, lives
@@ -254,7 +254,7 @@ def _client_config(file: str) -> ClusterConfig:
 
 
 @contextlib.contextmanager
-def _working() -> Iterator[Report]:
+def reporting() -> Iterator[Report]:
     """Show progress on a terminal.  Signals raise, so that partial files are removed."""
     with signals_unwind(), working("beginning") as bar:
         yield lambda step, done, of: bar.update(done, of, f"{step}: {done} of {of}")

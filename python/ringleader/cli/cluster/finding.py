@@ -5,17 +5,22 @@ from __future__ import annotations
 from pathlib import Path
 
 from ringleader.errors import RefusedError
-from ringleader.node.cluster import identity, local
+from ringleader.node.cluster import addresses, identity, local
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.cluster.parse import load_config
-from ringleader.node.elastic import home
-from ringleader.node.elastic.effective import effective
+from ringleader.node.elastic import home, relocation
+from ringleader.node.elastic.effective import effective, last_map
 from ringleader.node.peers import admin
 
 
-def cluster_of(directory: str | None, file: str | None, *, secrets: bool = False) -> ClusterConfig:
+def cluster_of(
+    directory: str | None, file: str | None, *, secrets: bool = False, only_looks: bool = False
+) -> ClusterConfig:
     """From a cluster file, a node's directory, or that of `ringleader up`.  A directory also has
-    the nodes that joined later."""
+    the nodes that joined later.
+
+    Unless the command `only_looks`, a directory that may be a copy is refused.
+    """
     if directory is None:
         return load_config(file or "", secrets=secrets)
     folder = Path(directory)
@@ -25,8 +30,12 @@ def cluster_of(directory: str | None, file: str | None, *, secrets: bool = False
                 f"{folder} has only a copy of {admin.FILE_NAME}, which serves the commands of "
                 "`ringleader cluster` that change a cluster: give --config, or a node's --dir"
             )
+        if not only_looks:
+            addresses.check_in_place(folder)
         return home.load(folder, secrets=secrets)[0]
     config = local.found(folder)
+    files = () if only_looks else Path(config.data_dir).glob(f"*/{addresses.FILE_NAME}")
+    addresses.check_in_place(*sorted(file.parent for file in files))
     return as_it_is(load_config(config.path) if secrets else config)
 
 
@@ -43,11 +52,26 @@ def key_directory(directory: str | None, file: str | None) -> str:
     config = load_config(file or "", secrets=False)
     paths = [config.directory(node.name) / admin.FILE_NAME for node in as_it_is(config).nodes]
     if found := [path for path in paths if path.exists()]:  # a stopped node's may be out of date
-        return str(max(found, key=lambda path: path.stat().st_mtime).parent)
+        newest = max(found, key=lambda path: path.stat().st_mtime).parent
+        _check_same_place(config, newest)
+        return str(newest)
     raise RefusedError(
         f"{file}: none of its nodes has an {admin.FILE_NAME} in {config.data_dir}: run this on a "
         "node's machine, or give --dir with a copy of that file"
     )
+
+
+def _check_same_place(config: ClusterConfig, directory: Path) -> None:
+    """Refuse a directory that knows none of the addresses in this cluster file."""
+    if (map := last_map(directory)) is None:
+        return
+    filed = [it for it in effective(config, map).nodes if "host" in map.nodes[it.name].filed]
+    now = relocation.addresses_of(filed)
+    if now and not relocation.unchanged(now, addresses.read(directory), map):
+        raise RefusedError(
+            f"{config.path} has none of the addresses that {directory} knows, so this command "
+            f"could reach another cluster.  {addresses.MOVED_OR_COPIED}"
+        )
 
 
 def as_it_is(config: ClusterConfig) -> ClusterConfig:

@@ -16,7 +16,7 @@ from ringleader.cli.cluster import screens
 from ringleader.cli.progress import Bar, working
 from ringleader.cli.tables import console
 from ringleader.errors import RefusedError, SettingError, UnreachableError
-from ringleader.node.cluster import identity, level, local
+from ringleader.node.cluster import addresses, identity, level, local
 from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.elastic import keys
 from ringleader.node.elastic.report import Status
@@ -98,6 +98,7 @@ class Errand:
         if not self.directory.is_dir():
             raise RefusedError(f"{self.directory}: no such directory: give a node's with --dir")
         _await_key(self.directory)
+        addresses.check_in_place(_with_key(self.directory))
         try:
             reply = self._send(data, is_watching=request.wish is None and self._epoch > 0)
             return msgspec.msgpack.decode(reply, type=kind)

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from ringleader.errors import FormatError, RefusedError, UnreachableError
 from ringleader.node.cluster.config import ClusterConfig
-from ringleader.node.elastic import joining, keys
+from ringleader.node.elastic import joining, keys, relocation
 from ringleader.node.elastic import map as maps
 from ringleader.node.elastic.agent import Agent
 from ringleader.node.elastic.joining import Application, Denial, Terms, Welcome, decoded
@@ -207,7 +207,13 @@ class Door:
             request = encode(_Swap(other.epoch))
         elif other.name and visit.names is not None and other.name not in visit.names:
             raise FormatError(f"its certificate is not for {other.name!r}")
+        elif other.map and self._may_be_of_a_copy(maps.decode(other.map)):
+            request = encode(replace(other, map=b""))
         visit.reply(encode(self._answer(request)))
+
+    def _may_be_of_a_copy(self, offered: maps.Map) -> bool:
+        now, is_up = relocation.addresses_of(self._config.nodes), self._peers.connected
+        return bool(relocation.displaced(offered, self._map, now, is_up))
 
     def _answer(self, data: bytes) -> _Swap:
         other = decoded(data, _Swap)

@@ -2,7 +2,7 @@
 
 The map says which nodes there are, and what they hold.  The addresses of the founders follow the
 cluster file, so that a whole cluster can move to other addresses.  An address that was changed by
-`ringleader cluster set` follows the map from then on.
+`ringleader cluster set` or `ringleader readdress` follows the map from then on.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Final
 
 from ringleader.errors import IdentityError
 from ringleader.limits import CELL_GROUP, SHARDS_MAX
-from ringleader.node.cluster import identity
+from ringleader.node.cluster import addresses, identity
 from ringleader.node.cluster.config import LOCKS_PORT, ClusterConfig, Locks, Mapped, NodeConfig
 from ringleader.node.cluster.identity import Identity
 from ringleader.node.cluster.layout import Layout, ShardLayout
@@ -24,6 +24,7 @@ from ringleader.node.elastic import kept
 from ringleader.node.elastic.balance import in_all
 from ringleader.node.elastic.map import Group, Map, Node
 from ringleader.node.elastic.refusals import PORTS
+from ringleader.node.elastic.relocation import overridden
 
 ADDRESS: Final = ("host", *PORTS)
 PLACE: Final = ("dc", "zone", "weight")
@@ -107,6 +108,7 @@ def at_start(
             "empty the directory, and run `ringleader cluster add` on a node of the cluster"
         )
     has_cell = not config.is_local and identity.CELL in fields
+    map = overridden(map, addresses.read(directory).overrides)
     return effective(config, map, born, config.cell if has_cell else None)
 
 

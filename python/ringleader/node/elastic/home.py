@@ -11,13 +11,14 @@ from typing import Any, Final
 import msgspec
 
 from ringleader.errors import IdentityError, RingleaderError
-from ringleader.node.cluster import identity, own
+from ringleader.node.cluster import addresses, identity, own
 from ringleader.node.cluster.config import ClusterConfig, Tls
 from ringleader.node.cluster.parse import read_toml
 from ringleader.node.elastic import joining, kept
 from ringleader.node.elastic.effective import at_start, last_map
 from ringleader.node.elastic.host import Kept
 from ringleader.node.elastic.map import Map
+from ringleader.node.elastic.relocation import overridden
 from ringleader.node.peers.seal import label
 from ringleader.storage import durable
 
@@ -114,7 +115,7 @@ def newest_map(config: ClusterConfig) -> Map | None:
     for file in Path(config.data_dir).glob(f"*/{identity.FILE_NAME}"):
         with contextlib.suppress(OSError, RingleaderError):  # that node says it when it starts
             if found := last_map(file.parent):
-                maps.append(found)
+                maps.append(overridden(found, addresses.read(file.parent).overrides))
     return max(maps, key=lambda each: each.epoch, default=None)
 
 

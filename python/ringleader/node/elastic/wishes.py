@@ -336,7 +336,11 @@ class _Draft:
         if len(place) < len(given):
             for kind in refusals.PORTS:
                 refusals.within(kind, given.get(kind), int(kind != "second_port"), 65_535)
-            refusals.check_address(self.map, new)
+            # After `readdress`, a node may have the address that the map still gives to another.
+            stale = {*self.facts.misplaced, *self.facts.down}
+            is_moving = new.name in self.facts.misplaced
+            nodes = {n: it for n, it in self.map.nodes.items() if not (is_moving and n in stale)}
+            refusals.check_address(replace(self.map, nodes=nodes), new)
         self.map = self.map.with_nodes(new)
         differing = {key for key in given if getattr(old, key) != given[key]}
         if differing.difference(place):

@@ -70,6 +70,7 @@ _ACCEPT_TURNS = 5
 #: Reasons for refusal that an immediate retry would meet again.
 _LASTING = frozenset(
     {
+        "address",
         *("certificate", "cluster", "consensus", "disk", "layout", "misdirected"),
         *("record", "removed", "self", "unknown", "version"),
     }

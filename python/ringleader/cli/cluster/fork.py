@@ -1,0 +1,220 @@
+"""`ringleader fork`: makes a new cluster from copies of node directories.
+
+A node's log holds the keys of its cluster, and copies that were not taken at one moment contradict
+each other.  So no file of a copy is kept: its data goes through a backup and a restore.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import tempfile
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from ringleader.cli.cluster import backup
+from ringleader.errors import OutputExists, SettingError
+from ringleader.limits import CELL_GROUP
+
+if TYPE_CHECKING:
+    from ringleader.node.backup.file import Backup, Report
+    from ringleader.node.cluster.config import ClusterConfig
+
+
+@click.command()
+@click.option("--config", "file", required=True, metavar="FILE", help="The new cluster's file.")
+@click.option(
+    "--from-dir",
+    "directories",
+    multiple=True,
+    type=click.Path(path_type=Path),
+    metavar="DIR",
+    help="A copy that is not in data_dir.  It is only read.  Repeat it for each such copy.",
+)
+@click.option("--allow-empty", is_flag=True, help="Give up shards that no copy holds.")
+@click.option(
+    "--same-addresses",
+    is_flag=True,
+    help="Allow addresses that the copies have: the original is in another network, or the copies "
+    "have already run at their new addresses.",
+)
+def fork(file: str, directories: Sequence[Path], allow_empty: bool, same_addresses: bool) -> None:
+    """Make a new cluster from copies of node directories, as for staging.
+
+    Put the copies into the data_dir of FILE, on one machine.  Together they must hold one replica
+    of each shard.  This command REPLACES them with a directory for each node of FILE.  Move each
+    of those to its machine, and start the nodes.
+
+    The new cluster has its own identity and admin key, and it and the original refuse each other.
+    FILE must have other addresses than the original, and the same number of shards.  Everything
+    else may differ.  Without [locks] in FILE, the lock service is left out.
+
+    To copy a running cluster, use `ringleader backup` and `ringleader restore` instead.
+    """
+    from ringleader.node.cluster import identity
+    from ringleader.node.cluster.parse import load_config
+    from ringleader.node.cluster.tables import listed
+    from ringleader.storage import durable
+
+    config = load_config(file, secrets=False)
+    home = Path(config.data_dir)
+    replaced = sorted(path.parent for path in home.glob(f"*/{identity.FILE_NAME}"))
+    inside = {path.resolve() for path in replaced}
+    kept = [path for path in directories if path.resolve() not in inside]
+    _check_directories(config, replaced, kept)
+    if not same_addresses:
+        _check_addresses(config, [*replaced, *kept])
+    durable.make_directory(home)
+    with backup.reporting() as report:
+        work = Path(tempfile.mkdtemp(prefix="fork-", dir=home))
+        try:
+            saved = _build(config, [*replaced, *kept], work, report, allow_empty=allow_empty)
+        except BaseException:
+            shutil.rmtree(work, ignore_errors=True)
+            raise
+        count = sum(part.count for part in saved.manifest.parts if part.group != CELL_GROUP)
+        doubtful = saved.manifest.doubtful
+        _install(config, replaced, work)
+    names = listed([node.name for node in config.nodes])
+    click.echo(f"{config.name} is a new cluster with {count:,} keys.  {home} has {names}.")
+    if doubtful:
+        click.echo(
+            "warning: the last writes may be missing: some shards had no majority of copies."
+        )
+    if kept:
+        click.echo(f"warning: the original's keys are still in {listed([*map(str, kept)])}.")
+    if config.password_file or config.password_env:
+        click.echo("Give the new cluster another password than the original has.")
+    click.echo("Move each directory to its node's machine, and start the nodes.")
+
+
+def _check_directories(
+    config: ClusterConfig, replaced: Sequence[Path], kept: Sequence[Path]
+) -> None:
+    """Refuse if there is no copy, or if a new node's directory holds something else."""
+    from ringleader.node.cluster import identity
+
+    if not replaced and not kept:
+        raise SettingError(
+            f"{config.data_dir} has no node's directory: put the copies there, or give --from-dir"
+        )
+    for node in config.nodes:
+        target = config.directory(node.name)
+        if target not in replaced and target.exists() and identity.contents(target):
+            raise OutputExists(f"{target}: is not empty, and is no node's directory: move it away")
+
+
+def _check_addresses(config: ClusterConfig, copies: Sequence[Path]) -> None:
+    """Refuse a cluster file that may be the original's."""
+    from ringleader.node.cluster import addresses
+    from ringleader.node.elastic.effective import last_map
+    from ringleader.node.elastic.relocation import addresses_of
+
+    new = {address: name for name, address in addresses_of(config.nodes).items()}
+    for directory in copies:
+        map = last_map(directory)
+        known = addresses_of(map.nodes.values()) if map else addresses.read(directory).used
+        for host, port in known.values():
+            if name := new.get((host, port)):
+                raise SettingError(
+                    f"{config.path}: {name} has an address of the original cluster, {host} port "
+                    f"{port}: give every node a new one.  If the original does not use that "
+                    "address, or is in another network, give --same-addresses"
+                )
+
+
+def _build(
+    config: ClusterConfig, copies: Sequence[Path], work: Path, report: Report, *, allow_empty: bool
+) -> Backup:
+    """Write the directory of each new node into `work`.  The copies are only read."""
+    from ringleader.node.backup.file import Backup
+    from ringleader.node.backup.restore import restore
+    from ringleader.node.backup.salvage import salvage
+
+    path = work / "backup"
+    with backup.writing(path) as writer:
+        name = salvage(
+            copies,
+            writer,
+            report,
+            with_locks=config.locks is not None,
+            older=None,
+            allow_empty=allow_empty,
+            read_map=backup.read_map,
+        )
+        writer.finish(name, report)
+    saved, token = Backup(path), int(time.time())
+    if config.shards != saved.manifest.shards:
+        raise SettingError(
+            f"{config.path}: write shards = {saved.manifest.shards}, as the copies have"
+        )
+    for node in config.nodes:
+        restore(saved, config, node.name, work / "new" / node.name, token, report)
+    return saved
+
+
+def _install(config: ClusterConfig, replaced: Sequence[Path], work: Path) -> None:
+    """Replace the copies with the new directories.
+
+    The directories themselves stay, because they may be links or mount points.  Each loses its
+    identity first and gets the new one last, so that no node starts on a mixture.
+    """
+    from ringleader.node.cluster import identity
+    from ringleader.storage import durable
+    from ringleader.storage.directory import locked
+
+    with contextlib.ExitStack() as stack:
+        try:
+            for directory in replaced:
+                stack.enter_context(locked(directory / "log"))
+        except BaseException:
+            shutil.rmtree(work, ignore_errors=True)
+            raise
+        try:
+            for directory in replaced:
+                (directory / identity.FILE_NAME).unlink()
+                durable.sync_names(directory)
+            for directory in replaced:
+                _empty(directory)
+            for node in config.nodes:
+                _move(work / "new" / node.name, config.directory(node.name))
+        except BaseException:
+            click.echo(
+                f"The fork is unfinished.  The new directories are in {work / 'new'}, and "
+                f"{work / 'backup'} has all data for `ringleader restore`.",
+                err=True,
+            )
+            raise
+    shutil.rmtree(work)
+    for directory in replaced:
+        with contextlib.suppress(OSError):  # only the copies that are no node of the new cluster
+            directory.rmdir()
+
+
+def _empty(directory: Path) -> None:
+    from ringleader.node.cluster import identity
+
+    for name in identity.contents(directory):
+        path = directory / name
+        if path.is_dir() and not path.is_symlink():
+            shutil.rmtree(path)
+        else:
+            path.unlink()
+
+
+def _move(source: Path, target: Path) -> None:
+    """Move the content of a directory durably, also to another file system."""
+    from ringleader.node.cluster import identity
+    from ringleader.storage import durable
+
+    def copy(old: str, new: str) -> None:
+        durable.replace(Path(new), Path(old).read_bytes())
+
+    durable.make_directory(target)
+    for path in sorted(source.iterdir(), key=lambda each: each.name == identity.FILE_NAME):
+        shutil.move(path, target / path.name, copy_function=copy)
+        durable.sync_names(target)
