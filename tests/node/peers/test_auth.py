@@ -337,6 +337,22 @@ def test_a_peer_without_the_password_is_named_and_then_shut_out_by_the_level(run
 
 
 @on_uvloop
+@pytest.mark.parametrize("passwords", [(), ("b",), ("b", "a")])
+def test_a_peer_that_proves_only_the_key_is_connected_and_logged(
+    run: Any, logged: list[Any], passwords: tuple[str, ...]
+) -> None:
+    async def test() -> None:
+        async with cluster("eu-1", "us-1") as made:
+            await made.start("eu-1", **settings("a", key=b"k"))
+            await made.start("us-1", **settings(*passwords, key=b"k"))
+            await made.connected()
+
+    run(test)
+    warned = {entry["peer"] for entry in logged if "another password" in entry["event"]}
+    assert warned == {(): {"us-1"}, ("b",): {"us-1", "eu-1"}, ("b", "a"): set()}[passwords]
+
+
+@on_uvloop
 def test_a_node_of_an_older_release_is_sent_no_challenge(run: Any) -> None:
     async def test() -> None:
         older = hello(about=About(4, 4, 4))

@@ -415,7 +415,8 @@ class ClusterConfig:
             found.append(
                 "tls.peers: off: turn it on, or keep the peer ports in a private network: nodes "
                 + (
-                    "trust everybody who has the password, or can read or change their traffic"
+                    "trust everybody who has the password or can read their traffic, and before "
+                    "`ringleader cluster upgrade --finish` everybody who reaches them"
                     if self.password
                     else "trust everybody who reaches them"
                 )

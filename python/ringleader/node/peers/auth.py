@@ -99,9 +99,9 @@ class Credentials:
         return [cpace.generator(secret, kind + self._channel) for secret in secrets if secret]
 
     @property
-    def has_password(self) -> bool:
-        """Whether the node has a password that its peers can prove."""
-        return bool(self._of_passwords)
+    def passwords_count(self) -> int:
+        """The number of passwords that a peer can prove to this node."""
+        return len(self._of_passwords)
 
     @property
     def generators(self) -> list[bytes]:
@@ -118,11 +118,13 @@ class Handshake:
     Attributes:
         is_over: whether the other side's last frame has arrived.
         is_proven: whether the other side has proved a shared secret.
+        lacks_password: this side has dialled and has a password, but only the key has matched.
     """
 
     def __init__(self, credentials: Credentials, acceptor: str) -> None:
-        self.is_over = self.is_proven = False
+        self.is_over = self.is_proven = self.lacks_password = False
         self._generators = credentials.generators
+        self._passwords_count = credentials.passwords_count
         self._acceptor = acceptor
         self._is_dialler = False
         self._parties: list[cpace.Party] = []
@@ -158,13 +160,12 @@ class Handshake:
         if len(answer.tags) != len(self._parties) * len(answer.shares):
             raise FormatError("a challenge is not answered with one tag for each pair of shares")
         pairs = [self._tags(own, other) for own in self._parties for other in answer.shares]
-        proofs = [
-            of_dialler
-            for (of_dialler, of_acceptor), received in zip(pairs, answer.tags, strict=True)
-            if hmac.compare_digest(of_acceptor, received)
-        ]
-        self.is_over, self.is_proven = True, bool(proofs)
-        return c.frame(c.PROOF, proofs[0] if proofs else b"")
+        right = [at for at, tag in enumerate(answer.tags) if hmac.compare_digest(pairs[at][1], tag)]
+        self.is_over, self.is_proven = True, bool(right)
+        if right and self._passwords_count:  # the pairs of the key come first
+            of_key_count = len(pairs) - self._passwords_count * len(answer.shares)
+            self.lacks_password = right[-1] < of_key_count
+        return c.frame(c.PROOF, pairs[right[0]][0] if right else b"")
 
     def _make_shares(self) -> list[bytes]:
         self._parties = [cpace.Party(point) for point in self._generators]

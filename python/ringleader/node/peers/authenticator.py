@@ -6,6 +6,8 @@ from collections import deque
 from collections.abc import Callable, Collection
 from typing import Any, Final
 
+import structlog
+
 from ringleader.errors import FormatError
 from ringleader.node.cluster.level import FIRST, Level
 from ringleader.node.peers import auth
@@ -16,6 +18,10 @@ from ringleader.node.peers.visit import PeerCheck
 
 #: A release that cannot authenticate answers a challenge with this.
 _OF_OLDER_RELEASE: Final = c.Bye("format", f"unknown frame kind {c.CHALLENGE}")
+_OTHER_PASSWORD: Final = (
+    "give it this node's password.  Until then, it admits strangers if it has none, and it cannot "
+    "return if the admin key changes while it is down"
+)
 
 
 class Authenticator:
@@ -43,6 +49,7 @@ class Authenticator:
         self._peers = peers
         self._refuse = refuse
         self._say_hello = say_hello
+        self._log = structlog.get_logger("ringleader.peers").bind(node=name)
         #: Challenges that wait for their answer; oldest first.
         self._challenges: deque[tuple[Link[Peer], c.Challenge]] = deque()
         #: Peers whose address was last answered by a release that cannot authenticate.
@@ -57,8 +64,10 @@ class Authenticator:
         has authenticated or, with --refetch, at the addresses of most of its peers.
         """
         credentials, level = self.credentials, self._level
-        if not credentials.has_password or level.in_force >= auth.LEVEL:
-            return credentials.has_password
+        if not credentials.passwords_count:
+            return False
+        if level.in_force >= auth.LEVEL:
+            return True
         if not credentials.is_new or level.in_force > FIRST or level.is_old:
             return False
         if credentials.refetches and 2 * len(self._older) > len(self._peers()):
@@ -83,7 +92,7 @@ class Authenticator:
 
     def missing(self, level: int) -> list[str]:
         """Name the connected peers that this level would shut out, with the remedy."""
-        if level < auth.LEVEL or not self.credentials.has_password:
+        if level < auth.LEVEL or not self.credentials.passwords_count:
             return []
         return [
             f"{peer.name} has not proved the password of {self._name}: give both the same password"
@@ -150,6 +159,9 @@ class Authenticator:
             link.write([answer], peer.delay_seconds if peer is not None else 0.0)
         if not handshake.is_over:
             return
+        if handshake.lacks_password and peer is not None:
+            event = "a peer has another password, or none"
+            self._log.warning(event, peer=peer.name, advice=_OTHER_PASSWORD)
         if not self.trusts(link):
             self._refuse(link, "password", auth.NOT_SHARED)
         elif link.dialled and not link.ready:
