@@ -21,7 +21,7 @@ from ringleader.elasticsim.operator import SHARDS
 from ringleader.elasticsim.process import Process
 from ringleader.elasticsim.scenario import Elastic, OldOrders
 from ringleader.elasticsim.wire import Frame
-from ringleader.node.elastic import goal, inspector, member, split, steps
+from ringleader.node.elastic import goal, inspector, keys, member, split, steps
 from ringleader.node.elastic.map import MAP_GROUP, Map, Step
 from ringleader.node.elastic.member import Member
 from ringleader.node.elastic.replicas import Replicas
@@ -138,6 +138,8 @@ MUTANTS = {
     "delete-without-asking": Mutant(
         "4", Replicas.ask, "self._tell(Ask(number, held.life))",
         "self.put_out(Out(number, held.life))"),
+    "only-the-first-removal-changes-the-key": Mutant(
+        "9", keys.after_removals, "old.nodes.keys() - new.nodes.keys() or ", "", "membership"),
     "life-reused": Mutant("5", Map.begin, ", next_life=life", ""),
     "empty-disk-believes-the-map": Mutant(
         "5", Replicas.ask, "self._tell(Lost(number, life))", "self.hold(number, life)", "loss"),

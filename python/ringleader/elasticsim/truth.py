@@ -31,6 +31,7 @@ INVARIANTS: Final = {
     7: "if nothing fails, clients get no errors but those of a change of leader",
     8: "the status is healthy only if every replica works and is up to date, and calls a stop safe "
     "only if every group keeps a majority of such replicas",
+    9: "the admin key in force was in no map that a removed node belonged to",
     12: "after healing, the goal is reached, nothing is left over, and every client is answered",
     13: "the history is linearizable, and a connection's commands take effect in order",
     14: "nothing raises",
@@ -161,6 +162,9 @@ class Truth:
             return
         self.map = new
         self._maps.append(new)
+        for name in sorted(old.nodes.keys() - new.nodes.keys()):
+            if any(name in each.nodes and each.head.key == new.head.key for each in self._maps):
+                self.violate(9, f"{name} is removed at epoch {new.epoch}, and has the admin key")
         for number, group in new.groups.items():
             facts = self.groups.setdefault(number, Facts())
             if number not in old.groups:
