@@ -536,6 +536,9 @@ CELL_QUOTA_DEPTH_MAX: Final = 8
 CELL_DELAY_MS_MAX: Final = 60_000
 #: How long an empty container stays.
 CELL_CONTAINER_MS: Final = 60_000
+#: How long it stays once the cell, or a directory above it, has used this share of its room.
+CELL_PRUNE_MS: Final = 1_000
+CELL_PRUNE_SHARE: Final = 0.5
 #: Subtrees that a session caches, and paths in one invalidation.
 CELL_CACHES_MAX: Final = 256
 CELL_INVALIDATED_MAX: Final = 64
@@ -544,6 +547,9 @@ CELL_INVALIDATED_MAX: Final = 64
 CELL_STRANGERS_MAX: Final = 2_000
 CELL_GREETING_BYTES_MAX: Final = 2**13
 CELL_GREETING_S: Final = 10.0
+#: Once this share of `sessions_max` is taken, a new session has only so long to show the password.
+CELL_SESSIONS_SHARE: Final = 0.9
+CELL_LOGIN_S: Final = 1.0
 #: Unanswered requests of a connection.  Beyond these, it is not read.
 CELL_PENDING_MAX: Final = 1_000
 CELL_PENDING_BYTES_MAX: Final = 2**21
@@ -564,8 +570,13 @@ CELL_SWEEP_ZNODES: Final = 2_000
 CELL_REMOVALS_MAX: Final = 1_000
 #: One turn removes so many watches of closed connections.
 CELL_SWEEP_WATCHES: Final = 4_000
-#: A leader that stood still for longer starts all timeouts again.
+#: If a leader confirms no news for longer, that time does not count against sessions.
 CELL_STALL_S: Final = 0.5
+#: The level from which leaders record deadlines in the log; how often they do so while there are
+#: any; and how many deadlines one checkpoint adds or removes.
+CELL_CHECKPOINT_LEVEL: Final = 5
+CELL_CHECKPOINT_S: Final = 0.2
+CELL_CHECKPOINT_ITEMS: Final = 4_000
 
 # --- simulation -----------------------------------------------------------------------------
 #: Steps of the linearizability checker on one key. Then it gives up.

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from random import Random
 from types import SimpleNamespace
 from typing import Any
@@ -52,6 +53,7 @@ class Lone:
         self.clients: list[Client] = []
         self.machine = Machine()
         self._proposed: list[c.Command] = []
+        self._lost: tuple[type, ...] = ()
         own = Settings(name="a", replicas=("a",), random=Random(seed).randbytes, **settings)
         self.cell = Cell(own, self.machine, self)
         self.settle()
@@ -60,7 +62,23 @@ class Lone:
         return "a", self.term
 
     def propose(self, commands: Sequence[c.Command]) -> None:
-        self._proposed += commands
+        self._proposed += [each for each in commands if type(each) not in self._lost]
+
+    @contextmanager
+    def losing(self, *kinds: type) -> Iterator[None]:
+        """Commands of these kinds do not reach the log."""
+        self._lost = kinds
+        yield
+        self._lost = ()
+
+    def restart(self) -> None:
+        """A new process, which knows only the snapshot."""
+        for client in self.clients:
+            client.is_closed = True
+        self.term += 1
+        self.machine = restored(self.machine.snapshot())
+        self.cell = Cell(self.cell.settings, self.machine, self)
+        self.settle()
 
     def admit(self) -> None:
         pass
@@ -145,7 +163,7 @@ class Client:
         self.password = b""
         self.is_read_only: bool | None = None
         self._events: list[tuple[int, str]] = []
-        self.speaker = lone.cell.accept(self, (who,))
+        self.speaker = lone.cell.accept(self, (who,), f"{who[3:].decode()}:{len(lone.clients) + 1}")
         lone.clients.append(self)
 
     def write(self, data: bytes) -> None:
@@ -173,6 +191,16 @@ class Client:
 
     def send(self, *requests: bytes) -> None:
         self.feed(b"".join(jute.buffer(frames.pack(1) + each) for each in requests))
+
+    def ping(self) -> None:
+        self.feed(jute.buffer(frames.pack(Xid.PING, Op.PING)))
+
+    def xids(self) -> list[int]:
+        """Those of all frames that have come."""
+        found = []
+        while self.received:
+            found.append(self.frame().int32())
+        return found
 
     def frame(self) -> Reader:
         end = 4 + int.from_bytes(self.received[:4])

@@ -9,6 +9,7 @@ from cell import frames as f
 from cell.lone import Client, Lone
 
 from ringleader.cell import commands as c
+from ringleader.cell import rights
 from ringleader.locks import jute
 from ringleader.locks.jute import Code, Op
 
@@ -47,13 +48,15 @@ def test_no_ping_is_answered_while_an_expiry_is_on_its_way(
     lone: Lone, ann: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     proposed: list[c.Command] = []
-    monkeypatch.setattr(lone, "propose", proposed.extend)
-    ann.speaker.until_s += 60  # as on a node whose clock is slow
+    propose = lone.propose
+    monkeypatch.setattr(lone, "propose", lambda some: (proposed.extend(some), propose(some)))
+    ann.speaker.pings.until_s += 60  # as on a node whose clock is slow
     ann.is_silent = True
-    lone.wait(3)
-    assert c.Expire(ann.speaker.attachment, 1) in proposed
-    ann.is_silent = False
-    lone.wait(1)
+    with lone.losing(c.Expire):
+        lone.wait(3)
+        assert c.Expire(ann.speaker.attachment, 1) in proposed
+        ann.is_silent = False
+        lone.wait(1 / 4)
     assert (ann.is_closed, ann.received) == (False, b"")
 
 
@@ -99,7 +102,8 @@ def test_without_the_password_there_is_no_data(read_only: bool) -> None:
     assert stranger.is_closed
     assert (lone.contents(), lone.cell.watches.count) == (before, 0)
     assert list(lone.machine.sessions) == [owner.session]
-    assert b"default" not in b"".join(lone.log)
+    for secret in (b"sesame", rights.digest(b"default:sesame").rpartition(b":")[2]):
+        assert secret not in b"".join(lone.log)
 
 
 def test_strangers_cannot_use_up_the_sessions_by_reconnecting() -> None:
@@ -143,11 +147,42 @@ def test_what_words_say() -> None:
         b"srvr": "Mode: standalone\nNode count: 5\n",
         b"mntr": "zk_ephemerals_count\t1\n",
         b"conf": "maxSessionTimeout=60000",
-        b"cons": f"/127.0.0.1(sid={ann.session:#x},to=30000)",
+        b"cons": f" /127.0.0.1:1[1](queued=0,recved=2,sent=3,sid={ann.session:#x},to=30000)",
         b"dump": f"{ann.session:#x}:\n\t/é\n",
         b"wchs": "Total watches:1",
     }.items():
         assert text in lone.word(word)
+
+
+def test_stat_has_the_lines_of_zookeeper_and_mntr_has_latencies(lone: Lone, bob: Client) -> None:
+    bob.is_silent = lone.is_stuck = True
+    bob.send(f.put("/"))
+    lone.wait(1 / 4)
+    assert "zk_outstanding_requests\t1\n" in lone.word(b"mntr")
+    lone.is_stuck = False
+    lone.settle()
+    bob.send(f.get("/"))
+    assert lone.word(b"stat").splitlines() == [
+        "Zookeeper version: 3.8.0-ringleader",
+        "Clients:",
+        " /10.1.2.3:1[1](queued=0,recved=2,sent=3)",
+        " /127.0.0.1:3[0](queued=0,recved=0,sent=0)",
+        "",
+        "Latency min/avg/max: 0/125.0/250",
+        "Received: 2",
+        "Sent: 4",
+        "Connections: 2",
+        "Outstanding: 0",
+        "Zxid: 0x2",
+        "Mode: standalone",
+        "Node count: 4",
+    ]
+    lone.is_stuck = True
+    bob.send(f.put("/"))
+    bob.close()
+    values = dict(line.split("\t") for line in lone.word(b"mntr").splitlines())
+    wanted = ["avg_latency", "max_latency", "outstanding_requests", "packets_sent", "uptime"]
+    assert [values[f"zk_{name}"] for name in wanted] == ["125.0", "250", "0", "5", "250"]
 
 
 def test_the_leader_knows_which_nodes_have_no_clients(lone: Lone) -> None:

@@ -24,6 +24,9 @@ VECTORS = json.loads((Path(__file__).parent.parent / "vectors/cell.json").read_t
 SNAPSHOT = bytes.fromhex(VECTORS["snapshot"])
 BATCHES = [bytes.fromhex(each) for each in VECTORS["batches"]]
 MESSAGES = [bytes.fromhex(each) for each in VECTORS["messages"]]
+LEVEL_5 = json.loads((Path(__file__).parent.parent / "vectors/cell_5.json").read_text("utf-8"))
+SNAPSHOT_5 = bytes.fromhex(LEVEL_5["snapshot"])
+BATCHES_5 = [bytes.fromhex(each) for each in LEVEL_5["batches"]]
 SEEDS = seeds(range(2), soak=10)
 ODD = [None, True, -1, 0, 1, 2, 4, 5, 2**31 - 1, 2**40, 2**56 + 1, 2**64 - 1, "", (), (b"ip:\xff",)]
 ODD_BYTES = [b"", b"/", b"a", b"//a", b"/a/", b"/a", b"/c", b"/\xff", b"/zookeeper", b"/lock/a"]
@@ -65,6 +68,21 @@ def test_what_the_first_release_sends() -> None:
         c.Confirmed(round=1, zxid=2, refused=[3]),
         c.Dropped(sessions={1: 2}),
     ]
+
+
+def test_what_level_5_stores_and_sends() -> None:
+    apply(replica := Machine(), *BATCHES_5)
+    assert replica.snapshot() == restored(SNAPSHOT_5).snapshot()
+    assert c.decode(c.MESSAGE, bytes.fromhex(LEVEL_5["news"])) == c.News(1, [2], True, [3])
+    (lone := Lone(seed=2)).machine.restore(BytesSource(SNAPSHOT_5))
+    lone.restart()
+    machine = lone.machine
+    assert b"/empty" not in machine.tree.nodes
+    left = []
+    for seconds in (5, 2, 10, 2):  # of 10 s and of 20 s, about 4 s and 2 s had passed
+        lone.wait(seconds)
+        left.append((len(machine.sessions), len(machine.tree.placeholders)))
+    assert left == [(1, 1), (0, 1), (0, 1), (0, 0)]
 
 
 def torn(random: Random, data: bytes) -> bytes:
@@ -110,11 +128,11 @@ def use_up(lone: Lone) -> None:
 @pytest.mark.parametrize("seed", SEEDS)
 def test_damaged_snapshots(seed: int) -> None:
     random = Random(seed)
-    for _ in range(200):
+    for pick in [SNAPSHOT] * 200 + [SNAPSHOT_5] * 60:
         lone = fresh()
         before = lone.machine.snapshot()
         try:
-            lone.machine.restore(BytesSource(damaged(random, SNAPSHOT)))
+            lone.machine.restore(BytesSource(damaged(random, pick)))
         except FormatError:
             assert lone.machine.snapshot() == before
         else:
@@ -124,9 +142,9 @@ def test_damaged_snapshots(seed: int) -> None:
 @pytest.mark.parametrize("seed", SEEDS)
 def test_damaged_batches(seed: int) -> None:
     random = Random(seed)
-    for _ in range(150):
+    for batches in [BATCHES] * 150 + [BATCHES_5] * 40:
         lone = fresh()
-        for batch in BATCHES:
+        for batch in batches:
             with suppress(FormatError):  # only from decoding: half a batch must never run
                 if random.random() < 0.2 and c.decode(c.BATCH, odd := damaged(random, batch)):
                     batch = odd

@@ -59,6 +59,12 @@ def test_acls_hide_locks_also_from_a_search() -> None:
     assert surveyed(lone, b"shut") == surveyed(lone, b"other") == nothing
 
 
+def test_locks_that_the_password_opens_are_shown() -> None:
+    lone, acl = Lone(), rights.encode([(31, b"digest", b"default:*")])
+    add(lone, b"/a", acl=acl), claim(lone, b"/a", 0, b"me", acl)
+    assert [(it.path, it.claims[0].who) for it in surveyed(lone).locks] == [("/a", "me")]
+
+
 def test_it_is_bounded_and_bears_changes_between_steps() -> None:
     lone = Lone()
     for number in range(300):

@@ -85,6 +85,37 @@ def test_a_container_goes_a_minute_after_its_last_child(lone: Lone, ann: Client)
     assert ann.names("/") == ["full", "lock", "new", "zookeeper"]
 
 
+@pytest.mark.parametrize("bound", ["znodes_max", "bytes_max", "listing"])
+def test_empty_containers_go_at_once_when_room_gets_short(
+    bound: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bounds = {"znodes_max": c.Bounds(znodes_max=100), "bytes_max": c.Bounds(bytes_max=1000)}
+    if bound == "listing":
+        monkeypatch.setattr("ringleader.cell.tracker.CELL_LISTING_BYTES_MAX", 300)
+    lone = Lone(bounds=bounds.get(bound, c.Bounds()))
+    ann = lone.connect()
+    ann.do(f.create("/o"))
+    for number in range(40):
+        outer, inner, claim = f"/o/{number}", f"/o/{number}/l", f"/o/{number}/l/c"
+        ann.do(f.create(outer, mode=f.CONTAINER), f.create(inner, mode=f.CONTAINER))
+        ann.do(f.create(claim), *[f.delete(claim)] * bool(number))
+    lone.wait(3 / 4)
+    assert len(ann.names("/o")) == 40
+    lone.wait(2)
+    left = len(lone.machine.tree.nodes)
+    assert left < 60
+    assert ann.has("/o/0/l/c")
+
+
+def test_a_container_that_was_used_again_is_not_removed_early(lone: Lone, ann: Client) -> None:
+    ann.do(f.create("/a", mode=f.CONTAINER), f.create("/b"))
+    late = [c.Prune(path.encode(), ann.stat(path).pzxid) for path in ("/a", "/b")]
+    ann.do(f.create("/a/c"), f.delete("/a/c"))
+    lone.propose(late)
+    lone.settle()
+    assert ann.names("/") == ["a", "b", "zookeeper"]
+
+
 def test_a_ttl_runs_from_the_last_change_whoever_leads(lone: Lone, ann: Client) -> None:
     ann.do(*(f.create(path, mode=f.TTL, ttl_ms=1500) for path in ("/a", "/b", "/c")))
     lone.wait(1)

@@ -16,13 +16,17 @@ import textwrap
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from random import Random
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
 from ringleader.cell import holders, reads
 from ringleader.cell.caches import Caches
+from ringleader.cell.commands import Checkpoint
 from ringleader.cell.courier import Courier
+from ringleader.cell.deadlines import Deadlines
 from ringleader.cell.machine import Machine
+from ringleader.cell.pings import Pings
 from ringleader.cell.service import Cell
 from ringleader.cell.speaker import Speaker
 from ringleader.cell.stream import Stream
@@ -58,6 +62,67 @@ def hang_the_disk(seed: int) -> Cluster:
     with patch.object(type(cluster.nodes[1].storage.inner), "write"):
         cluster.clock.run(15 * SECOND)
     return cluster
+
+
+def interrupted(seed: int, every_s: int, nodes: int = 3) -> Cluster:
+    """Two clients with a timeout of 10 s, whose leader stalls or changes every few seconds."""
+    lan, faults, consensus = PROFILES["lan-3"], FAULTS["none"], settings(seed).consensus
+    cluster = Cluster(
+        lan,
+        faults,
+        seed,
+        consensus=consensus,
+        scenario=Cells(),
+        clients=2,
+        nodes=nodes,
+        duration_us=60 * SECOND,
+    )
+    for client in cluster.workload.world.sessions:
+        client.timeout_ms = 10_000
+    for second in range(every_s, 60, every_s):
+        cluster.clock.at(second * SECOND, cluster.workload.stall_leader, Random(seed + second))
+    return cluster
+
+
+def kill_a_holder(seed: int, every_s: int = 3, nodes: int = 3) -> float:
+    """A holder falls silent for good.  Returns for how many seconds it keeps its lock."""
+    cluster = interrupted(seed, every_s, nodes)
+    clock, workload = cluster.clock, cluster.workload
+    while not workload.service.believed:
+        clock.run(clock.now_us + 1000)
+    holder, (_, session) = next(iter(workload.service.believed.items()))
+    holder.hangs_until_us, began_us = 100 * SECOND, clock.now_us
+    while session not in workload.truth.expired and clock.now_us < 50 * SECOND:
+        clock.run(clock.now_us + SECOND // 10)
+    return (clock.now_us - began_us) / SECOND
+
+
+def kill_alone(seed: int) -> float:
+    """The same with a sole replica, whose stalls cause no election."""
+    return kill_a_holder(seed, nodes=1)
+
+
+def stall_for_long(seed: int) -> None:
+    """A sole replica stands still for longer than all timeouts."""
+    cluster = running(seed, 1)
+    cluster.workload.world.replicas[1].pause(3 * SECOND)
+    cluster.clock.run(5 * SECOND)
+
+
+def ping_once_more(seed: int) -> None:
+    """An overdue client pings and dies.  The leader crashes before its next checkpoint."""
+    cluster = interrupted(seed, 100)
+    clock, client = cluster.clock, cluster.workload.world.sessions[0]
+    clock.run(SECOND)
+    client.hangs_until_us = 6 * SECOND
+    clock.run(6 * SECOND - 1)
+    leader = cluster.leader()
+    group = cluster.workload.world.replicas[leader.id].group
+    passes, group.passes = group.passes, lambda it: passes(it) and type(it) is not Checkpoint
+    clock.run(6 * SECOND + SECOND // 2)
+    client.hangs_until_us = 100 * SECOND
+    cluster.crash(leader, SECOND)
+    clock.run(18 * SECOND)
 
 
 class Mutant(NamedTuple):
@@ -121,7 +186,7 @@ MUTANTS = {
         "self.tree.nodes[paths.split(path)[0]].delay_ms or self.tree.remove(path)"),
     "no-placeholder": Mutant(
         "delay", Machine._expire, "holders.delay_locks(self.tree, session.id)", "pass"),
-    "half-the-delay": Mutant("delay", Tracker.attend, "life_ms / 1000", "life_ms / 2000"),
+    "half-the-delay": Mutant("delay", Tracker._find_delays, "life_ms / 1000", "life_ms / 2000"),
     "ephemeral-after-the-end": Mutant(
         "remains", Machine._write, "self.attached.get(write.attachment)",
         "self.attached.get(write.attachment)\n"
@@ -137,17 +202,34 @@ MUTANTS = {
         "S2", Machine._write, "!= session.written + 1", "> session.written + 1"),
     "pong-from-behind": Mutant("S3", *_BEHIND),
     "confirm-without-lease": Mutant("S4", *_UNCERTAIN, "network"),
-    "expire-ignores-term": Mutant("S4", Machine._expire, " and command.term == self.term", ""),
+    "expire-ignores-term": Mutant(MIRROR, Machine._expire, " and command.term == self.term", ""),
     "expire-ignores-attachment": Mutant(
         "S4", Machine._expire, "self.attached.get(command.attachment)",
         "self.attached.get(at := command.attachment) or self.sessions.get(SESSION_BASE + at)"),
-    "expire-at-a-third": Mutant("belief", Tracker._confirm, "/ 1000", "/ 3000"),
-    "let-go-at-whole-timeout": Mutant("S5", Speaker.on_confirmed, " * LET_GO", ""),
+    "expire-at-a-third": Mutant("belief", Deadlines._start, "/ 1000", "/ 3000"),
+    "confirm-a-recorded-deadline": Mutant(
+        "S4", Deadlines.renew, "return not (", "return True or (", "none", ping_once_more),
+    "outage-counts": Mutant(
+        "expiry", Deadlines.advance, "passed_s > self._stall_s", "False", "none", stall_for_long),
+    "stall-starts-timeouts-again": Mutant(
+        "expiry", Deadlines.advance, "        if self.pending and now_s",
+        "        if passed_s > self._stall_s: self._until_s.clear(); self._overdue_s.clear()\n"
+        "        if self.pending and now_s", "none", kill_alone),
+    "election-starts-timeouts-again": Mutant(
+        "expiry", Deadlines.__init__, "is not None:", "and False:", "none", kill_a_holder),
+    "uptime-is-not-recorded": Mutant(
+        "expiry", Deadlines.checkpoint, " or (known and is_old)", "", "none", kill_a_holder),
+    "restore-forgets-deadlines": Mutant(
+        MIRROR, Machine.restoring, "new.recorded.deadlines |= deadlines", "pass"),
+    "let-go-at-whole-timeout": Mutant(
+        "S5", Pings.confirm, " * _SILENT - 2 * CELL_NEWS_S", ""),
     "silent-clients-stay": Mutant(
         "S5", Cell._attend, 'each.close("no confirmed news")', "pass"),
     "replies-first": Mutant(
         "S6", Cell.on_write, "if self.watches.by_path:",
         "writer = writer and writer.on_write(code, body, hold)\n        if self.watches.by_path:"),
+    "reply-overtakes-ping": Mutant(
+        "S6", Speaker._start, "request.pings > self.pings.confirmed", "False"),
     "restore-keeps-clients": Mutant(
         "S6", Cell.on_restore, 'self.close_all("replica was behind")', "pass"),
     "sync-without-lease": Mutant("S7", *_UNCERTAIN, "network"),

@@ -6,7 +6,15 @@ from dataclasses import replace
 from random import Random
 
 import pytest
-from cellsim.cell_mutants import MUTANTS, SEEDS, hang_the_disk, recorded, running, settings
+from cellsim.cell_mutants import (
+    MUTANTS,
+    SEEDS,
+    hang_the_disk,
+    kill_a_holder,
+    recorded,
+    running,
+    settings,
+)
 from click.testing import CliRunner
 from scale import seeds
 
@@ -19,7 +27,10 @@ from ringleader.sim.profiles import FAULTS, MS, PROFILES, SECOND
 from ringleader.sim.runner import Report, Settings, Total, run
 
 MUST_HAPPEN = (
-    *(f"void {kind} commands" for kind in ("Open", "Attach", "Write", "Expire", "Reap", "Lead")),
+    *(
+        f"void {kind} commands"
+        for kind in ("Open", "Attach", "Write", "Expire", "Reap", "Lead", "Checkpoint")
+    ),
     *(f"{kind} reaped" for kind in ("placeholders", "containers", "TTL znodes")),
     *(f"clients that {verb}" for verb in ("hang", "die", "reconnect", "stall")),
     *(f"sessions {verb}" for verb in ("expired", "closed", "moved")),
@@ -27,7 +38,9 @@ MUST_HAPPEN = (
     *(f"sequencers {verb}" for verb in ("accepted", "refused")),
     "cached reads",
     "clients told of their session's end",
+    "checkpoints",
     "events",
+    "short outages",
     "locks taken",
     "reads of a replica that is behind",
     "replies overtaken by an invalidation",
@@ -94,6 +107,20 @@ def test_a_leader_without_a_quorum_expires_nobody(consensus: str) -> None:
     cluster.clock.at(SECOND, lambda _: cluster.network.partition([1], [2], [3]))
     cluster.run()
     assert not cluster.checker.coverage["cell: sessions expired"]
+
+
+@pytest.mark.parametrize(("seed", "nodes"), [(1, 3), (2, 3), (3, 1)])
+def test_a_dead_holder_loses_its_lock_though_the_leader_stalls_or_changes(
+    seed: int, nodes: int
+) -> None:
+    """The timeout is 10 s.  Two outages of up to 0.75 s, and their elections, come on top."""
+    assert 9.5 < kill_a_holder(seed, 5, nodes) < 12.5
+
+
+def test_the_rules_hold_when_containers_go_early(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ringleader.cell.tracker.CELL_PRUNE_SHARE", 0)
+    monkeypatch.setattr("ringleader.cell.tracker.CELL_PRUNE_MS", 0)
+    assert sound(settings(1, faults="network")).coverage["cell: containers reaped"]
 
 
 @pytest.mark.parametrize("seed", [1, 4])

@@ -11,7 +11,7 @@ import pytest
 from certificates import Authority
 from cluster.cells import CellCluster, Client, rest
 from kazoo.exceptions import AuthFailedError, NoAuthError
-from kazoo.security import make_acl
+from kazoo.security import CREATOR_ALL_ACL, make_acl, make_digest_acl
 
 from ringleader.cli.cluster.up import kazoo_line
 from ringleader.node.cluster.parse import load_config
@@ -84,6 +84,14 @@ def test_a_certificate_is_an_identity_and_super_needs_none(cell: CellCluster) ->
         with pytest.raises(NoAuthError):
             other.get("/hers")
     assert client(cell, "super:mighty").get("/hers")[0] == b"secret"
+
+
+def test_the_password_is_an_identity(cell: CellCluster) -> None:
+    own = [make_digest_acl("default", "common", all=True)]
+    for path, acl in (("/creator", CREATOR_ALL_ACL), ("/digest", own)):
+        client(cell).create(path, b"ours", acl=acl)
+        other = client(cell)
+        assert (other.get(path)[0], other.get_acls(path)[0]) == (b"ours", own)
 
 
 def test_only_tls_and_only_the_own_authority(cell: CellCluster) -> None:

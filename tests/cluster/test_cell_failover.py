@@ -43,6 +43,37 @@ def cell(shared: CellCluster) -> Iterator[CellCluster]:
         assert "Traceback" not in node.log.read_text("utf-8")
 
 
+@once
+def test_mntr_counts_followers_and_open_files(cell: CellCluster) -> None:
+    def mntr(name: str) -> dict[str, str]:
+        with cell.dial(name) as sock:
+            sock.sendall(b"mntr")
+            return dict(line.split("\t") for line in rest(sock).decode().splitlines())
+
+    leader, first, _ = cell.whole()
+    wait_until(lambda: mntr(leader).get("zk_synced_followers") == "2", "both are synced")
+    values = mntr(first)
+    assert "zk_followers" not in values
+    assert 3 < int(values["zk_open_file_descriptor_count"]) < 200
+    cell.kill(first)
+    wait_until(lambda: mntr(leader).get("zk_followers") == "1", "one follower is missed")
+
+
+def test_a_dead_holder_expires_though_each_leader_stalls(cell: CellCluster) -> None:
+    leader, other, _ = cell.whole()
+    with cell.dial(other) as sock:
+        greet(sock, 6)
+        before = cell.locks(other)["sessions"]
+    for _ in range(12):
+        time.sleep(2)
+        if cell.locks(other)["sessions"] < before:
+            return
+        cell.pause(leader := cell.cell_leader())
+        time.sleep(0.7)
+        cell.resume(leader)
+    raise AssertionError("the session still lives after four timeouts")
+
+
 def test_the_death_of_the_leader_disturbs_no_client_of_another_node(cell: CellCluster) -> None:
     leader, *others = cell.whole()
     clients = [cell.client(others[number % 2]) for number in range(100)]

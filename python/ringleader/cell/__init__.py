@@ -13,11 +13,13 @@ S2  Once, in order.  A write has a number in its attachment, and runs only if th
 S3  Alive.  Nodes tell the leader whom they have heard.  It confirms only while it certainly leads.
     A ping is answered once it is confirmed, and the replica has all that the leader had then.
 S4  Expire.  Only the leader expires a session, after a whole timeout without news.  The command is
-    void after a newer attachment or leader.  A new or stalled leader starts all timeouts again.
-S5  Let go.  A node closes a connection whose last confirmed news is older than two thirds of the
-    timeout.  So a client knows that it is in doubt before another one can get its locks.
+    void after a newer attachment or leader.  Stalls and elections do not count towards the timeout,
+    and do not start it again: `deadlines.py`.
+S5  Let go.  A node closes a connection before its session can expire: two thirds of the timeout
+    after its last confirmed news, or up to nine tenths if the client was silent (`pings.py`).  So a
+    client knows that it is in doubt before another one can get its locks.
 S6  Order of sight.  A session's requests take effect in order, and what it sees never goes back.
-    An event comes before any reply that shows its change.
+    An event comes before any reply that shows its change.  No reply overtakes that to a ping.
 S7  Sync.  `sync` waits until the replica has all that the leader had after the request arrived.
 S8  Waits end.  A connection's oldest request is answered, or the connection is closed: a greeting
     within `CELL_GREETING_S`, a write within the patience plus `cache_ms`, all else by S5.

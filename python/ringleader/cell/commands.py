@@ -160,7 +160,25 @@ class Reap(Record, tag=6):
     czxid: Natural
 
 
-Command: TypeAlias = Open | Attach | Write | Lead | Expire | Reap
+class Checkpoint(Record, tag=7):
+    """Changes the recorded deadlines (`cell.deadlines`).  Void unless its number is next, and its
+    term is that of the newest `Lead`.  Level 5."""
+
+    term: int
+    number: Natural
+    uptime_ms: Natural
+    added: dict[Natural, Natural]
+    removed: list[Natural]
+
+
+class Prune(Record, tag=8):
+    """Removes an empty container before its time, unless its children have changed.  Level 5."""
+
+    path: bytes
+    pzxid: Natural
+
+
+Command: TypeAlias = Open | Attach | Write | Lead | Expire | Reap | Checkpoint | Prune
 
 # --- messages: they may be lost, repeated or late ------------------------------------------------
 
@@ -172,11 +190,13 @@ class Do(Record, tag=1):
 
 
 class News(Record, tag=2):
-    """To the leader: these attachments are alive."""
+    """To the leader: these attachments are alive, and those in `closed` have lost their
+    connections.  Older releases ignore `closed`."""
 
     round: Natural
     attachments: list[Natural]
     has_clients: bool = True
+    closed: list[Natural] = msgspec.field(default_factory=list)
 
 
 class Confirmed(Record, tag=3):

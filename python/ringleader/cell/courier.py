@@ -7,12 +7,13 @@ reached the zxid that the leader had then.  Pings and `sync` both wait for a rou
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import NamedTuple, Protocol
 
 from ringleader.cell import commands as c
 from ringleader.cell.group import Group, Settings
 from ringleader.cell.machine import Machine
+from ringleader.cell.pings import Pings
 
 #: Waits, in election timeouts: before a command is sent again, before this node counts as cut off,
 #: and before a round is given up.
@@ -20,10 +21,10 @@ _RETRY, _CUT_OFF, _GIVE_UP = 2, 8, 32
 
 
 class Client(Protocol):
-    """A connection, as the courier sees it.  `pings` counts all that it has received."""
+    """A connection, as the courier sees it."""
 
     attachment: int
-    pings: int
+    pings: Pings
 
     def on_confirmed(self, sent_s: float, pings: int) -> None:
         """The leader counts the session as alive at `sent_s`, when it had sent so many pings."""
@@ -65,6 +66,10 @@ class Courier:
         #: Who waits for which round, or a later one.
         self._heard: dict[Client, int] = {}
         self._syncs: dict[Client, tuple[int, Callable[[int], None]]] = {}
+        #: Those of `_heard` that cannot wait for the regular news.
+        self._urgent: dict[Client, None] = {}
+        #: Attachments that have lost their connections since the last round.
+        self._closed: list[int] = []
         self._wants_round = False
         self._has_clients = True
         self._in_touch_s = group.now_s()
@@ -96,6 +101,16 @@ class Courier:
     def hear(self, client: Client) -> None:
         self._heard[client] = self._round
 
+    def hurry(self, client: Client) -> None:
+        """Send the client's news in this turn."""
+        if client in self._heard:
+            self._urgent[client] = None
+            self._wants_round = True
+
+    def has_news(self, client: Client) -> bool:
+        """Whether the client has sent something that is not confirmed yet."""
+        return client in self._heard
+
     @property
     def next_round(self) -> int:
         """The first round that begins after now."""
@@ -109,7 +124,14 @@ class Courier:
     def forget(self, client: Client) -> None:
         self._parcels.pop(client, None)
         self._heard.pop(client, None)
+        self._urgent.pop(client, None)
         self._syncs.pop(client, None)
+
+    def disconnect(self, client: Client) -> None:
+        """The connection has ended."""
+        self.forget(client)
+        if client.attachment in self.machine.attached:
+            self._closed.append(client.attachment)
 
     # --- for the cell ---------------------------------------------------------------------------
 
@@ -123,7 +145,7 @@ class Courier:
             commands, self._outbox = self._outbox, []
             self._tell_leader(c.Do(commands))
         if self._wants_round:
-            self._begin_round({})
+            self._begin_round(self._urgent)
 
     def attend(self, *, has_clients: bool) -> None:
         """Send the news, and commands that may have been lost.  Called every `CELL_NEWS_S`."""
@@ -140,14 +162,16 @@ class Courier:
                 self._outbox += parcel.commands
         oldest_s = now_s - _GIVE_UP * election_s
         self._rounds = {n: each for n, each in self._rounds.items() if each.sent_s > oldest_s}
-        self._begin_round({client: client.pings for client in self._heard})
+        self._begin_round(self._heard)
 
-    def _begin_round(self, pings: dict[Client, int]) -> None:
-        number = self._round
+    def _begin_round(self, clients: Iterable[Client]) -> None:
+        number, pings = self._round, {each: each.pings.received for each in clients}
+        self._urgent = {}
         self._round += 1
         self._wants_round = False
         self._rounds[number] = _Round(self.group.now_s(), pings)
-        self._tell_leader(c.News(number, [each.attachment for each in pings], self._has_clients))
+        heard, closed, self._closed = [each.attachment for each in pings], self._closed, []
+        self._tell_leader(c.News(number, heard, self._has_clients, closed))
 
     def _tell_leader(self, message: c.Message) -> None:
         leader, _ = self.group.leadership()

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from ringleader.cell.commands import Bounds, Command, Message
+from ringleader.limits import CELL_CHECKPOINT_LEVEL, CLIENTS_BYTES_MAX
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -19,10 +20,13 @@ class Settings:
         bounds: in force while this node leads.
         election_s: the group's election timeout; waits for the leader are multiples of it.
         patience_s: a connection is closed if the log takes none of its commands for so long.
+        clients_bytes_max: the memory for all connections; watches may take a part of it.
         password: what a connection must show as the user "default"; b"": none.
         super_password: of the user "super", whom no ACL restricts; b"": no such user.
         second_password, second_super_password: are accepted too; b"": none.
         all_words: also answer the four-letter words that show sessions and paths.
+        level: returns the cluster's feature level.
+        measure: returns further values for `mntr`, which only the node knows.
         random: returns so many random bytes.
     """
 
@@ -34,11 +38,14 @@ class Settings:
     timeout_ms_min: int = 2_000
     timeout_ms_max: int = 60_000
     watches_max: int = 100_000
+    clients_bytes_max: int = CLIENTS_BYTES_MAX
     password: bytes = field(default=b"", repr=False)
     super_password: bytes = field(default=b"", repr=False)
     second_password: bytes = field(default=b"", repr=False)
     second_super_password: bytes = field(default=b"", repr=False)
     all_words: bool = False
+    level: Callable[[], int] = lambda: CELL_CHECKPOINT_LEVEL
+    measure: Callable[[], dict[str, int]] = dict
     random: Callable[[int], bytes] = os.urandom
 
 

@@ -6,6 +6,7 @@ Time changes nothing by itself.  What is due goes by a command of the leader.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
 from typing import Any, Final, Literal
 
 import msgspec
@@ -47,9 +48,27 @@ class Session(Record):
     caches: tuple[bytes, ...] = ()
 
 
-#: A snapshot is one array: version, zxid, time, term and bounds; the sessions; the znodes.
-_HEAD_FIELDS, _FIELDS = 5, 7
-_HEAD = msgspec.msgpack.Decoder(tuple[Literal[1], Natural, Time, int, Bounds])
+@dataclass
+class Recorded:
+    """What the checkpoints have recorded for later leaders.  `cell.deadlines` has the rules.
+
+    number      of the last checkpoint.
+    deadlines   the attachment of an overdue session, or the czxid of a placeholder -> the uptime at
+                which it ends.  Both are zxids, and never the same one.
+    """
+
+    number: int = 0
+    uptime_ms: int = 0
+    deadlines: dict[int, int] = field(default_factory=dict)
+
+
+#: A snapshot is one array: version, zxid, time, term and bounds; the sessions; the znodes.  After
+#: the first checkpoint it has version 2, with the fields of `Recorded` before the sessions.
+_HEAD_FIELDS = 5
+_FIELDS = {1: 7, 2: 10}
+_HEAD = msgspec.msgpack.Decoder(tuple[Literal[1, 2], Natural, Time, int, Bounds])
+_CHECKPOINT = msgspec.msgpack.Decoder(tuple[Natural, Natural])
+_DEADLINES = msgspec.msgpack.Decoder(dict[Natural, Natural])
 _SESSIONS = msgspec.msgpack.Decoder(list[Session])
 _NODES = msgspec.msgpack.Decoder(dict[bytes, Znode])
 
@@ -83,6 +102,7 @@ class Machine:
         self.observer = Observer()
         self.tree = Tree()
         self.term = 0
+        self.recorded = Recorded()
         self.writes = Writes(self.tree, Bounds())
         self.sessions: dict[int, Session] = {}
         self.attached: dict[int, Session] = {}
@@ -118,9 +138,13 @@ class Machine:
         return pieces.Cut(self._head(), self.tree.nodes.copy())
 
     def _head(self) -> bytes:
-        tree, sessions = self.tree, list(self.sessions.values())
-        fields = 1, tree.zxid, tree.now, self.term, self.writes.bounds, sessions
-        return b"".join([pieces.header(pieces.ARRAY, _FIELDS), *map(c.encode, fields)])
+        tree, recorded = self.tree, self.recorded
+        version = 2 if recorded.number else 1
+        fields: list[object] = [version, tree.zxid, tree.now, self.term, self.writes.bounds]
+        if recorded.number:
+            fields += recorded.number, recorded.uptime_ms, recorded.deadlines
+        fields.append(list(self.sessions.values()))
+        return b"".join([pieces.header(pieces.ARRAY, _FIELDS[version]), *map(c.encode, fields)])
 
     def restore(self, source: SnapshotSource) -> None:
         """Replace the state.
@@ -134,9 +158,16 @@ class Machine:
     def restoring(self, source: SnapshotSource) -> Iterator[None]:
         """`restore` in slices.  Clients read the old state until the new one is whole."""
         scanner, new, tree = pieces.Scanner(source), Machine(), Tree(is_bare=True)
-        if scanner.count(pieces.ARRAY) != _FIELDS:
+        if (count := scanner.count(pieces.ARRAY)) not in _FIELDS.values():
             raise FormatError("this is no snapshot of the lock service")
-        _, tree.zxid, tree.now, saved_term, bounds = scanner.values(_HEAD_FIELDS, _HEAD)
+        version, tree.zxid, tree.now, saved_term, bounds = scanner.values(_HEAD_FIELDS, _HEAD)
+        if count != _FIELDS[version]:
+            raise FormatError(f"a snapshot of version {version} cannot have {count} fields")
+        if version == 2:
+            new.recorded = Recorded(*scanner.values(2, _CHECKPOINT))
+            for deadlines in scanner.parts(pieces.MAP, _DEADLINES):
+                new.recorded.deadlines |= deadlines
+                yield
         for sessions in scanner.parts(pieces.ARRAY, _SESSIONS):
             for session in sessions:
                 new._load(session, tree.zxid)
@@ -148,6 +179,7 @@ class Machine:
         old, sessions_before = self.tree, self.sessions
         self.tree, self.writes = tree, Writes(tree, bounds)
         self.term = saved_term
+        self.recorded = new.recorded
         self.sessions, self.attached = new.sessions, new.attached
         self._by_secret, self.cached = new._by_secret, new.cached
         self.observer.on_restore()
@@ -178,6 +210,10 @@ class Machine:
             self._expire(command)
         elif isinstance(command, c.Reap):
             self._reap(command)
+        elif isinstance(command, c.Prune):
+            self._prune(command)
+        elif isinstance(command, c.Checkpoint):
+            self._checkpoint(command)
         elif command.term > self.term:
             self.term, self.writes.bounds = command.term, command.bounds
 
@@ -253,6 +289,23 @@ class Machine:
             tree.zxid += 1
             tree.remove(path)
             self._report()
+
+    def _prune(self, command: c.Prune) -> None:
+        tree, path = self.tree, command.path
+        node = tree.nodes.get(path)
+        is_empty = node and node.kind == c.CONTAINER and path not in tree.children
+        if is_empty and tree.nodes[path].pzxid == command.pzxid:
+            tree.zxid += 1
+            tree.remove(path)
+            self._report()
+
+    def _checkpoint(self, command: c.Checkpoint) -> None:
+        recorded = self.recorded
+        if command.term == self.term and command.number == recorded.number + 1:
+            recorded.number, recorded.uptime_ms = command.number, command.uptime_ms
+            for key in command.removed:
+                recorded.deadlines.pop(key, None)
+            recorded.deadlines |= command.added
 
     def _cache(self, session: Session, op: c.Cache, who: c.Identities) -> bytes:
         if op.begins and op.path not in session.caches:

@@ -111,6 +111,7 @@ class Reads:
         if path.startswith(_BELOW_OWN):
             raise Refused(Code.BAD_ARGUMENTS)  # it would never fire
         self.watches.check_room(client, {requests.checked(path)})
+        self.watches.check_memory(client, path)
         self.watches.add(client, [path], kind)
 
     # --- reads ----------------------------------------------------------------------------------
@@ -177,8 +178,9 @@ class Reads:
         return INT.pack(self.machine.tree.descendants(path))
 
     def _who(self, op: int, reader: Reader, client: Watcher) -> bytes:
-        body = INT.pack(len(client.who))
-        for identity in client.who:
+        _, who = rights.split(client.who)
+        body = INT.pack(len(who))
+        for identity in who:
             scheme, _, id = identity.partition(b":")
             user = id.partition(b":")[0] if scheme == b"digest" else id
             body += jute.buffer(scheme) + jute.buffer(user)
@@ -207,6 +209,12 @@ class Reads:
         There can be very many, so this yields True wherever others may have a turn.  It raises as
         `answer` does, and then has set no watch.
         """
+        try:
+            yield from self._set_watches(op, reader, client)
+        finally:
+            self.watches.release(client)
+
+    def _set_watches(self, op: int, reader: Reader, client: Watcher) -> Iterator[bool]:
         seen, most = reader.int64(), self.watches.watches_max
         slices: deque[tuple[int, list[bytes]]] = deque()
         wanted: set[bytes] = set()
@@ -220,6 +228,7 @@ class Reads:
                     raise Refused(Code.BAD_ARGUMENTS, "locks.watches_max")
                 if max(map(len, listed)) > CELL_PATH_BYTES_MAX:
                     raise Refused(Code.BAD_ARGUMENTS, "length of a path")
+                self.watches.reserve(client, listed)
                 slices.append((place, listed))
                 yield True
         self.watches.check_room(client, wanted)
@@ -233,6 +242,7 @@ class Reads:
                     client.tell(jute.event(missed, path))
                 else:
                     unchanged.append(path)
+            self.watches.release(client, listed)
             self.watches.add(client, unchanged, kind)
 
 

@@ -27,6 +27,9 @@ ADMIN: Final = 16
 OPEN: Final = b""
 #: The identity that no ACL restricts.
 SUPER: Final = b"super:"
+#: Whoever has shown the cluster's password.  No credential has this digest.
+DEFAULT: Final = b"digest:default:*"
+_DEFAULT_ID = DEFAULT.removeprefix(b"digest:")
 
 #: Permissions, scheme, id.
 Entry: TypeAlias = tuple[int, bytes, bytes]
@@ -37,6 +40,16 @@ def digest(credential: bytes) -> bytes:
     """The identity that b"user:password" proves.  The protocol prescribes SHA-1."""
     hashed = hashlib.sha1(credential, usedforsecurity=False).digest()
     return b"digest:%b:%b" % (credential.partition(b":")[0], base64.b64encode(hashed))
+
+
+@lru_cache(maxsize=1024)
+def split(who: Identities) -> tuple[tuple[bytes, ...], Identities]:
+    """The digests of the cluster's password, as ids in an ACL; and all other identities."""
+    if DEFAULT not in who:
+        return (), who
+    secret = [each for each in who if each.startswith(b"digest:default:") and each != DEFAULT]
+    ids = tuple(each.removeprefix(b"digest:") for each in secret)
+    return ids, tuple(each for each in who if each not in secret)
 
 
 def encode(entries: Collection[Entry]) -> bytes:
@@ -65,11 +78,14 @@ def take(reader: Reader) -> bytes:
 @lru_cache(maxsize=256)
 def kept(given: bytes, who: Identities) -> bytes | None:
     """An ACL from `take`, as it is kept; None if it is invalid, or becomes too long."""
-    own = [each.partition(b":") for each in who if each.startswith((b"digest:", b"x509:"))]
+    digests, public = split(who)
+    own = [each.partition(b":") for each in public if each.startswith((b"digest:", b"x509:"))]
     entries: list[Entry] = []
     for may, scheme, id in dict.fromkeys(_entries(given)):
         if scheme == b"auth" and own and len(entries) < _ENTRIES_MAX:  # stands for whoever asks
             entries += [(may, each[0], each[2]) for each in own]
+        elif scheme == b"digest" and id in digests:
+            entries.append((may, scheme, _DEFAULT_ID))
         elif _is_valid(scheme, id):
             entries.append((may, scheme, id))
         else:
@@ -132,6 +148,9 @@ def require(acl: bytes, who: Identities, wanted: int) -> None:
 def shown(acl: bytes, who: Identities) -> bytes:
     """The ACL for a reply.  Only administrators see the hashes of passwords."""
     if allows(acl, who, ADMIN):
+        if (digests := split(who)[0]) and _DEFAULT_ID in acl:
+            ids = {(b"digest", _DEFAULT_ID): digests[-1]}  # as the client knows it
+            return encode([(may, by, ids.get((by, id), id)) for may, by, id in _entries(acl)])
         return acl or jute.OPEN_ACL
     return encode(
         [

@@ -17,7 +17,13 @@ from ringleader.cell.stream import Transport
 from ringleader.cell.tracker import Tracker
 from ringleader.cell.tree import Change, Znode
 from ringleader.cell.watches import Watches
-from ringleader.limits import CELL_NEWS_S, CELL_PIECE_ITEMS, CELL_STRANGERS_MAX, CELL_TURN_S
+from ringleader.limits import (
+    CELL_NEWS_S,
+    CELL_PIECE_ITEMS,
+    CELL_SESSIONS_SHARE,
+    CELL_STRANGERS_MAX,
+    CELL_TURN_S,
+)
 from ringleader.locks.jute import CONFIG, Event
 
 
@@ -32,7 +38,7 @@ class Cell(Observer):
         self.tracker = Tracker(settings, machine, group)
         self.courier = Courier(settings, machine, group)
         self.caches = Caches(settings, machine, group)
-        self.watches = Watches(settings.watches_max)
+        self.watches = Watches(settings.watches_max, settings.clients_bytes_max)
         reads = Reads(machine, self.watches)
         self.floor = Floor(settings, machine, group, self.courier, self.caches, reads, self._word)
         #: Nodes that said that they have no clients: nobody there waits for a commit.
@@ -53,9 +59,9 @@ class Cell(Observer):
             next(iter(strangers)).close("not authenticated")
         return len(speakers) < clients_max
 
-    def accept(self, transport: Transport, who: c.Identities) -> Speaker:
+    def accept(self, transport: Transport, who: c.Identities, address: str = "") -> Speaker:
         """A new connection.  Call its `feed` with what arrives, and its `close` when it ends."""
-        return Speaker(self.floor, transport, who)
+        return Speaker(self.floor, transport, who, address)
 
     def receive(self, node: str, message: c.Message) -> None:
         """A message from a replica."""
@@ -131,21 +137,33 @@ class Cell(Observer):
     def _attend(self, now_s: float) -> None:
         floor, is_cut_off = self.floor, self.courier.is_cut_off
         misplaced = CONNECTING if is_cut_off else READ_ONLY
-        due = [s for s in floor.speakers if now_s > s.until_s or s.state == misplaced]
+        due = [s for s in floor.speakers if now_s > s.pings.until_s or s.state == misplaced]
         floor.dirty.update(dict.fromkeys(due[CELL_PIECE_ITEMS:]))  # `flush` closes late ones too
         for each in due[:CELL_PIECE_ITEMS]:
-            if now_s > each.until_s:
+            if now_s > each.pings.until_s:
                 each.close("no confirmed news")
             elif is_cut_off:
                 each.on_cut_off()
             else:
                 each.close("no longer read-only")
         floor.connecting = {
-            token: each for token, each in floor.connecting.items() if now_s <= each.until_s
+            token: each for token, each in floor.connecting.items() if now_s <= each.pings.until_s
         }
+        late = [each for each, at_s in floor.overtaking.items() if at_s <= now_s]
+        for each in late[:CELL_PIECE_ITEMS]:
+            each.answer_pings(overtakes=True)
+        self._free_sessions(now_s)
         self.courier.attend(has_clients=bool(floor.speakers))
         self.tracker.attend()
         self.caches.attend()
+
+    def _free_sessions(self, now_s: float) -> None:
+        """When sessions get scarce, end those that have not shown the password, oldest first."""
+        machine = self.machine
+        if len(machine.sessions) >= machine.writes.bounds.sessions_max * CELL_SESSIONS_SHARE:
+            late = [each for each in self.floor.strangers if each.login_s <= now_s]
+            for each in late[:CELL_PIECE_ITEMS]:
+                each.close("not authenticated")
 
     # --- what the machine reports ---------------------------------------------------------------
 

@@ -4,13 +4,15 @@
 
 A started write is on its way through the log.  A read behind it is answered the moment that the
 write is applied, so it sees no later write of its own session.  Requests wait to start while a
-`sync` is ahead of them, or while the client does not read its replies.
+`sync` or an unconfirmed ping is ahead of them, or while the client does not read its replies.
+
+Pings are answered in order with the other requests, because some clients match replies by their
+order.  Only so that a slow write costs no session, the answer to a ping overtakes a reply that
+takes longer than `Pings.wait_s`, or waits for caches.
 """
 
 from __future__ import annotations
 
-import hashlib
-import hmac
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -19,13 +21,15 @@ from msgspec.structs import replace
 
 from ringleader import limits
 from ringleader.cell import commands as c
-from ringleader.cell import reads, requests, rights
+from ringleader.cell import logins, reads, requests, rights
 from ringleader.cell.caches import Caches, Hold
 from ringleader.cell.commands import Identities, Refused
 from ringleader.cell.courier import Courier
 from ringleader.cell.group import Group, Settings
 from ringleader.cell.machine import SESSION_BASE, Machine, Session
+from ringleader.cell.pings import Pings
 from ringleader.cell.stream import Stream, Transport
+from ringleader.cell.traffic import Traffic
 from ringleader.cell.tree import Change
 from ringleader.errors import FormatError
 from ringleader.locks import jute
@@ -33,8 +37,6 @@ from ringleader.locks.jute import Code, Op, Reader, Xid
 
 #: The states of a connection.  In ENDING it takes no more requests, and sends what it owes.
 NEW, CONNECTING, ATTACHED, READ_ONLY, ENDING, CLOSED = range(6)
-#: The share of a session's timeout after which its connection is closed (S5).
-LET_GO = 2 / 3
 
 
 @dataclass
@@ -46,6 +48,7 @@ class Floor:
     connecting   by token: those whose `Open` or `Attach` is on its way.
     attached     by attachment.
     busy, dirty  those that need a `turn`, and a `flush`.
+    overtaking   those with a confirmed ping behind an unanswered request -> when it overtakes.
     closed       how many connections this node ended, by reason.
     refused      how many requests met each bound.
     """
@@ -63,13 +66,28 @@ class Floor:
     attached: dict[int, Speaker] = field(default_factory=dict)
     busy: dict[Speaker, None] = field(default_factory=dict)
     dirty: dict[Speaker, None] = field(default_factory=dict)
+    overtaking: dict[Speaker, float] = field(default_factory=dict)
     closed: Counter[str] = field(default_factory=Counter)
     refused: Counter[str] = field(default_factory=Counter)
     requests: int = 0
+    traffic: Traffic = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.traffic = Traffic(self.group.now_s())
 
 
-def _hashed(secret: bytes) -> bytes:
-    return hashlib.sha256(secret).digest()
+@dataclass(slots=True)
+class _Request:
+    """`round` is the first one after it arrived, `pings` counts those before it, and `code` refuses
+    it."""
+
+    xid: int
+    op: int
+    frame: bytes
+    round: int
+    pings: int
+    arrived_s: float
+    code: int = Code.OK
 
 
 class Speaker:
@@ -77,18 +95,21 @@ class Speaker:
 
     Args:
         who: what the connection itself proves: its address, and its certificate.
+        address: the client's host and port, for people.
 
-    `until_s` is when the connection is closed, unless the leader confirms more news.
+    `login_s` is when a new session has had its chance to show the password.
     """
 
-    def __init__(self, floor: Floor, transport: Transport, who: Identities) -> None:
+    def __init__(self, floor: Floor, transport: Transport, who: Identities, address: str) -> None:
         self.floor = floor
         self.stream = Stream(transport)
         self.who = who
         self.state = NEW
         self.session = self.attachment = self.timeout_ms = 0
-        self.pings = self._pongs = 0
-        self.until_s = floor.group.now_s() + limits.CELL_GREETING_S
+        self.address = address
+        self.received = self.sent = self._hurried = 0
+        self.pings = Pings(floor.group.now_s() + limits.CELL_GREETING_S)
+        self.login_s = float("inf")
         self._is_admitted = not floor.settings.password
         #: The connect request.
         self._greeting: c.Open | c.Attach | None = None
@@ -96,10 +117,9 @@ class Speaker:
         self._password = b""
         self._seen = 0
         self._may_read_only: bool | None = None
-        #: xid, operation, frame, and the first round after its arrival.
-        self._waiting: deque[tuple[int, int, bytes, int]] = deque()
-        #: xid, operation, frame, and the code that refuses it.  Invariant: the first is a write.
-        self._started: deque[tuple[int, int, bytes, int]] = deque()
+        self._waiting: deque[_Request] = deque()
+        #: Invariant: the first is a write.
+        self._started: deque[_Request] = deque()
         self._request_bytes = 0
         self._written = self._applied = 0
         self._synced = -1
@@ -107,8 +127,12 @@ class Speaker:
         floor.speakers[self] = floor.strangers[self] = None
 
     @property
-    def held_bytes(self) -> int:
+    def buffered_bytes(self) -> int:
         return len(self.stream.received) + self._request_bytes + self.stream.backlog
+
+    @property
+    def outstanding(self) -> int:
+        return len(self._waiting) + len(self._started)
 
     # --- input ----------------------------------------------------------------------------------
 
@@ -128,14 +152,17 @@ class Speaker:
             if self.state == NEW:
                 self._greet()
             if self.state in (ATTACHED, READ_ONLY):
-                self._take()
+                before, now_s = self.received, self.floor.group.now_s()
+                self._take(now_s)
+                if self.received > before:
+                    self._on_news(now_s)
                 self._start(until_s)
             elif self.state == CONNECTING:
                 self.stream.pause(bool(self.stream.received))
         except FormatError:
             self.close("bad or oversized frame")
 
-    def _take(self) -> None:
+    def _take(self, now_s: float) -> None:
         floor, stream = self.floor, self.stream
         for _ in range(limits.CELL_TURN_REQUESTS):
             if (
@@ -151,17 +178,16 @@ class Speaker:
                 raise FormatError("a request has no header")
             xid, op = jute.REQUEST.unpack_from(frame)
             floor.requests += 1
+            self.received += 1
             if op == Op.PING:
-                self.pings = min(self.pings + 1, self._pongs + limits.CELL_PENDING_MAX)
+                self.pings.add()
             elif op == Op.CONFIRM:
                 floor.caches.confirm(self.session, Reader(frame, jute.REQUEST.size).int64())
             else:
-                self._waiting.append((xid, op, frame, floor.courier.next_round))
+                round, pings = floor.courier.next_round, self.pings.received
+                self._waiting.append(_Request(xid, op, frame, round, pings, now_s))
                 self._request_bytes += len(frame)
-            if self.state == ATTACHED:
-                floor.courier.hear(self)
-            else:
-                self.on_confirmed(floor.group.now_s(), self.pings)
+                floor.traffic.outstanding += 1
             if op == Op.AUTH:  # it decides how long the next frame may be
                 self.wake()
                 break
@@ -187,12 +213,14 @@ class Speaker:
         token = settings.random(12)
         if not self.session:
             self._password = settings.random(jute.PASSWORD_BYTES)
-            self._greeting = c.Open(token, settings.name, _hashed(self._password), self.timeout_ms)
+            secret = logins.hashed(self._password)
+            self._greeting = c.Open(token, settings.name, secret, self.timeout_ms)
         else:
             known = floor.machine.sessions.get(self.session)
             id = self.session if 0 < self.session < 2 * SESSION_BASE else 0
             replaces = known.attachment if known and self._may_move(known) else 0
-            self._greeting = c.Attach(token, settings.name, _hashed(self._password), id, replaces)
+            secret = logins.hashed(self._password)
+            self._greeting = c.Attach(token, settings.name, secret, id, replaces)
         self.state = CONNECTING
         if floor.courier.is_cut_off:
             self.on_cut_off()
@@ -242,12 +270,15 @@ class Speaker:
 
     def _begin(self, state: int) -> None:
         self.state = state
-        self.until_s = self._greeted_s + self.timeout_ms / 1000 * LET_GO
+        self.pings.timeout_s = self.timeout_ms / 1000
+        self.pings.confirm(self._greeted_s, 0)
         self.tell(self._welcome())
         if state == READ_ONLY:
             self.session = 0  # nobody has checked that it is this client's
         if self._is_admitted:
             del self.floor.strangers[self]
+        elif state == ATTACHED and isinstance(self._greeting, c.Open):
+            self.login_s = self.floor.group.now_s() + limits.CELL_LOGIN_S
         self.wake()
 
     def _welcome(self) -> bytes:
@@ -277,45 +308,59 @@ class Speaker:
         self.floor.courier.deliver(self, c.Write(self.attachment, 1, (), c.Fail(Code.OK)))
         return True
 
-    def on_confirmed(self, sent_s: float, pings: int) -> None:
-        self.until_s = max(self.until_s, sent_s + self.timeout_ms / 1000 * LET_GO)
-        if pings > self._pongs:
-            pong = jute.reply(Xid.PING, self.floor.machine.tree.zxid)
-            self.tell(pong * (pings - self._pongs), overtakes=True)
-            self._pongs = pings
-
     def _authenticate(self, reader: Reader) -> bool:
-        settings = self.floor.settings
         _, scheme, credential = reader.int32(), reader.string(), reader.string()
-        if scheme != b"digest":  # an address or a certificate counts without being asked for
-            return any(each.startswith(scheme + b":") for each in self.who)
-        user, _, password = credential.partition(b":")
-        known = {
-            b"default": (settings.password, settings.second_password),
-            b"super": (settings.super_password, settings.second_super_password),
-        }
-        wanted = [_hashed(each) for each in known.get(user, ()) if each]
-        if wanted and not sum(hmac.compare_digest(_hashed(password), each) for each in wanted):
+        if (who := logins.log_in(self.floor.settings, self.who, scheme, credential)) is None:
             return False
-        if wanted:
+        self.who = who
+        if logins.has_password(who):
             self._is_admitted = True
             self.floor.strangers.pop(self, None)
-            if user == b"default":
-                return True  # no identity: all clients share it, and its hash stays out of the log
-        identity = rights.SUPER if wanted else rights.digest(credential)
-        if identity not in self.who:
-            self.who += (identity,)
-        return sum(map(len, self.who)) <= limits.CELL_IDENTITY_BYTES_MAX
+        return True
+
+    # --- pings ----------------------------------------------------------------------------------
+
+    def _on_news(self, now_s: float) -> None:
+        courier, pings, waiting = self.floor.courier, self.pings, self._waiting
+        if self.state != ATTACHED:
+            self.on_confirmed(now_s, pings.received)
+            return
+        courier.hear(self)
+        pings.expect(now_s)
+        is_awaited = waiting and waiting[-1].pings > max(pings.confirmed, self._hurried)
+        if is_awaited or pings.is_urgent(now_s):
+            self._hurried = pings.received
+            courier.hurry(self)
+
+    def on_confirmed(self, sent_s: float, pings: int) -> None:
+        self.pings.confirm(sent_s, pings)
+        if self.floor.courier.has_news(self):
+            self.pings.expect(self.floor.group.now_s())
+        self.answer_pings()
+        if self._waiting:
+            self.wake()
+
+    def answer_pings(self, *, overtakes: bool = False) -> None:
+        """Answer the confirmed pings that came before all unanswered requests, or all of them."""
+        floor, pings, ahead = self.floor, self.pings, self._started or self._waiting
+        if count := pings.take(ahead[0].pings if ahead and not overtakes else pings.confirmed):
+            self.tell(jute.reply(Xid.PING, floor.machine.tree.zxid) * count, overtakes=True)
+            floor.overtaking.pop(self, None)
+        if pings.answered < pings.confirmed:
+            floor.overtaking.setdefault(self, floor.group.now_s() + pings.wait_s)
 
     # --- requests -------------------------------------------------------------------------------
 
     def _start(self, until_s: float) -> None:
         floor, waiting, started = self.floor, self._waiting, self._started
         while waiting and self.state < ENDING and self.stream.backlog < limits.CELL_BACKLOG_BYTES:
-            xid, op, frame, round = waiting[0]
-            code = Code.OK
+            request = waiting[0]
+            op, frame, round, code = request.op, request.frame, request.round, Code.OK
+            if request.pings > self.pings.confirmed:
+                return
             if not self._is_admitted and op not in (Op.AUTH, Op.CLOSE):
                 code = Code.NO_AUTH
+                self.login_s -= limits.CELL_LOGIN_S
             elif op in requests.WRITES:
                 code = self._send(op, frame)
             elif op == Op.AUTH:
@@ -334,8 +379,8 @@ class Speaker:
                     floor.courier.sync(self, round, self._on_synced)
                     return
                 code = Code.NOT_READ_ONLY
-            waiting.popleft()
-            started.append((xid, op, frame, code))
+            request.code = code
+            started.append(waiting.popleft())
             if self._written == self._applied:
                 self._answer_reads()
             if op == Op.CLOSE and self.state < ENDING:
@@ -367,8 +412,8 @@ class Speaker:
         except Refused as refusal:
             return self._counted(refusal)
         self._written += 1
-        write = c.Write(self.attachment, self._written, self.who, operation)
-        self.floor.courier.deliver(self, write)
+        who = logins.for_log(self.who, operation, self.floor.machine.tree)
+        self.floor.courier.deliver(self, c.Write(self.attachment, self._written, who, operation))
         return Code.OK
 
     def _on_synced(self, round: int) -> None:
@@ -392,8 +437,8 @@ class Speaker:
     def _answer_reads(self) -> None:
         """Answer the started requests up to the next write."""
         while self._started:
-            _, op, frame, code = self._started[0]
-            body = b""
+            request = self._started[0]
+            op, frame, code, body = request.op, request.frame, request.code, b""
             if op == Op.AUTH:
                 if not self._authenticate(Reader(frame, jute.REQUEST.size)):
                     code, self.state = Code.AUTH_FAILED, ENDING
@@ -419,9 +464,12 @@ class Speaker:
     # --- output ---------------------------------------------------------------------------------
 
     def _reply(self, code: int, body: bytes, hold: Hold | None) -> None:
-        xid, _, frame, _ = self._started.popleft()
-        self._request_bytes -= len(frame)
-        self.tell(jute.reply(xid, self.floor.machine.tree.zxid, code, body), hold)
+        floor, request = self.floor, self._started.popleft()
+        self._request_bytes -= len(request.frame)
+        floor.traffic.add_reply(floor.group.now_s() - request.arrived_s)
+        self.tell(jute.reply(request.xid, floor.machine.tree.zxid, code, body), hold)
+        if self.pings.answered < self.pings.confirmed:
+            self.answer_pings()
 
     def invalidate(self, changes: list[Change]) -> None:
         """Tell the client's caches what to drop.  An empty path stands for all."""
@@ -435,6 +483,8 @@ class Speaker:
     def tell(self, frame: bytes, hold: Hold | None = None, *, overtakes: bool = False) -> None:
         self.stream.put(frame, hold, overtakes=overtakes)
         self.floor.dirty[self] = None
+        self.floor.traffic.sent += 1
+        self.sent += 1
 
     def _end(self, last: bytes) -> None:
         self.state = ENDING
@@ -444,7 +494,7 @@ class Speaker:
         floor, stream = self.floor, self.stream
         if self.state == CLOSED:
             return
-        if floor.group.now_s() > self.until_s:
+        if floor.group.now_s() > self.pings.until_s:
             self.close("no confirmed news")
         elif stream.backlog > limits.CELL_OUTPUT_BYTES_MAX:
             self.close("too slow to read")
@@ -452,7 +502,7 @@ class Speaker:
             if hold := stream.write(floor.caches):
                 floor.caches.waiting[self.flush] = hold
             if self.state == ENDING and not (hold or self._started):
-                # It stays among the speakers until the socket has drained, or `until_s`.
+                # It stays among the speakers until the socket has drained, or its time is over.
                 stream.transport.close()
             elif self._waiting or stream.received:
                 self.wake()
@@ -465,8 +515,10 @@ class Speaker:
         del floor.speakers[self]
         floor.strangers.pop(self, None)
         floor.attached.pop(self.attachment, None)
+        floor.overtaking.pop(self, None)
+        floor.traffic.outstanding -= self.outstanding
         floor.caches.waiting.pop(self.flush, None)
-        floor.courier.forget(self)
+        floor.courier.disconnect(self)
         floor.reads.watches.forget(self)
         self._watching = None
         if not self._is_admitted:

@@ -1,7 +1,7 @@
 """Who holds which lock and who waits, for people.  It reads in short steps, and changes nothing.
 
-It shows what a client without identities could find by listing the tree from its root.  The
-cluster's password gives no identity, so it opens no ACL.
+It shows what a client could find by listing the tree from its root, if it had shown the cluster's
+password and nothing else.  The console has asked for that password.
 """
 
 from __future__ import annotations
@@ -128,7 +128,7 @@ def _owned(tree: Tree) -> Iterator[bytes]:
 
 
 def _is_readable(node: Znode) -> bool:
-    return rights.allows(node.acl, (), rights.READ)
+    return rights.allows(node.acl, (rights.DEFAULT,), rights.READ)
 
 
 def _is_visible(tree: Tree, lock: bytes) -> Steps[bool]:

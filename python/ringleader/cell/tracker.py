@@ -2,12 +2,23 @@
 
 from __future__ import annotations
 
+import math
 from functools import partial
 
 from ringleader.cell import commands as c
+from ringleader.cell import paths
+from ringleader.cell.deadlines import Deadlines
 from ringleader.cell.group import Group, Settings
 from ringleader.cell.machine import Machine
-from ringleader.limits import CELL_REMOVALS_MAX, CELL_STALL_S, CELL_SWEEP_ZNODES
+from ringleader.limits import (
+    CELL_CHECKPOINT_LEVEL,
+    CELL_LISTING_BYTES_MAX,
+    CELL_PRUNE_MS,
+    CELL_PRUNE_SHARE,
+    CELL_REMOVALS_MAX,
+    CELL_STALL_S,
+    CELL_SWEEP_ZNODES,
+)
 
 
 class Tracker:
@@ -17,17 +28,14 @@ class Tracker:
         self.settings = settings
         self.machine = machine
         self.group = group
-        #: The term in which the next three fields were filled.
+        self._stall_s = max(CELL_STALL_S, settings.election_s)
+        #: The term to which the next two fields belong.
         self._term = -1
-        #: Attachment -> when it expires.
-        self._until_s: dict[int, float] = {}
-        #: Attachments whose `Expire` may be on its way.  Their news is refused.
-        self._doomed: set[int] = set()
+        self._deadlines = Deadlines(machine, self._stall_s, group.now_s())
         #: Encoded commands that are still due -> when they were first proposed, and when last.
         self._proposed_s: dict[bytes, tuple[float, float]] = {}
-        self._confirmed_s = group.now_s()
         #: Placeholder and its czxid -> when its delay ends.  Followers keep this too, so that an
-        #: election does not start the delay again.
+        #: election does not extend the delay.  After a restart, the recorded deadline ends it.
         self._delays: dict[tuple[bytes, int], float] = {}
         #: Containers and TTL znodes that this sweep has not seen yet.
         self._unswept: list[bytes] = []
@@ -43,18 +51,20 @@ class Tracker:
         if self.group.leadership() != (self.settings.name, self.machine.term):
             return False
         if self._term != self.machine.term:
-            self._term = self.machine.term
-            self._until_s, self._doomed, self._proposed_s = {}, set(), {}
+            self._term, self._proposed_s = self.machine.term, {}
+            self._deadlines = Deadlines(self.machine, self._stall_s, self.group.now_s())
         return True
+
+    @property
+    def _has_level(self) -> bool:
+        """Whether all replicas know `Checkpoint` and `Prune`."""
+        return self.machine.recorded.number > 0 or self.settings.level() >= CELL_CHECKPOINT_LEVEL
 
     def left_s(self, attachment: int) -> float | None:
         """Until a session expires without further news.  None: this replica cannot tell."""
         if self.group.leadership() != (self.settings.name, self._term):
             return None
-        if attachment in self._doomed:
-            return 0.0
-        until_s = self._until_s.get(attachment)
-        return None if until_s is None else max(0.0, until_s - self.group.now_s())
+        return self._deadlines.left_s(attachment)
 
     def hear(self, node: str, news: c.News) -> None:
         if self._is_in_office():
@@ -63,37 +73,33 @@ class Tracker:
     def _confirm(self, node: str, news: c.News) -> None:
         if not self._is_in_office():
             return
-        now_s = self.group.now_s()
-        self._excuse_stall(now_s)
-        self._confirmed_s = now_s
-        refused = []
-        for attachment in news.attachments:
-            session = self.machine.attached.get(attachment)
-            if session is None or attachment in self._doomed:
-                refused.append(attachment)
-            else:
-                self._until_s[attachment] = now_s + session.timeout_ms / 1000
+        now_s, deadlines = self.group.now_s(), self._deadlines
+        deadlines.advance(now_s)
+        refused = [each for each in news.attachments if not deadlines.renew(each)]
+        deadlines.disconnect(news.closed)
         self.group.send(node, c.Confirmed(news.round, self.machine.tree.zxid, refused))
-
-    def _excuse_stall(self, now_s: float) -> None:
-        """A leader confirms at least its own news.  If not, it stood still or had no quorum, so
-        that nobody could be heard."""
-        if now_s - self._confirmed_s > max(CELL_STALL_S, self.settings.election_s):
-            self._until_s.clear()
+        # The node repeats refused news in its next round.  By then, the deadlines should be gone.
+        if refused and not deadlines.pending:
+            self._find_delays(now_s)
+            for checkpoint in self._checkpoint(now_s):
+                self._proposed_s[c.encode(checkpoint)] = now_s, now_s
+                self.group.propose([checkpoint])
 
     def attend(self) -> None:
         """Propose what is due.  Called every `CELL_NEWS_S`."""
-        now_s, tree = self.group.now_s(), self.machine.tree
-        self._excuse_stall(now_s)
-        known, self._delays = self._delays, {}
+        self._find_delays(now_s := self.group.now_s())
+        if self._is_in_office():
+            self._deadlines.review(now_s)
+            self._propose([*self._checkpoint(now_s), *self._expiries(), *self._reaps(now_s)], now_s)
+        else:
+            self.announce()
+
+    def _find_delays(self, now_s: float) -> None:
+        tree, known, self._delays = self.machine.tree, self._delays, {}
         for path in tree.placeholders:
             node = tree.nodes[path]
             key = path, node.czxid
             self._delays[key] = known.get(key, now_s + node.life_ms / 1000)
-        if self._is_in_office():
-            self._propose([*self._expiries(now_s), *self._reaps(now_s)], now_s)
-        else:
-            self.announce()
 
     def _propose(self, due: list[c.Command], now_s: float) -> None:
         """Repeat a command ever more rarely.  Copies would clog a slow log, so that clients could
@@ -107,26 +113,55 @@ class Tracker:
                 self.group.propose([command])
             self._proposed_s[key] = first_s, last_s
 
-    def _expiries(self, now_s: float) -> list[c.Expire]:
-        attached, until_s = self.machine.attached, self._until_s
-        for new in attached.keys() - until_s.keys():
-            until_s[new] = now_s + attached[new].timeout_ms / 1000
-        for late in [each for each, end_s in until_s.items() if end_s < now_s]:
-            del until_s[late]
-            self._doomed.add(late)
-        self._doomed = {each for each in self._doomed if each in attached}
-        expiries, removals = [], 0
-        for attachment in sorted(self._doomed):
+    def _checkpoint(self, now_s: float) -> list[c.Checkpoint]:
+        if not self._has_level:
+            return []
+        ends_s: dict[int, float] = {}
+        for (_, czxid), end_s in self._delays.items():  # the claims of one multi share a czxid
+            ends_s[czxid] = max(end_s, ends_s.get(czxid, end_s))
+        checkpoint = self._deadlines.checkpoint(now_s, ends_s)
+        return [checkpoint] if checkpoint else []
+
+    def _expiries(self) -> list[c.Expire]:
+        attached, expiries, removals = self.machine.attached, [], 0
+        for attachment in sorted(self._deadlines.expired):
             expiries.append(c.Expire(attachment, self._term))
             removals += 1 + len(self.machine.tree.ephemerals.get(attached[attachment].id, ()))
             if removals >= CELL_REMOVALS_MAX:
                 break
         return expiries
 
-    def _reaps(self, now_s: float) -> list[c.Reap]:
+    def _reaps(self, now_s: float) -> list[c.Reap | c.Prune]:
         tree, time_ms = self.machine.tree, self.group.time_ms()
-        due = [path for (path, _), end_s in self._delays.items() if end_s <= now_s]
+        recorded, uptime_ms = self.machine.recorded.deadlines, 1000 * self._deadlines.uptime_s
+        due: list[c.Reap | c.Prune] = []
+        for (path, czxid), end_s in self._delays.items():
+            is_over = end_s <= now_s or recorded.get(czxid, math.inf) <= uptime_ms
+            if is_over and len(due) < CELL_REMOVALS_MAX:
+                due.append(c.Reap(path, czxid))
         unswept = self._unswept = self._unswept or list(tree.timed)
-        due += [path for path in unswept[-CELL_SWEEP_ZNODES:] if tree.is_due(path, time_ms)]
-        del unswept[-CELL_SWEEP_ZNODES:]
-        return [c.Reap(path, tree.nodes[path].czxid) for path in due[:CELL_REMOVALS_MAX]]
+        crowded = self._short_of_room() if unswept and self._has_level else ()
+        for _ in range(min(len(unswept), CELL_SWEEP_ZNODES)):
+            if len(due) >= CELL_REMOVALS_MAX:
+                break
+            if tree.is_due(path := unswept.pop(), time_ms):
+                due.append(c.Reap(path, tree.nodes[path].czxid))
+            elif path.startswith(crowded) and self._is_left_empty(path, time_ms):
+                due.append(c.Prune(path, tree.nodes[path].pzxid))
+        return due
+
+    def _short_of_room(self) -> tuple[bytes, ...]:
+        """The beginnings of the paths below which empty containers go early."""
+        tree, bounds, share = self.machine.tree, self.machine.writes.bounds, CELL_PRUNE_SHARE
+        if len(tree.nodes) > bounds.znodes_max * share or tree.size > bounds.bytes_max * share:
+            return (b"/",)
+        sizes, most = tree.listing_bytes, CELL_LISTING_BYTES_MAX * share
+        if max(sizes.values()) <= most:
+            return ()
+        return tuple(paths.join(path, b"") for path, size in sizes.items() if size > most)
+
+    def _is_left_empty(self, path: bytes, time_ms: int) -> bool:
+        node = self.machine.tree.nodes.get(path)
+        if node is None or node.kind != c.CONTAINER or path in self.machine.tree.children:
+            return False
+        return time_ms >= max(node.ctime, node.ptime) + CELL_PRUNE_MS

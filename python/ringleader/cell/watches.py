@@ -23,6 +23,14 @@ ANY: Final = 15
 
 #: So many watches of a closed connection are removed at once.
 _FEW = 8
+#: The memory of a watch besides its path, and what the first watch on a path takes in addition.
+_WATCH_BYTES, _PATH_BYTES = 160, 320
+#: The shares of `memory_bytes_max` up to which new watches are accepted, and those of clients that
+#: reconnect.  The latter get more, so that a full node can take the clients of one that has failed.
+_NEW_SHARE, _RECONNECT_SHARE = 1 / 2, 3 / 4
+#: So many watches of a connection are never refused for memory: a lock needs one.
+_GUARANTEED = 16
+_GUARANTEED_BYTES = _GUARANTEED * 2**10
 _FIRED_BY = {
     Event.CREATED: DATA | PERSISTENT | RECURSIVE,
     Event.CHANGED: DATA | PERSISTENT | RECURSIVE,
@@ -44,26 +52,69 @@ class Watcher(Protocol):
 _Audience: TypeAlias = tuple[list[Watcher], list[bytes], bytes]
 
 
+def _cost(wanted: list[bytes]) -> int:
+    return sum(map(len, wanted)) + len(wanted) * (_WATCH_BYTES + _PATH_BYTES)
+
+
 class Watches:
     """All watches of a node.
 
     by_path      path -> watcher -> its kinds of watches there.
     by_watcher   watcher -> paths.
     leaving      closed watchers whose paths are still to be removed.
+    count        of pairs of a watcher and a path.
     """
 
-    def __init__(self, watches_max: int) -> None:
+    def __init__(self, watches_max: int, memory_bytes_max: int) -> None:
         self.watches_max = watches_max
+        self.memory_bytes_max = memory_bytes_max
+        self.count = 0
         self.by_path: dict[bytes, dict[Watcher, int]] = {}
         self.by_watcher: dict[Watcher, dict[bytes, None]] = {}
         self.leaving: list[Watcher] = []
+        #: The lengths of each watcher's paths, and of all.
         self._bytes: dict[Watcher, int] = {}
+        self._all_bytes = 0
+        #: Memory for the watches of each `setWatches` that is under way, and of all.
+        self._reserved: dict[Watcher, int] = {}
+        self._all_reserved = 0
         #: The recursive ones again, so that a change need not look at others above it.
         self._recursive: dict[bytes, dict[Watcher, None]] = {}
 
     @property
-    def count(self) -> int:
-        return sum(map(len, self.by_watcher.values()))
+    def memory_bytes(self) -> int:
+        """An estimate of the memory that all watches take."""
+        path_count = len(self.by_path) + len(self._recursive)
+        tables = _WATCH_BYTES * self.count + _PATH_BYTES * path_count
+        return tables + self._all_bytes + self._all_reserved
+
+    def held_bytes(self, watcher: Watcher) -> int:
+        """The most that this watcher adds to `memory_bytes`, but for recursive watches."""
+        tables = (_WATCH_BYTES + _PATH_BYTES) * len(self.by_watcher.get(watcher, ()))
+        return tables + self._bytes.get(watcher, 0) + self._reserved.get(watcher, 0)
+
+    def check_memory(self, watcher: Watcher, path: bytes) -> None:
+        """Refuse a new watch if the node has no memory for it."""
+        own = self.by_watcher.get(watcher, ())
+        is_limited = len(own) >= _GUARANTEED and path not in own
+        if is_limited and self.memory_bytes > self.memory_bytes_max * _NEW_SHARE:
+            raise Refused(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
+
+    def reserve(self, watcher: Watcher, wanted: list[bytes]) -> None:
+        """Count the memory for watches that will be added in a later turn, or refuse them."""
+        more = _cost(wanted)
+        self._reserved[watcher] = self._reserved.get(watcher, 0) + more
+        self._all_reserved += more
+        is_limited = self.held_bytes(watcher) > _GUARANTEED_BYTES
+        if is_limited and self.memory_bytes > self.memory_bytes_max * _RECONNECT_SHARE:
+            raise Refused(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
+
+    def release(self, watcher: Watcher, wanted: list[bytes] | None = None) -> None:
+        """Undo `reserve` for these paths, or for all."""
+        less = self._reserved.pop(watcher, 0) if wanted is None else _cost(wanted)
+        if wanted is not None:
+            self._reserved[watcher] -= less
+        self._all_reserved -= less
 
     def check_room(self, watcher: Watcher, wanted: set[bytes]) -> None:
         """Refuse more paths than a client could name again after it reconnects."""
@@ -81,7 +132,7 @@ class Watches:
         """Call `check_room` first."""
         if not wanted:
             return
-        size = self._bytes.get(watcher, 0)
+        size = 0
         for path in wanted:
             here = self.by_path.setdefault(path, {})
             if watcher in here:
@@ -89,9 +140,11 @@ class Watches:
             else:
                 here[watcher] = kind
                 size += len(path)
+                self.count += 1
             if kind == RECURSIVE:
                 self._recursive.setdefault(path, {})[watcher] = None
-        self._bytes[watcher] = size
+        self._bytes[watcher] = self._bytes.get(watcher, 0) + size
+        self._all_bytes += size
         self.by_watcher.setdefault(watcher, {}).update(dict.fromkeys(wanted))
 
     def remove(self, watcher: Watcher, path: bytes, kinds: int) -> None:
@@ -106,6 +159,8 @@ class Watches:
         if not here:
             del self.by_path[path]
         self._bytes[watcher] -= len(path)
+        self._all_bytes -= len(path)
+        self.count -= 1
         del self.by_watcher[watcher][path]
         if not self.by_watcher[watcher]:
             del self.by_watcher[watcher], self._bytes[watcher]

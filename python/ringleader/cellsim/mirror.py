@@ -155,6 +155,10 @@ class Mirror:
                 if not self.is_due(path):
                     return
                 self._remove(path)
+            case c.Prune(path, pzxid) if self.state.get(path, Node()).pzxid == pzxid:
+                if self.state.children(path):
+                    return
+                self._remove(path)
             case c.Lead(term):
                 self.term = max(self.term, term)
                 return

@@ -13,11 +13,13 @@ from ringleader.cell import commands as c
 from ringleader.cell.caches import Hold
 from ringleader.cell.group import Settings
 from ringleader.cell.speaker import Speaker
+from ringleader.cellsim.expiry import Expiry
 from ringleader.cellsim.truth import Truth
 from ringleader.cellsim.wire import xids
 from ringleader.consensus.log import Entries
 from ringleader.consensus.ready import BytesSource, SnapshotSource
-from ringleader.limits import CELL_GREETING_S, CELL_NEWS_S, SHARD_GATHER_S
+from ringleader.limits import CELL_CHECKPOINT_LEVEL, CELL_GREETING_S, CELL_NEWS_S, SHARD_GATHER_S
+from ringleader.locks.jute import Xid
 from ringleader.node.locks.group import CellGroup, CellMachine, ignore
 from ringleader.node.shards.shard import Clock, Shard
 from ringleader.sim.clock import PPM
@@ -102,8 +104,15 @@ class LateGroup(CellGroup):
     """Proposes only the commands that `passes` does not keep for later."""
 
     passes: Callable[[c.Command], bool]
+    expiry: Expiry
+
+    def send(self, node: str, message: c.Message) -> None:
+        self.expiry.on_message(message)
+        super().send(node, message)
 
     def propose(self, commands: Sequence[Any]) -> None:
+        for command in commands:
+            self.expiry.on_propose(command)
         super().propose([*filter(self.passes, commands)])
 
 
@@ -139,9 +148,11 @@ class Replica:
             # Half of the runs wait long: a new connection would hide a command that was lost.
             patience_s=(20 if cluster.seed % 4 < 2 else 2000) * truth.unit_us / 1e6,
             timeout_ms_min=1,
+            level=lambda: CELL_CHECKPOINT_LEVEL - (truth.clock.now_us < truth.expiry.level_us),
             random=self.random.randbytes,
         )
         self.group = LateGroup(settings, self.shard, self._send, self.wake)
+        self.group.expiry = truth.expiry
         self.cell = self.group.cell
         machine.on_change = self._on_change
         truth.on_expiry.append(self._check_let_go)
@@ -264,6 +275,9 @@ class Socket:
         #: The xids that the server owes, and how long it has run since it answered one.
         self._owed: list[int] = []
         self._waited_us = 0
+        #: Pings received and answered, and how many had been received before each owed request.
+        self._pings = self._pongs = 0
+        self._pings_before: dict[int, int] = {}
 
     def check_wait(self) -> None:
         """Rule S8.  Called every `TURN_US` while the process runs."""
@@ -301,7 +315,11 @@ class Socket:
             self.replica.sockets.append(self)
         if data:
             self._received += data
-            self._owed += [xid for xid in xids(self._received) if xid >= 0]
+            for xid in xids(self._received):
+                self._pings += xid == Xid.PING
+                if xid >= 0:
+                    self._owed.append(xid)
+                    self._pings_before[xid] = self._pings
             self.speaker.feed(data)
         else:
             self.speaker.close()
@@ -311,7 +329,10 @@ class Socket:
         if self.session in self.replica.truth.expired:
             self.replica.truth.violate("S5", f"the expired {self.session:#x} gets an answer")
         for xid in xids(bytearray(data)):
+            self._pongs += xid == Xid.PING
             if xid in self._owed:
+                if self._pings_before.pop(xid) > self._pongs:
+                    self.replica.truth.violate("S6", f"reply {xid} overtakes that to a ping")
                 self._owed.remove(xid)
                 self._waited_us = 0
         self.send(data, 1)

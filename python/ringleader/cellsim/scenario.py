@@ -9,8 +9,9 @@ It adds these checks to the group's invariants, numbered as in `sim.checker`:
     13  writes, and reads behind a `sync`, are linearizable for each znode
     16  `truth.RULES`
 
-And these faults: processes pause, wall clocks jump, replicas lag, clients misbehave, and commands
-reach the log late or again.
+And these faults: processes pause, leaders stall again and again, wall clocks jump, replicas lag,
+clients misbehave, and commands reach the log late or again.  Some runs begin below the level that
+has checkpoints.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from ringleader.cellsim.session import World
 from ringleader.cellsim.truth import RULES, Truth
 from ringleader.cellsim.wire import Request
 from ringleader.consensus.membership import NodeId
-from ringleader.limits import CELL_CONTAINER_MS
+from ringleader.limits import CELL_CONTAINER_MS, CELL_STALL_S
 from ringleader.locks.jute import Reader
 from ringleader.shardsim.watched import NodeTime
 from ringleader.sim.cluster import Cluster, SimNode
@@ -60,6 +61,10 @@ class CellWorkload(Workload):
         if cluster.faults.clock.late_rate:
             self._every(15, self._pause)
             self._every(10, self._jump)
+            if seed % 3 == 0:
+                self._every(8, self.stall_leader)
+            if seed % 7 == 0:
+                self.truth.expiry.level_us = self.random.randrange(40 * self.truth.unit_us)
 
     def client(self, number: int, seed: int) -> Any:
         return Client(self.world, self.service, number, seed)
@@ -91,6 +96,17 @@ class CellWorkload(Workload):
     def _pause(self, random: Random) -> None:
         most_us = random.choice((4, 4, 16)) * self.truth.unit_us
         self.world.replicas[self._some_node(random)].pause(random.randrange(most_us))
+
+    def stall_leader(self, random: Random) -> None:
+        """Stop the leader just so long that it counts as an outage, or have it hand over."""
+        if (leader := self.cluster.leader()) is None:
+            return
+        self.truth.coverage["cell: short outages"] += 1
+        replica, others = self.world.replicas[leader.id], {*self.cluster.members} - {leader.id}
+        if others and random.random() < 0.4:
+            replica.do(partial(leader.transfer, random.choice(sorted(others))))
+        else:
+            replica.pause(round(CELL_STALL_S * random.uniform(1.1, 1.5) * 1e6))
 
     def _jump(self, random: Random) -> None:
         most_ms = random.choice((5_000, 3 * CELL_CONTAINER_MS))

@@ -10,6 +10,7 @@ from typing import Final
 from ringleader.cell import commands as c
 from ringleader.cell import holders
 from ringleader.cell.machine import Machine
+from ringleader.cellsim.expiry import Expiry
 from ringleader.cellsim.mirror import SHARED, Mirror, Node, Session, ahead, parent
 from ringleader.cellsim.wire import Request
 from ringleader.sim.clock import PPM
@@ -20,11 +21,12 @@ RULES: Final = {
     "S1": "a connection attaches once, and is told the truth about its session",
     "S2": "each write takes effect once, in its connection's order, as it was sent",
     "S3": "a ping is answered from a state with all that was committed before it",
-    "S4": "no session expires within its timeout after an answered ping, or a new leader",
+    "S4": "no session expires within its timeout after an answered ping",
     "S5": "a running node has closed a connection before its session expires, and none answers it",
     "S6": "what a client sees never goes back, and it gets exactly its events, before their change",
     "S7": "a read behind a sync sees all that was committed before",
     "S8": "under any faults, a request is answered in time, or its connection is closed",
+    "expiry": "stalls and elections extend a silent session by their length, and by little more",
     "holders": "no claim holds behind one that excludes it, and generations only grow",
     "belief": "clients that are not in doubt never believe in claims that exclude each other",
     "sequencer": "a sequencer is judged by a current state, so a service takes no late write",
@@ -33,7 +35,7 @@ RULES: Final = {
     "cache": "no cached read is older than a write that was answered before it",
 }
 #: These need steady clocks that drift, but do not jump.
-TIMED: Final = frozenset(("S4", "S5", "belief", "delay", "cache"))
+TIMED: Final = frozenset(("S4", "S5", "expiry", "belief", "delay", "cache"))
 #: The first one has a lock-delay.
 LOCKS: Final = (b"/slow", b"/fast")
 
@@ -60,6 +62,7 @@ class Truth:
         self.rules = {*rules} - TIMED if cluster.faults.clock.jump_every_us else rules
         self.unit_us = max(100_000, cluster.election_us // 2)
         self.mirror = Mirror(cache_units * self.unit_us // 1000)
+        self.expiry = Expiry(cluster, self.mirror, self.violate)
         self.snapshots = {0: Machine().snapshot()}
         self.unapplied: dict[int, deque[Request]] = {}
         self.expired: dict[int, int] = {}
@@ -67,7 +70,7 @@ class Truth:
         self.proposed: list[c.Command] = []
         self.on_expiry: list[Callable[[int], None]] = []
         self._promised_us: dict[int, int] = {}
-        self._led_us = 0
+        self._checkpoint = 0
         self._tokens: set[bytes] = set()
         self._generations = dict.fromkeys(LOCKS, 0)
         #: An expired claim -> the end of its lock-delay.
@@ -105,8 +108,11 @@ class Truth:
         """The machine has just run a command, as the first one."""
         mirror, tree = self.mirror, machine.tree
         if machine.term != mirror.term:
-            self._led_us = self.clock.now_us
+            self.expiry.on_lead()
             self.coverage["cell: leaders"] += 1
+        elif machine.recorded.number != self._checkpoint:
+            self._checkpoint = machine.recorded.number
+            self.coverage["cell: checkpoints"] += 1
         elif tree.zxid == mirror.zxid:
             self.coverage[f"cell: void {type(command).__name__} commands"] += 1
         else:
@@ -120,6 +126,7 @@ class Truth:
                 if lock in tree.children and tree.nodes[lock].pzxid == tree.zxid:
                     self._check_lock(lock, machine)
         mirror.run(command)
+        self.expiry.on_run(command, self._checkpoint)
         self.compare(command, (tree.zxid, {*machine.attached}), (mirror.zxid, {*mirror.sessions}))
         nodes = dict(zip(tree.nodes, map(_FIELDS, tree.nodes.values()), strict=True))
         if nodes != mirror.state:
@@ -142,7 +149,7 @@ class Truth:
                 self.violate("S1", f"a connection attaches twice to {command.session:#x}")
             self._tokens.add(command.token)
             self.coverage["cell: sessions moved"] += 1
-        elif isinstance(command, c.Reap):
+        elif isinstance(command, (c.Reap, c.Prune)):
             kind = self.mirror.state[command.path].kind
             self.coverage[f"cell: {_REAPED.get(kind)} reaped"] += 1
 
@@ -154,7 +161,7 @@ class Truth:
         if has_expired:
             self.cluster.note("expires", 0, hex(session.id))
             self.expired[session.id] = self.clock.now_us
-            self.promise(session.id, self._led_us, session.timeout_ms)
+            self.promise(session.id, 0, session.timeout_ms)
             for call in self.on_expiry:
                 call(session.id)
             for claim, delay_ms in self.mirror.delayed(session.id):

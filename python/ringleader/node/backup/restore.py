@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from ringleader.cell import commands
-from ringleader.cell.machine import Machine
+from ringleader.cell.machine import Machine, Recorded
 from ringleader.consensus.membership import Membership
 from ringleader.consensus.paxos.ballot import next_ballot
 from ringleader.consensus.ready import (
@@ -121,6 +121,7 @@ def renewed_cell(source: SnapshotSource | None, token: int) -> bytes:
     if machine.tree.zxid >= token * ZXIDS_PER_SECOND:
         raise SettingError(f"the token {token} is not newer than that of the last restore")
     machine.tree.zxid, machine.term = token * ZXIDS_PER_SECOND, 0  # terms begin anew
+    machine.recorded = Recorded()  # the new cluster may begin at a lower level
     for attachment in sorted(machine.attached):
         machine.run(commands.Expire(attachment, machine.term))
     return machine.snapshot()

@@ -8,9 +8,12 @@ From the first move on, /zookeeper/config names the cell's nodes, and one that i
 from __future__ import annotations
 
 import asyncio
+import os
+import resource
 import ssl
 from collections import Counter
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -89,6 +92,8 @@ class Host:
         self._context: ssl.SSLContext | None = None
         self._is_started = False
         self._opening: asyncio.Task[None] | None = None
+        #: The commit index at the last two calls of `attend`.  Followers with the older are synced.
+        self._commits = 0, 0
         #: Why the port is not open.
         self._deaf: str | None = None
 
@@ -167,13 +172,27 @@ class Host:
             timeout_ms_min=locks.timeout_ms_min,
             timeout_ms_max=locks.timeout_ms_max,
             watches_max=locks.watches_max,
+            clients_bytes_max=self.config.limits.clients_bytes_max,
             all_words=locks.words == "all",
+            level=lambda: self.peers.level.in_force,
+            measure=self._measure,
         )
         self.shard = shard
         self._group = CellGroup(settings, shard, self._send, self.wake)
         self.cell = self._group.cell
         self.set_passwords(self._secrets)
         self._follow()
+
+    def _measure(self) -> dict[str, int]:
+        """The values of `mntr` that the cell does not know, by ZooKeeper's names."""
+        values = {"max_file_descriptor_count": resource.getrlimit(resource.RLIMIT_NOFILE)[0]}
+        with suppress(OSError):
+            values["open_file_descriptor_count"] = len(os.listdir("/dev/fd")) - 1
+        if (shard := self.shard) is not None and shard.leads and len(self.charter.replicas) > 1:
+            held = [at for name, at in shard.held().items() if self.peers.connected(name)]
+            values["learners"] = values["followers"] = len(held)
+            values["synced_followers"] = sum(at >= self._commits[0] for at in held)
+        return values
 
     def end(self) -> None:
         """This node gives up its replica."""
@@ -231,6 +250,7 @@ class Host:
         if self.shard.failed is not None:
             self.port.stop()
         self._follow()
+        self._commits = self._commits[1], self.shard.status().commit
         self.shard.bound_log()
         self.port.bound_memory()
         refused = self.cell.floor.refused + self.port.refused

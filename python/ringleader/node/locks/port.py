@@ -6,7 +6,6 @@ import asyncio
 import re
 import ssl
 from collections import Counter
-from operator import attrgetter
 from typing import Any, cast
 
 from ringleader.cell.service import Cell
@@ -94,22 +93,31 @@ class Port:
         elif not cell.make_room(self.clients_max):
             reason = "locks.clients_max"
         else:
-            who = [f"ip:{host_of(about('peername'))}"]
+            host, port = host_of(about("peername")), (about("peername") or ("", 0))[1]
+            who = [f"ip:{host}"]
             if certificate := about("peercert"):
                 who.append(f"x509:{subject_of(certificate)}")
-            return cell.accept(transport, tuple(each.encode() for each in who))
+            address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+            return cell.accept(transport, tuple(each.encode() for each in who), address)
         self.refused[reason] += 1
         transport.abort()
         return None
 
     def bound_memory(self) -> None:
         """Above `limits.clients_bytes_max`, close the connections that hold most."""
-        speakers = self.cell.floor.speakers if self.cell else {}
-        excess = sum(each.held_bytes for each in speakers) - self.config.limits.clients_bytes_max
-        by_size = sorted(speakers, key=attrgetter("held_bytes")) if excess > 0 else []
-        while excess > 0:
+        if self.cell is None:
+            return
+        speakers, watches = self.cell.floor.speakers, self.cell.watches
+        held_bytes = watches.memory_bytes + sum(each.buffered_bytes for each in speakers)
+        held_bytes -= sum(map(watches.held_bytes, watches.leaving))  # is about to be freed
+        excess = held_bytes - self.config.limits.clients_bytes_max
+        sizes = {
+            each: each.buffered_bytes + watches.held_bytes(each) for each in speakers if excess > 0
+        }
+        by_size = sorted(sizes, key=sizes.__getitem__)
+        while excess > 0 and by_size:
             largest = by_size.pop()
-            excess -= largest.held_bytes
+            excess -= sizes[largest]
             largest.close("limits.clients_bytes_max")
 
 

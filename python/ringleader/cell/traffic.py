@@ -1,0 +1,35 @@
+"""Counts of a node's requests and replies, for the four-letter words."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(slots=True)
+class Traffic:
+    """Since the replica began.  A latency lasts from taking a request until its reply is ready.
+
+    sent          replies, answers to pings, and notifications.
+    outstanding   requests that have no reply yet, without pings.
+    """
+
+    began_s: float
+    sent: int = 0
+    outstanding: int = 0
+    replies: int = 0
+    total_s: float = 0.0
+    least_s: float = 0.0
+    most_s: float = 0.0
+
+    def add_reply(self, took_s: float) -> None:
+        if took_s < self.least_s or not self.replies:
+            self.least_s = took_s
+        self.most_s = max(self.most_s, took_s)
+        self.total_s += took_s
+        self.replies += 1
+        self.outstanding -= 1
+
+    def latency_ms(self) -> tuple[int, float, int]:
+        """The least, the mean and the most.  As in ZooKeeper, only the mean has decimals."""
+        mean_ms = round(1000 * self.total_s / max(1, self.replies), 4)
+        return int(1000 * self.least_s), mean_ms, round(1000 * self.most_s)

@@ -1,0 +1,65 @@
+"""Watches count against `limits.clients_bytes_max`."""
+
+from __future__ import annotations
+
+import tracemalloc
+from types import SimpleNamespace
+
+from cell import frames as f
+from cell.lone import Lone
+
+from ringleader.locks import jute
+from ringleader.locks.jute import Code, Op
+from ringleader.node.locks.port import Port
+
+
+def names(prefix: object, count: int) -> list[str]:
+    return [f"/{prefix}/{number:030}" for number in range(count)]
+
+
+def test_watches_stay_within_the_memory_for_clients() -> None:
+    lone = Lone(clients_bytes_max=2**21)
+    clients = [lone.connect() for _ in range(8)]
+    tracemalloc.start()
+    codes = [it.code(f.set_watches(0, [], names(n, 700), [])) for n, it in enumerate(clients)]
+    used, _ = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert codes == [Code.OK] * 4 + [Code.BAD_ARGUMENTS] * 4
+    assert used / 2 < lone.cell.watches.memory_bytes / 1.5 < used < 2**21
+    assert lone.cell.floor.refused == {"limits.clients_bytes_max": 4}
+    for client in clients:
+        client.close()
+    lone.settle()
+    assert lone.cell.watches.memory_bytes == 0
+
+
+def test_a_full_node_still_serves_locks_and_clients_that_reconnect() -> None:
+    lone = Lone(clients_bytes_max=2**18)
+    greedy = lone.connect()
+    greedy.send(*(f.exists(name, True) for name in names("a", 400)))
+    assert {code for code, _ in greedy.replies()} == {Code.NO_NODE, Code.BAD_ARGUMENTS}
+    assert greedy.code(f.pack(Op.ADD_WATCH, "/", 1)) == Code.BAD_ARGUMENTS
+    lone.connect().do(f.get("/", True), f.ls("/zookeeper", True))
+    lone.connect().do(f.set_watches(0, [], names("b", 100), []))
+
+
+def test_requests_that_are_under_way_together_share_the_room() -> None:
+    lone = Lone(clients_bytes_max=2**21)
+    clients = [lone.connect() for _ in range(4)]
+    for number, client in enumerate(clients):
+        body = f.set_watches(0, [], names(number, 2500), [])
+        client.speaker.feed(jute.buffer(f.pack(1) + body))
+    lone.settle()
+    assert lone.cell.watches.count == 2500
+
+
+def test_above_the_limit_the_client_with_most_watches_is_closed() -> None:
+    lone = Lone()
+    few, many = lone.connect(), lone.connect()
+    few.do(f.get("/", True))
+    many.do(f.set_watches(0, [], names("a", 300), []))
+    port = Port(SimpleNamespace(limits=SimpleNamespace(clients_bytes_max=2**17)), 10)
+    port.cell = lone.cell
+    for _ in range(2):
+        port.bound_memory()
+    assert (few.is_closed, many.is_closed) == (False, True)
