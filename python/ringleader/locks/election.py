@@ -60,7 +60,10 @@ class Election(BaseElection):
     """
 
     def cell(self) -> Cell:
-        """The present session, for other calls.  Ask for it again in each term."""
+        """The present session, for other calls.  Ask for it again in each term.
+
+        Closing it closes the election.
+        """
         return Cell(self._run(self._candidate.ready()))
 
     def campaign(self, timeout: float | None = None) -> Held:

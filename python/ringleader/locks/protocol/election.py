@@ -23,9 +23,13 @@ class Candidate:
     """`start` begins a new session without waiting.  All sessions must share one mutex."""
 
     def __init__(
-        self, options: Options, wanted: Request, start: Callable[[Options], Session]
+        self,
+        options: Options,
+        wanted: Request,
+        start: Callable[[Options], Session],
+        warn: Callable[[str], object] = log.warning,
     ) -> None:
-        self._options, self._wanted, self._start = options, wanted, start
+        self._options, self._wanted, self._start, self._warn = options, wanted, start, warn
         self.is_closed = self._is_campaigning = False
         self._session: Session | None = None
         self._claim: Claim | None = None
@@ -46,16 +50,17 @@ class Candidate:
         """Give up the last term, if any, and wait until this candidate leads."""
         if self._is_campaigning:
             raise MisuseError("this election is already campaigning: use one for each candidate")
-        until_s = self._present().deadline(timeout)
+        session = self._present()
+        began_s, until_s = session.now(), session.deadline(timeout)
         try:
             self._is_campaigning = True
             while True:
                 self._resign()
                 session = self._present()
                 try:
-                    yield from self._open(session, until_s)
+                    yield from self._open(session, max(until_s, began_s + ANSWER_S_MIN))
                     self._claim = Claim(session, self._wanted)
-                    yield from self._claim.acquire(until_s)
+                    yield from self._claim.acquire(until_s, began_s)
                     return self._claim
                 except (SessionLost, CellUnavailable, ClaimDeleted) as error:
                     yield from self._after_failure(error, until_s)
@@ -87,16 +92,13 @@ class Candidate:
 
     def _open(self, session: Session, until_s: float) -> Steps[None]:
         if not session.is_ready:
-            now_s = session.now()
-            yield from session.open(
-                max(min(until_s, now_s + session.timeout_s), now_s + ANSWER_S_MIN)
-            )
+            yield from session.open(min(until_s, session.now() + session.timeout_s))
 
     def _after_failure(self, error: Exception, until_s: float) -> Steps[None]:
         """Pause, so that a server that ends each session at once is not flooded with new ones."""
         session, lock = self._present(), text(self._wanted.path)
         if session.now() < until_s:
-            log.warning("%s: %s; the candidate stands again", lock, error)
+            self._warn(f"{lock}: {error}; the candidate stands again")
             pause_s = min(ANSWER_S_MIN, session.timeout_s * PING)
             again_s = min(until_s, session.now() + pause_s)
             while not self.is_closed and (left_s := again_s - session.now()) > 0:

@@ -106,11 +106,13 @@ class Claim:
 
     # --- acquiring ------------------------------------------------------------------------------
 
-    def acquire(self, until_s: float) -> Steps[None]:
-        """Wait until the claim holds.  If this fails or is cancelled, the claim is withdrawn."""
+    def acquire(self, until_s: float, began_s: float | None = None) -> Steps[None]:
+        """Wait until the claim holds.  If this fails or is cancelled, the claim is withdrawn.
+
+        Even a single try waits for its replies, for `ANSWER_S_MIN` from `began_s` or from now.
+        """
         session = self.session
-        # Even a single try needs the time for its replies.
-        replies_until_s = max(until_s, session.now() + ANSWER_S_MIN)
+        replies_until_s = max(until_s, (began_s or session.now()) + ANSWER_S_MIN)
         late = f"{text(self._lock)}: not acquired in time"
         try:
             if (yield from self._queue(until_s, replies_until_s)):
