@@ -22,7 +22,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-#: Takes a lock and releases it.
+#: Takes a lock and releases it.  With every library, it returns when the server has confirmed both.
 Once = Callable[[], None]
 
 
@@ -32,8 +32,8 @@ def ours(hosts: str, path: str, is_probe: bool) -> Once:
     cell = locks.connect(hosts)
 
     def once() -> None:
-        with cell.lock(path):
-            pass
+        if not cell.lock(path).release():
+            raise RuntimeError("the cell has not confirmed the release")
 
     return once
 
