@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import json
 import os
@@ -26,6 +27,7 @@ from cluster.processes import inside, wait_until
 import ringleader
 from ringleader import errors, locks
 from ringleader.cli.app import app
+from ringleader.locks import aio
 
 CACHE_S = 1.0
 PATIENCE_S = 60
@@ -122,10 +124,30 @@ def test_the_python_of_the_manual(hosts: str, capsys: pytest.CaptureFixture[str]
     page = (Path(__file__).parents[2] / "docs/howto/locks.md").read_text(encoding="utf-8")
     source = "".join(block.partition("```")[0] for block in page.split("```python")[1:])
     theirs = "127.0.0.1:7300,127.0.0.1:7301,127.0.0.1:7302"
-    assert source.count(theirs) == source.count("127.0.0.1:7300") == 2
+    assert source.count(theirs) == source.count("127.0.0.1:7300") == 1
     exec(source.replace(theirs, hosts), {})
     said = capsys.readouterr().out.replace("changed", "").split()
-    assert " ".join(said) == "leading: report leading: index stored: block 1 b'100' b'200' cache-1"
+    assert " ".join(said) == (
+        "holding: True leading: report leading: index still holding leader: b'eu-2' "
+        "stored: block 1 b'100' b'200' cache-1"
+    )
+
+
+def test_the_examples_of_the_api_reference(hosts: str) -> None:
+    written = []
+
+    class Store:
+        def write(self, block: bytes, sequencer: str) -> Any:
+            written.append(sequencer)
+            return asyncio.sleep(0) if module is aio else None
+
+    for module in (locks, aio):
+        example = str(module.__doc__).split("::\n\n")[1].split("\n\n")[0]
+        example = example.replace("10.0.1.1,10.0.2.1,10.0.3.1", hosts)
+        names: dict[str, Any] = {"locks": locks, "aio": aio, "store": Store(), "block": b""}
+        exec(f"async def main():\n{example}", names)
+        asyncio.run(names["main"]())
+    assert [each.partition("/")[2] for each in written] == ["backup", "backup"]
 
 
 @pytest.mark.soak

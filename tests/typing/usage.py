@@ -28,6 +28,7 @@ from ringleader.consensus.driver import StateMachine, Storage, Transport
 from ringleader.consensus.paxos import Acceptor, AcceptorState, Group, Learner, Proposer
 from ringleader.consensus.raft import Config, Message, Status
 from ringleader.consensus.ready import HardState, SnapshotSource
+from ringleader.locks import aio
 from ringleader.placement import (
     EnvoyRing,
     KetamaRing,
@@ -231,6 +232,16 @@ def with_a_cell(hosts: str) -> None:
         assert_type(cell.cache("/a").get("/b", 0), bytes | int)
         cell.set("/a", "text")  # type: ignore[arg-type]
         cell.lock("/a", like="etcd")  # type: ignore[arg-type]
+
+
+async def with_asyncio(hosts: str) -> None:
+    """Never run: it needs a server."""
+    async with aio.connect(hosts) as cell, cell.lock("/a") as held:
+        assert_type(held, aio.Held)
+        assert_type(await cell.lock("/b"), aio.Held)
+        assert_type(await (await cell.cache("/a"))["/b"], bytes)
+    async for term in aio.Election(hosts, "/a"):
+        assert_type(await term.release(), bool)
 
 
 def refused() -> None:
