@@ -173,6 +173,12 @@ class Client:
             self._pipeline((("SET", tag + key, VALUE) for key in keys), b"QUEUED")
             assert self.call("EXEC") == [b"OK"] * len(keys)
 
+    def costly(self) -> None:
+        count = self.million // 1000
+        self.call("MULTI")
+        self._pipeline([("SCAN", 0, "COUNT", 1000)] * count, b"QUEUED")
+        assert len(self.call("EXEC")) == count
+
     def pipeline(self) -> None:
         self._pipeline(("SET", b"key:%d" % at, VALUE) for at in range(self.million))
 
@@ -201,6 +207,7 @@ CASES = {
         "`MSET`, `MGET`, `EXISTS`, `DEL`: 10^5 keys": Client.several,
         "`MSET`, `MGET`, `HSET`, `DEL`: 10^5 in one slot": Client.atomic,
         "`MULTI` of 60,000": Client.multi,
+        "`MULTI` of 1,000 `SCAN`s": Client.costly,
         "pipelines 10^6 `SET`s": Client.pipeline,
         "`SET`, `GET`: 10 MB": Client.large,
     },

@@ -197,7 +197,7 @@ def test_large_requests_get_their_answers() -> None:
     command = [sys.executable, "-m", "bench.stalls", "--scale", "0.01", "--no-redis"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, encoding="utf-8", check=False)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert len(done.stdout.splitlines()) == 2 + 11
+    assert len(done.stdout.splitlines()) == 2 + 12
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")

@@ -19,9 +19,9 @@ from cellsim import cell_mutants
 from ringleader.elasticsim.faults import fail_replica
 from ringleader.elasticsim.operator import SHARDS
 from ringleader.elasticsim.process import Process
-from ringleader.elasticsim.scenario import Elastic, OldOrders
+from ringleader.elasticsim.scenario import Elastic, HungDisk, OldOrders
 from ringleader.elasticsim.wire import Frame
-from ringleader.node.elastic import goal, inspector, keys, member, split, steps
+from ringleader.node.elastic import goal, inspector, keys, member, split, steps, upkeep
 from ringleader.node.elastic.map import MAP_GROUP, Map, Step
 from ringleader.node.elastic.member import Member
 from ringleader.node.elastic.replicas import Replicas
@@ -151,6 +151,8 @@ MUTANTS = {
         "7", Shard.is_pressed.fget, "core.terms_stay or", "True or", "membership"),
     "log-not-dropped": Mutant(
         "12", Replicas._drop, "self.host.drop(number, dropped)", "dropped()", "none"),
+    "removal-waits-for-a-hung-disk": Mutant(
+        "12", upkeep._forgotten, "cleared and is_deleting", "cleared", "none", HungDisk()),
     "split-ends-before-the-child-is-saved": Mutant(
         "12", split.advance, "_born(child, reports)", "[True] * len(child.replicas)", "none",
         Lagging),

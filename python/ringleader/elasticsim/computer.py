@@ -74,9 +74,14 @@ class Site:
 
 
 class _Disk(SimDisk):
-    """The end of a sync is an event of the process."""
+    """The end of a sync is an event of the process.  Healing skips a disk that hangs for good."""
 
     run: Callable[..., None]
+    hangs_for_good = False
+
+    def go_on(self) -> None:
+        if not self.hangs_for_good:
+            super().go_on()
 
     def sync(self, name: str, done: Done) -> None:
         super().sync(name, partial(self.run, done))
@@ -116,6 +121,18 @@ class Computer:
         self.life = self.fuse_down_us = 0
         self.fuse = -1
         site.nodes[name] = self
+
+    @property
+    def is_broken(self) -> bool:
+        """Whether the node has to be replaced or removed."""
+        return self.lost or self.disk.hangs_for_good
+
+    def hang_for_good(self) -> None:
+        """Let no sync finish any more.  The process goes on, and answers its peers."""
+        self.site.truth.note(self.id, "has a disk that hangs for good")
+        self.site.truth.coverage["disks hung for good"] += 1
+        self.disk.hangs_for_good = True
+        self.disk.hang()
 
     def start(self, life: int = 0) -> None:
         """Start a process, unless another has started since the one numbered `life`."""

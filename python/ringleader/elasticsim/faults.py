@@ -161,7 +161,9 @@ class ClusterNemesis(Nemesis):
         if self._healed or not map.epoch or not node.up:
             return False
         for name, listed in map.nodes.items():
-            if listed.is_gone or ((it := site.nodes.get(name)) and (it.lost or it.disk.flipped)):
+            if listed.is_gone or (
+                (it := site.nodes.get(name)) and (it.is_broken or it.disk.flipped)
+            ):
                 return False
         if any(getattr(wish, "is_gone", False) for wish in self.operator.open.values()):
             return False
@@ -185,6 +187,20 @@ class ClusterNemesis(Nemesis):
         node.power = True
         node.crash(decision.lasts_us)
         return True
+
+    def _hang(self, decision: Decision, random: Random) -> None:
+        """Half of the disks hang for good, if the cluster can spare them.  The node is one that is
+        leaving already, or the operator then replaces or removes it."""
+        map, nodes = self.site.truth.map, self.site.nodes
+        node = nodes.get(random.choice(sorted(map.leaving or map.nodes or nodes)))
+        if node is None or random.randrange(2) or not self._is_spare(node):
+            super()._hang(decision, random)
+            return
+        node.hang_for_good()
+        if node.id not in map.leaving and random.randrange(2):
+            self._end(self.operator.replace, decision, node.id)
+        else:
+            self._end(self.operator.ask, decision, requests.Remove(node.id))
 
     def _flip(self, decision: Decision, random: Random) -> None:
         node = random.choice([*self.site.nodes.values()])

@@ -10,6 +10,7 @@ from typing import Final
 import msgspec
 
 from ringleader.elasticsim.computer import Computer, Site
+from ringleader.limits import DISK_ID_BYTES
 from ringleader.node.cluster.config import NodeConfig
 from ringleader.node.cluster.layout import Layout
 from ringleader.node.cluster.level import NEWEST
@@ -50,7 +51,7 @@ class Operator:
         """Start the first nodes, as from a cluster file."""
         site = self.site
         nodes = [
-            Node(name := self._name(), dc, self.random.choice(ZONES), disk=name)
+            Node(name := self._name(), dc, self.random.choice(ZONES), disk=_disk_of(name))
             for dc in site.profile.nodes[:count]
         ]
         placed = [NodeConfig(it.name, it.dc, it.zone, it.name, 1, 2, 3).placed for it in nodes]
@@ -110,7 +111,7 @@ class Operator:
                 computer = Computer(self.site, name, map.nodes[name].dc, Kept(map))
                 self.site.clock.after(0, computer.start, 0)
 
-        self.ask(requests.Join(name, _SECRET, name, knows=NEWEST), start)
+        self.ask(requests.Join(name, _SECRET, _disk_of(name), knows=NEWEST), start)
 
     def wish(self, random: Random) -> None:
         """Ask for anything, sensible or not."""
@@ -161,10 +162,11 @@ class Operator:
         """After the healing: do what no cluster does by itself."""
         map, nodes = self.site.truth.map, self.site.nodes
         self._refetch()
+        self._repair_disks()
         if map.policy.paused and not self.open:
             self.ask(requests.Resume())
         for name, node in map.nodes.items():
-            if self.open or node.is_gone or (name in nodes and not nodes[name].lost):
+            if self.open or node.is_gone or (name in nodes and not nodes[name].is_broken):
                 continue
             # A refusal changes nothing.  So it may try both ways, until one is open.
             self._tries += 1
@@ -183,6 +185,17 @@ class Operator:
         else:
             self.ask(requests.Remove(name, is_gone=True))
 
+    def _repair_disks(self) -> None:
+        """Let a hung disk go on if a group has no majority without it.  No request could help."""
+        groups = self.site.truth.map.groups.values()
+        for name, node in self.site.nodes.items():
+            if node.disk.hangs_for_good and any(
+                group.nodes == (name,) or any(name in pair for pair in _pairs(group))
+                for group in groups
+            ):
+                node.disk.hangs_for_good = False
+                node.disk.go_on()
+
     def _refetch(self) -> None:
         """If a dead node is one of the map's two, no wish is heard.  Its name gets a new disk."""
         group = self.site.truth.map.groups.get(MAP_GROUP)
@@ -191,6 +204,10 @@ class Operator:
             if node and node.lost and not self.site.truth.map.nodes[name].is_gone:
                 node.wipe()
                 node.revive()
+
+
+def _disk_of(name: str) -> str:
+    return name.encode().ljust(DISK_ID_BYTES, b"\0").hex()
 
 
 def _pairs(group: Group) -> list[set[str]]:

@@ -402,5 +402,7 @@ class Process:
     def size(self, group: int) -> int:
         return self.shards[group].machine.size
 
+    memory = size
+
     def log(self, event: str, **fields: object) -> None:
         self.truth.note(self.name, event, fields)

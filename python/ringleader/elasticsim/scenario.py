@@ -146,6 +146,46 @@ class _Killing(Elastic):
             self.clock.after(0, node.crash, self.random.choice((1, 4)) * self.site.election_us)
 
 
+@dataclass(frozen=True)
+class HungDisk:
+    """Makes runs with one fault: the disk of a node hangs for good, and the node is replaced or
+    removed.  The disk hangs from `step` of the first move on, or from before the request."""
+
+    is_replaced: bool = True
+    step: Step | None = None
+
+    def __call__(self, settings: Settings) -> Simulation:
+        return _Hanging(settings, self)
+
+
+class _Hanging(Elastic):
+    def __init__(self, settings: Settings, plan: HungDisk) -> None:
+        super().__init__(settings)
+        self.plan = plan
+        self.site.is_calm = False
+        self.count = max(self.count, 4)
+
+    def run(self) -> None:
+        site, truth = self.site, self.checker
+        self.operator.found(self.count, 3)
+        self.wait(self.unfinished)
+        self.clock.run(self.clock.now_us + 2 * site.election_us)
+        node = site.nodes[truth.leader(self.random.choice((0, MAP_GROUP)))]
+
+        def on_step(number: int, move: Move, step: Step) -> None:
+            if step == self.plan.step and not node.is_broken:
+                node.hang_for_good()
+
+        truth.on_step = on_step
+        if self.plan.step is None:
+            node.hang_for_good()
+        if self.plan.is_replaced:
+            self.operator.replace(node.id)
+        else:
+            self.operator.ask(requests.Remove(node.id))
+        self.finish()
+
+
 class OldOrders(Elastic):
     """A replacement is cancelled, and the orders for its moves come again: first to leaders that
     remember a later epoch, then after a restart of all nodes."""

@@ -276,7 +276,7 @@ class Node:
         self.config = self.groups.config = config
         self.dc = config.node(self.name).dc
         self.part.use(map, config)
-        ids = {name: bytes.fromhex(node.disk) for name, node in map.nodes.items()}
+        ids = {name: node.disk_id for name, node in map.nodes.items()}
         self.peers.use(
             config, epoch=map.epoch, disks=ids, removed=map.removed, admin_key=map.head.admin_key
         )

@@ -308,6 +308,9 @@ class Steward:
         machine = self._groups.running[group].machine
         return machine.snapshot_size if isinstance(machine, Store) else machine.size
 
+    def memory(self, group: int) -> int:
+        return self._groups.running[group].machine.size
+
     def log(self, event: str, **fields: object) -> None:
         self._part.logger.info(event, **fields)
 

@@ -20,10 +20,15 @@ from ringleader.node.elastic.host import Held, Kept
 from ringleader.node.elastic.map import MAP_GROUP, Group, Head, Map, Node, Policy, Replica
 from ringleader.node.elastic.member import leads
 from ringleader.node.elastic.report import Status
+from ringleader.node.monitor.state import NodeState
 from ringleader.storage.memory import MemoryStorage
 
 #: What each shard holds.  Enough to be copied as a snapshot.
 DATA = b"data" * 70_000
+
+
+def disk_of(name):
+    return name.encode().ljust(16, b"\0").hex()
 
 
 class Tape:
@@ -45,11 +50,15 @@ class Host:
     def __init__(self, world, name, kept):
         self.world, self.name, self.kept = world, name, kept
         self.disks = {}
+        self.state = NodeState()
+        self.events = []
 
     def start(self):
         self.drivers = {}
         self.boot = next(self.world.numbers)
-        self.agent = Agent(self, self.kept, boot=self.boot, election_s=5 * PERIOD_S)
+        self.agent = Agent(
+            self, self.kept, boot=self.boot, election_s=5 * PERIOD_S, node_state=lambda: self.state
+        )
         self.agent.member._send = self.overhear
         self.agent.start()
         self.world.up[self.name] = self
@@ -112,11 +121,14 @@ class Host:
     def size(self, group):
         return len(self.drivers[group].machine.data)
 
+    def memory(self, group):
+        return 2 * self.size(group)
+
     def use(self, map):
         pass
 
     def log(self, event, **fields):
-        pass
+        self.events.append((event, fields))
 
     def tell(self, message):
         self.agent.receive("a", messages.encode(message))
@@ -197,7 +209,7 @@ class World:
     def join(self, name, replaces=""):
         key = name.encode() * 32
         self.wish(requests.Replace(replaces, name, key) if replaces else requests.Add(name, key))
-        plan = self.wish(requests.Join(name, key, f"disk-{name}", name, 1, 2, 3, knows=self.level))
+        plan = self.wish(requests.Join(name, key, disk_of(name), name, 1, 2, 3, knows=self.level))
         Host(self, name, Kept(self.map)).start()
         return plan.job
 

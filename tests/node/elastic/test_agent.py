@@ -5,7 +5,7 @@ from random import Random
 
 import msgspec
 import pytest
-from node.elastic.agents import DATA, World
+from node.elastic.agents import DATA, World, disk_of
 
 from ringleader.errors import FormatError
 from ringleader.node.elastic import messages, requests, wishes
@@ -40,7 +40,7 @@ def test_the_map_follows_the_level_so_that_an_older_release_cannot_join(world):
     assert world.map.head.level == world.level
     world.wish(requests.Add("d", b"key"))
     with pytest.raises(AssertionError, match="upgrade d first"):
-        world.wish(requests.Join("d", b"key", "0d", "d", 1, 2, 3, knows=world.level - 1))
+        world.wish(requests.Join("d", b"key", disk_of("d"), "d", 1, 2, 3, knows=world.level - 1))
 
 
 def test_a_single_replica_moves_grows_and_shrinks(consensus):
@@ -105,8 +105,11 @@ def test_a_replica_stays_until_its_group_confirms(world):
         group is None and isinstance(messages.decode(data), messages.Out)
     )
     world.join("d", replaces="c")
-    world.run(15)
+    world.run(8)
     assert len(world.up["c"].disks) == world.ask().nodes[2].debts == 3
+    world.run(10)
+    assert "c" in world.map.removed
+    assert len(world.up["c"].disks) == 3
 
 
 def test_a_dead_node_is_repaired_and_cleans_up_when_it_returns(world):

@@ -11,6 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
+from node.elastic.agents import disk_of
 
 from ringleader.errors import IdentityError
 from ringleader.limits import CELL_GROUP
@@ -63,8 +64,8 @@ def test_an_address_follows_the_file_until_it_is_set() -> None:
     map = founded(
         file(),
         SetNode("n1", port=9001),
-        Describe("n1", "", 4, {"port": 8001}),
-        Describe("n2", "", 4, {"port": 8002}),
+        Describe("n1", disk_of("n1"), 4, {"port": 8001}),
+        Describe("n2", disk_of("n2"), 4, {"port": 8002}),
     )
     edited = file(port=8000)
     assert [node.port for node in effective(edited, map).nodes] == [9001, 8002, 8003]
@@ -85,7 +86,7 @@ def test_an_address_follows_the_file_until_it_is_set() -> None:
     ],
 )
 def test_no_edit_is_ignored_silently(edited: ClusterConfig, words: str) -> None:
-    (said,) = overruled(edited, founded(file(), Describe("n1", "", 4, cell=())))
+    (said,) = overruled(edited, founded(file(), Describe("n1", disk_of("n1"), 4, cell=())))
     assert words in said
 
 
@@ -95,7 +96,11 @@ def test_a_file_with_one_replica_cannot_notice_a_lost_disk() -> None:
 
 
 def test_there_is_one_cell() -> None:
-    map = founded(file(), Describe("n2", "", 4, cell=("n2",)), Describe("n1", "", 4, cell=()))
+    map = founded(
+        file(),
+        Describe("n2", disk_of("n2"), 4, cell=("n2",)),
+        Describe("n1", disk_of("n1"), 4, cell=()),
+    )
     assert map.groups[CELL_GROUP].nodes == map.head.cell_founders == ("n2",)
 
 

@@ -7,6 +7,8 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from msgspec.structs import replace
+from node.elastic.agents import disk_of
 
 from ringleader import placement
 from ringleader.errors import FormatError
@@ -56,7 +58,7 @@ class Cluster:
         return decision.plan
 
     def join(self, name):
-        return self.wish(ask.Join(name, b"key", f"disk of {name}", name, 1, 2, 3))
+        return self.wish(ask.Join(name, b"key", disk_of(name), name, 1, 2, 3))
 
     def add(self, name, zone="a", dc="eu"):
         self.wish(ask.Add(name, b"key", dc, zone))
@@ -129,7 +131,7 @@ def test_the_new_node_takes_exactly_the_replicas_of_a_dead_one():
     cluster = Cluster("aabbc")
     held, cluster.down = cluster.held("n2"), {"n2": 9000}
     cluster.wish(ask.Replace("n2", "n9", b"key"))
-    cluster.wish(ask.Join("n9", b"key", "new disk", "n2", 1, 2, 3))
+    cluster.wish(ask.Join("n9", b"key", disk_of("new"), "n2", 1, 2, 3))
     cluster.run()
     assert sorted(cluster.moved) == [(number, "n9") for number in (*held, MAP_GROUP)]
     assert "n2" in cluster.map.removed
@@ -184,9 +186,9 @@ def test_pause_and_cancel():
         (ask.Add("N1", b"k"), "differ only in case"),
         (ask.Add("n#1", b"k"), "invalid name"),
         (ask.Add("n5", b"k", weight=float("nan")), "weight: nan"),
-        (ask.Join("n4", b"wrong", "disk", "n4"), "secret is wrong"),
-        (ask.Join("n4", b"key", "disk", "n1", 2), "already n1's peer_port"),
-        (ask.Join("n4", b"key", "disk", "n4", knows=3), "upgrade n4"),
+        (ask.Join("n4", b"wrong", disk_of("n4"), "n4"), "secret is wrong"),
+        (ask.Join("n4", b"key", disk_of("n4"), "n1", 2), "already n1's peer_port"),
+        (ask.Join("n4", b"key", disk_of("n4"), "n4", knows=3), "upgrade n4"),
         (ask.SetNode("n1", weight=0), "needs 3 nodes"),
         (ask.SetNode("n1", port=0), "port: 0"),
         (ask.SetNode("n1", host="a b"), "invalid host"),
@@ -216,7 +218,7 @@ def test_a_secret_admits_one_disk_for_an_hour():
     cluster = Cluster()
     cluster.add("n4")
     with pytest.raises(Refused, match="used by another machine"):
-        cluster.wish(ask.Join("n4", b"key", "another disk", "n4"))
+        cluster.wish(ask.Join("n4", b"key", disk_of("another"), "n4"))
     cluster.wish(ask.Add("n5", b"key"))
     cluster.now += INVITATION_MS
     with pytest.raises(Refused, match="has expired"):
@@ -335,7 +337,8 @@ def test_a_split_warns_of_a_pause_that_commands_may_not_outlast():
 
 def test_a_plan_counts_the_lock_service():
     cluster = Cluster()
-    cluster.wish(ask.Describe("n1", "", 4, cell=()))
+    cluster.commit(cluster.map.with_nodes(replace(cluster.map.nodes["n1"], disk=disk_of("n1"))))
+    cluster.wish(ask.Describe("n1", disk_of("n1"), 4, cell=()))
     plan = cluster.wish(ask.SetPolicy(cell_replicas=1))
     assert (plan.before.nodes, plan.after.nodes) == (1, 0)
     assert "the lock service will be on n1:" in plan.notes[0]

@@ -260,6 +260,7 @@ class Agent:
             self.splitter.prepared,
             state=replace(self._node_state(), replicas=self.replica_states(drivers)),
             saved=replicas.saved.map.epoch if replicas.saved.map else 0,
+            memory={n: host.memory(n) for n in drivers if n != MAP_GROUP and leads(drivers[n])},
         )
         self.census.hear(host.name, own)
         data = messages.encode(own)

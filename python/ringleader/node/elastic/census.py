@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ringleader.node.elastic.capacity import Capacity
 from ringleader.node.elastic.host import Host
 from ringleader.node.elastic.map import Map
 from ringleader.node.elastic.messages import Report
@@ -22,6 +23,7 @@ class Census:
         self.host = host
         self.reports: dict[str, Report] = {}
         self.sizes: dict[int, int] = {}
+        self._memory: dict[int, int] = {}
         self._silent_s = silent_s
         self._heard_s: dict[str, float] = {}
 
@@ -37,6 +39,7 @@ class Census:
         if last is None or last.boot != report.boot or last.sequence < report.sequence:
             self.reports[node] = report
             self.sizes.update(report.leads)
+            self._memory.update(report.leads | report.memory)
             self._heard_s[node] = self.host.now_s()
 
     def up(self) -> dict[str, Report]:
@@ -52,6 +55,13 @@ class Census:
     def states(self) -> dict[str, NodeState]:
         """The state of each node that is up.  An older release tells only a part of it."""
         return {name: report.state or _partial_state(report) for name, report in self.up().items()}
+
+    def capacity(self) -> Capacity:
+        """The figures that tell which nodes have room for more replicas."""
+        up = self.up()
+        states = {name: report.state for name, report in up.items() if report.state}
+        stored = {name: report.bytes for name, report in up.items()}
+        return Capacity(states, stored, dict(self.sizes), dict(self._memory))
 
     def down(self, map: Map) -> dict[str, int]:
         """For each other node: the ms since it was heard."""

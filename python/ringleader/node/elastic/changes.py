@@ -12,10 +12,11 @@ differently still reach the same state.  A node that is behind can be sent the s
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from msgspec import Struct
 
+from ringleader.errors import FormatError
 from ringleader.node.elastic.map import (
     Count,
     Group,
@@ -27,10 +28,13 @@ from ringleader.node.elastic.map import (
     Policy,
     check,
     decoded_as,
+    is_disk_id,
 )
 
 _K = TypeVar("_K")
 _V = TypeVar("_V")
+#: Older releases apply a change with any disk id, and all replicas must do the same.
+_DISKS_CHECKED_LEVEL: Final = 5
 
 
 class Change(Struct, frozen=True, omit_defaults=True):
@@ -79,7 +83,17 @@ def changed(old: Map, change: Change) -> Map | None:
         _patched(old.removed, change.removed),
     )
     check(new, old)
+    if old.head.level >= _DISKS_CHECKED_LEVEL:
+        _check_disks(old, change)
     return new
+
+
+def _check_disks(old: Map, change: Change) -> None:
+    """Refuse a new disk id that is invalid.  One that the map has already may stay."""
+    known = {"", *(it.disk for it in (*old.nodes.values(), *old.invitations.values()))}
+    for name, each in (*change.nodes.items(), *change.invitations.items()):
+        if each and each.disk not in known and not is_disk_id(each.disk):
+            raise FormatError(f"cluster map: the disk id of {name[:80]!r} is invalid")
 
 
 def _differing(old: Mapping[_K, _V], new: Mapping[_K, _V]) -> dict[_K, _V | None]:

@@ -19,6 +19,8 @@ from msgspec.structs import replace
 from ringleader.consensus.driver import Driver
 from ringleader.consensus.paxos.ballot import number_of
 from ringleader.node.elastic import goal, keys, split, upkeep
+from ringleader.node.elastic.balance import breath
+from ringleader.node.elastic.capacity import Load, current_load
 from ringleader.node.elastic.census import Census
 from ringleader.node.elastic.host import Host
 from ringleader.node.elastic.map import Group, Map, Move, Replica, Step, title
@@ -64,6 +66,10 @@ class Coordinator:
         self._tidy_due_s = host.now_s()
         self._tidied_epoch = 0
         self._rate = 0
+        #: The debts of each leaving node, and since when they have been the same.
+        self._debts: dict[str, tuple[set[tuple[int, int]], float]] = {}
+        #: The nodes whose lack of room was logged.
+        self._full: set[str] = set()
 
     def facts(self, map: Map) -> goal.Facts:
         """What plans are made from."""
@@ -75,6 +81,8 @@ class Coordinator:
             census.misplaced(map),
             census.patience_ms(),
             {number for report in census.up().values() for number in report.lost},
+            census.capacity(),
+            {name: 1000 * (self.host.now_s() - it[1]) for name, it in self._debts.items()},
         )
 
     def tick(self, draft: Map | None) -> None:
@@ -141,6 +149,7 @@ class Coordinator:
             self.put_off.clear()
         self._rate = map.policy.rate
         self.put_off = {number: due_s for number, due_s in self.put_off.items() if due_s > now_s}
+        self._note_debts(map, now_s)
         map = yield from upkeep.tidy(map, self.facts(map))
         map = keys.after_removals(old, map, self.host.make_key)
         if not map.policy.paused:
@@ -150,8 +159,31 @@ class Coordinator:
             facts = self.facts(map)
             waiting = [map.groups[n] for n in {*facts.hurt, *self.put_off} if n in map.groups]
             free = map.with_groups(*(replace(group, goal=()) for group in waiting))
-            map = self._begun(map, goal.next_moves(free, facts))
+            load = yield from current_load(facts.capacity, map)
+            yield from self._log_lack_of_room(map, load)
+            map = self._begun(map, goal.next_moves(free, facts, load))
         return map
+
+    def _note_debts(self, map: Map, now_s: float) -> None:
+        before, self._debts = self._debts, {}
+        for name in sorted(map.leaving):
+            groups = map.groups.items()
+            debts = {(n, it.life) for n, group in groups for it in group.debts if it.node == name}
+            is_same = name in before and before[name][0] == debts
+            self._debts[name] = before[name] if is_same else (debts, now_s)
+
+    def _log_lack_of_room(self, map: Map, load: Load) -> Generator[None, None, None]:
+        """Log once that moves wait for a node.  Nobody has seen the plan of a repair."""
+        full: dict[str, str] = {}
+        waiting = (group for group in map.groups.values() if group.goal and not group.move)
+        for at, group in enumerate(waiting):
+            for name in group.goal:
+                if name not in group.nodes and (why := load.obstacle(group.number, name)):
+                    full.setdefault(name, why)
+            yield from breath(at)
+        for name in sorted(full.keys() - self._full):
+            self.host.log("moves wait for room", target=name, why=full[name])
+        self._full = set(full)
 
     def _recorded(self, map: Map, group: Group, move: Move, reports: dict[str, Report]) -> Map:
         number, target = group.number, move.target

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from ringleader.limits import CELL_GROUP
 from ringleader.node.elastic.balance import Sliced, breath, ordered, placed
 from ringleader.node.elastic.balance import finish as finish
+from ringleader.node.elastic.capacity import Capacity, Load, load_of
 from ringleader.node.elastic.map import MAP_GROUP, Group, Map, Node
 
 #: A node that is gone for this long gets no more replicas, if another can take them.
@@ -38,6 +39,8 @@ class Facts:
         sizes: the bytes that a copy of each group takes.
         misplaced, patience_ms: see `Census`.
         hurt: the groups of which a node has lost its replica.
+        capacity: the memory and disk space of the nodes.
+        owing: for each leaving node, the ms since it last got or deleted a former replica.
     """
 
     now_ms: int = 0
@@ -46,6 +49,8 @@ class Facts:
     misplaced: Collection[str] = ()
     patience_ms: int = 0
     hurt: Collection[int] = ()
+    capacity: Capacity = field(default_factory=Capacity)
+    owing: Mapping[str, float] = field(default_factory=dict)
 
     def has_majority(self, nodes: Collection[str]) -> bool:
         """Whether most of these nodes are up."""
@@ -172,13 +177,14 @@ def service_goal(map: Map, group: Group, facts: Facts) -> tuple[str, ...]:
 
 def avoiding(map: Map, goals: Goals, facts: Facts) -> Sliced[Goals]:
     """The goals of all groups, with stand-ins for leaving nodes, lost nodes and absent targets,
-    where there is room.  Nothing else moves."""
+    where the policy allows.  Nodes with enough memory and disk come first.  Nothing else moves."""
     leaving = map.leaving
     out, absent = leaving | lost(map, facts), facts.absent()
     if not out and not absent:
         return goals
     load = Counter([name for number in goals if number < MAP_GROUP for name in goals[number]])
     nodes, found = holders(map), dict(goals)
+    planned = yield from load_of(facts.capacity, goals.items())
     for at, (number, names) in enumerate(goals.items()):
         group = map.groups[number]
         by_dc = number < MAP_GROUP and not isinstance(map.policy.replicas, int)
@@ -196,7 +202,13 @@ def avoiding(map: Map, goals: Goals, facts: Facts) -> Sliced[Goals]:
             ]
             if room:
                 rest = [map.nodes[other] for other in found[number] if other != name]
-                taker = _stand_in(room, rest, group.nodes, load, facts)
+                able = [
+                    node
+                    for node in room
+                    if node.name not in facts.down and not planned.obstacle(number, node.name)
+                ]
+                taker = _stand_in(able or room, rest, group.nodes, load, facts)
+                planned.add(number, taker)
                 found[number] = _after(found[number], name, taker)
                 load[taker] += number < MAP_GROUP
         yield from breath(at)
@@ -282,10 +294,11 @@ def left(map: Map, group: Group) -> list[tuple[str, str]]:
     return found
 
 
-def next_moves(map: Map, facts: Facts) -> list[tuple[int, str, str]]:
+def next_moves(map: Map, facts: Facts, load: Load | None = None) -> list[tuple[int, str, str]]:
     """The (group, source, target) of the moves to begin now, within the policy's limit.
 
-    Groups that are a voter short come first, then those on leaving nodes.
+    Groups that are a voter short come first, then those on leaving nodes.  With a `load`, a move
+    waits while its target has no room, and the moves that begin are added to it.
     """
     if map.policy.paused:
         return []
@@ -314,10 +327,13 @@ def next_moves(map: Map, facts: Facts) -> list[tuple[int, str, str]]:
             and target not in no_target
             and all(debt.node != target for debt in group.debts)
             and facts.has_majority(_after(nodes, source, target))
+            and not (load and load.obstacle(number, target))
         ]
         if pairs and can_decide(map, nodes, facts):
             source, target = min(pairs, key=lambda pair: pair[0] not in down)
             found.append((number, source, target))
+            if load:
+                load.add(number, target)
             for name, busy, full in ((source, giving, no_source), (target, taking, no_target)):
                 busy[name] += 1
                 if name and busy[name] >= most:

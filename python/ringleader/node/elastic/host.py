@@ -90,5 +90,8 @@ class Host(Protocol):
     def size(self, group: int) -> int:
         """About how many bytes a snapshot of this running shard or cell has."""
 
+    def memory(self, group: int) -> int:
+        """About how many bytes this running shard or cell takes in memory."""
+
     def log(self, event: str, **fields: object) -> None:
         """Tell the operator."""

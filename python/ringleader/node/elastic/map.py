@@ -10,6 +10,7 @@ it is safe.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from enum import IntEnum
 from typing import Annotated, Final, Literal, TypeVar
@@ -30,6 +31,12 @@ MAP_GROUP: Final = limits.SHARDS_MAX
 Count = Annotated[int, Meta(ge=0)]
 Port = Annotated[int, Meta(ge=0, le=65535)]
 _V = TypeVar("_V")
+_DISK_ID: Final = re.compile(f"[0-9a-f]{{{2 * limits.DISK_ID_BYTES}}}")
+
+
+def is_disk_id(text: str) -> bool:
+    """Whether this is the id of a disk, as the map writes it."""
+    return _DISK_ID.fullmatch(text) is not None
 
 
 class Step(IntEnum):
@@ -128,6 +135,11 @@ class Node(Struct, frozen=True, omit_defaults=True):
     is_gone: bool = False
     drained_until_ms: Count = 0
     filed: tuple[str, ...] = ()
+
+    @property
+    def disk_id(self) -> bytes:
+        """The bytes of `disk`; empty if unknown.  An older release may have recorded any text."""
+        return bytes.fromhex(self.disk) if is_disk_id(self.disk) else b""
 
     @property
     def has_joined(self) -> bool:

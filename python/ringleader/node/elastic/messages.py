@@ -68,6 +68,7 @@ class Report(_Message, frozen=True):
     born, prepared  see `Splitter`.
     state           of the node and its replicas; None from an older release.
     saved           the epoch of the map on its disk.
+    memory          the bytes in memory of each shard or cell that it leads.
     """
 
     boot: Count
@@ -85,6 +86,7 @@ class Report(_Message, frozen=True):
     prepared: tuple[int, int] | None = None
     state: NodeState | None = None
     saved: Count = 0
+    memory: dict[int, Count] = {}
 
 
 class Make(_Message, frozen=True):

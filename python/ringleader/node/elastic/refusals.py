@@ -12,8 +12,8 @@ from ringleader.node.cluster.tables import listed
 from ringleader.node.elastic import goal
 from ringleader.node.elastic.balance import Sliced, breath, in_all
 from ringleader.node.elastic.goal import Facts
-from ringleader.node.elastic.map import MAP_GROUP, Map, Node, title
-from ringleader.node.elastic.requests import SetPolicy
+from ringleader.node.elastic.map import MAP_GROUP, Map, Node, is_disk_id, title
+from ringleader.node.elastic.requests import Describe, SetPolicy
 
 PORTS: Final = ("port", "peer_port", "http_port", "locks_port", "second_port")
 DAYS_MAX: Final = 365
@@ -58,6 +58,37 @@ def check_place(node: Node) -> None:
     within("weight", node.weight, 0, names.WEIGHT_MAX)
 
 
+def check_node(disk: str, knows: int) -> None:
+    """What a node says of its disk and its release is valid."""
+    if not is_disk_id(disk):
+        digits = 2 * limits.DISK_ID_BYTES
+        raise Refused(f"invalid disk id {disk[:80]!r}: it must be {digits} digits of 0-9 and a-f")
+    within("the level that the node knows", knows, 1, limits.LEVEL_MAX)
+
+
+def check_description(wish: Describe) -> None:
+    """All fields of a node's description of itself are valid.  Its address may still be another
+    node's, because nodes that trade addresses restart one after the other."""
+    check_node(wish.disk, wish.knows)
+    for key, value in wish.address.items():
+        if key in PORTS and isinstance(value, int):
+            within(key, value, 0, 65_535)
+        elif key == "host" and isinstance(value, str):
+            _check_host(value)
+        else:
+            raise Refused(f"invalid address: {key[:80]!r} cannot be {str(value)[:80]!r}")
+    cell = wish.cell or ()
+    if len(set(cell)) < len(cell):
+        raise Refused("the lock service: a node is listed twice")
+    within("the nodes of the lock service", len(cell), 0, limits.VOTERS_MAX)
+    within("lock-replicas", wish.cell_replicas, 0, limits.VOTERS_MAX)
+
+
+def _check_host(host: str) -> None:
+    if not names.HOST.fullmatch(host) or not names.is_host(host):
+        raise Refused(f"invalid host {host[:80]!r}: use a name or address, without a port")
+
+
 def check_new_name(map: Map, name: str) -> None:
     """There is room for a node of this name."""
     if name in map.nodes:
@@ -76,8 +107,7 @@ def check_address(map: Map, node: Node, but: str = "") -> None:
         within(kind, getattr(node, kind), 0, 65_535)
     if not node.host and not any(other.host for other in map.nodes.values()):
         return  # a simulated cluster
-    if not names.HOST.fullmatch(node.host) or not names.is_host(node.host):
-        raise Refused(f"invalid host {node.host[:80]!r}: use a name or address, without a port")
+    _check_host(node.host)
     if node.host in ("0.0.0.0", "::"):
         raise Refused(f"nobody can reach the host {node.host}: it is an address for `bind`")
     taken: dict[int, str] = {}
@@ -157,7 +187,7 @@ def check_room(map: Map) -> None:
 def check_gone(map: Map, name: str, facts: Facts) -> None:
     """A node is down, and leaves no group of two without a replica."""
     if name not in facts.down:
-        raise Refused(f"{name} is up: remove it without --gone")
+        raise Refused(f"{name} is up: remove it without --gone, or stop it first")
     for number, group in map.groups.items():
         if name in group.nodes and len(group.nodes) == 2:
             (other,) = set(group.nodes) - {name}

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from ringleader.node.elastic import goal, jobs, split
 from ringleader.node.elastic.balance import Sliced, breath
+from ringleader.node.elastic.capacity import Load, current_load
 from ringleader.node.elastic.census import Census
 from ringleader.node.elastic.forecast import settling_s
 from ringleader.node.elastic.map import MAP_GROUP, Group, Job, Map, Node, Policy, Step
@@ -163,7 +164,7 @@ def status(
         return Status(problems=("the cluster has no map yet",))
     up, down, now_s = census.up(), census.down(map), census.host.now_s()
     health = yield from assess(map, census, map.epoch)
-    tally = _Tally(map, up, put_off)
+    tally = _Tally(map, up, put_off, (yield from current_load(census.capacity(), map)))
     for at, group in enumerate(map.groups.values()):
         track = progress.tracks.get(group.number) if progress else None
         tally.add(group, census.sizes.get(group.number, 0), track, now_s)
@@ -182,6 +183,7 @@ def status(
     ):
         if numbers:
             problems.append(f"{words}: {titles(numbers)}")
+    problems += [f"moves wait for room: {why}" for _, why in sorted(tally.full.items())]
     rate = progress.rate(now_s) if progress else 0.0
     return Status(
         map.head.name,
@@ -212,10 +214,15 @@ def status(
 class _Tally:
     """Sums over the groups."""
 
-    def __init__(self, map: Map, up: Mapping[str, Report], put_off: Container[int]) -> None:
+    def __init__(
+        self, map: Map, up: Mapping[str, Report], put_off: Container[int], load: Load
+    ) -> None:
         self.map = map
         self.up = up
         self.put_off = put_off
+        self.load = load
+        #: Why each of these nodes has no room for the replica that it should get next.
+        self.full: dict[str, str] = {}
         self.moves: list[MoveStatus] = []
         self.waiting: list[MoveStatus] = []
         self.giving = Counter(move.source.node for _, move in map.moves() if move.source)
@@ -362,6 +369,9 @@ class _Tally:
         return "paused" if self.map.policy.paused else ""
 
     def _queue(self, group: Group, source: str, target: str) -> str:
+        if why := self.load.obstacle(group.number, target):
+            self.full.setdefault(target, why)
+            return f"{target} has no room"
         if group.number in self.put_off:
             return "put off, as writes outran its copy: raise the rate"
         for name, count in ((target, self.taking[target]), (source, self.giving[source])):

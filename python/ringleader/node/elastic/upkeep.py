@@ -13,6 +13,8 @@ from ringleader.node.elastic.map import Map
 
 #: How long an emptied node may be down before it is forgotten with its files undeleted.
 DEBT_PATIENCE_MS: Final = 5_000
+#: The same for a node that answers, but deletes nothing, as when its disk hangs.
+DELETE_TIMEOUT_MS: Final = 10_000
 #: Removed nodes that the map remembers.  Earlier ones are refused as strangers.
 REMOVED_KEPT: Final = 256
 
@@ -83,7 +85,8 @@ def _arrived(map: Map) -> Sliced[Map]:
 
 
 def _forgotten(map: Map, name: str, facts: Facts) -> Map:
-    """Without a leaving node, if it is empty."""
+    """Without a leaving node, if it is empty.  Its former replicas are members of no group, so it
+    is safe to leave their files behind."""
     if any(name in group.goal or group.on(name) for group in map.groups.values()):
         return map
     cleared = [
@@ -91,7 +94,8 @@ def _forgotten(map: Map, name: str, facts: Facts) -> Map:
         for group in map.groups.values()
         if group.debts and (debts := tuple(d for d in group.debts if d.node != name)) != group.debts
     ]
-    if cleared and facts.down.get(name, 0) < DEBT_PATIENCE_MS:
+    is_deleting = facts.owing.get(name, 0) < DELETE_TIMEOUT_MS
+    if cleared and is_deleting and facts.down.get(name, 0) < DEBT_PATIENCE_MS:
         return map
     return replace(
         map.with_groups(*cleared),

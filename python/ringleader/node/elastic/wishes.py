@@ -16,7 +16,7 @@ from msgspec.structs import asdict, replace
 
 from ringleader import limits
 from ringleader.node.cluster.tables import listed
-from ringleader.node.elastic import goal, jobs, keys, refusals, requests
+from ringleader.node.elastic import admission, goal, jobs, keys, refusals, requests
 from ringleader.node.elastic.balance import Sliced, breath, in_all
 from ringleader.node.elastic.forecast import SPLIT_SECONDS, forecast
 from ringleader.node.elastic.goal import Facts
@@ -52,8 +52,15 @@ def decide(map: Map, wish: Wish, facts: Facts) -> Sliced[Decision]:
     # A new machine gets in, also while others are still starting.  Its replicas can wait.
     if not isinstance(wish, requests.Add | requests.Join | requests.Describe):
         yield from refusals.check_majorities(map, future.map, facts)
+    # These must work in any state of the cluster.  Their moves wait where there is no room.
+    is_urgent = isinstance(wish, requests.Join | requests.Describe | requests.Cancel) or (
+        isinstance(wish, requests.Remove) and wish.is_gone
+    )
+    room = yield from admission.check_plan(
+        map, future.map, facts.capacity, may_refuse=not is_urgent and not draft.invited
+    )
     plan = yield from forecast(map, future.map, facts)
-    notes = (*draft.notes, *future.notes)
+    notes = (*draft.notes, *future.notes, *room)
     if not isinstance(wish, requests.Drain):  # its notes say that a stop is not safe
         notes += (
             *_lock_hosts(map, future.map),
@@ -193,7 +200,7 @@ class _Draft:
         again = "get a new one with `ringleader cluster add`"
         if invitation is None or not hmac.compare_digest(invitation.secret, wish.secret):
             raise Refused(f"the secret is wrong, or has expired: {again}")
-        refusals.within("the disk id's length", len(wish.disk), 1, 64)
+        refusals.check_node(wish.disk, wish.knows)
         if invitation.disk not in ("", wish.disk):
             raise Refused(f"the secret was used by another machine: {again}")
         if not invitation.disk and invitation.expires_ms <= self.facts.now_ms:
@@ -312,6 +319,7 @@ class _Draft:
 
     def _describe(self, wish: requests.Describe) -> None:
         node = refusals.known(self.map, wish.name)
+        refusals.check_description(wish)
         if not self.map.has(wish.name, wish.disk):
             raise Refused(f"another machine has joined as {wish.name}")
         address = {key: value for key, value in wish.address.items() if key in node.filed}

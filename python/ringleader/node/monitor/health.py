@@ -222,6 +222,7 @@ def node_state(status: NodeStatus) -> NodeState:
         disk_low=bool(status.get("disk_low")),
         disk_full=bool(status.get("disk_short")),
         disk_free_bytes=status.get("disk_free_bytes"),
+        disk_size_bytes=status.get("disk_size_bytes", 0),
         no_room=status.get("no_room", []),
         data_bytes=status.get("data_bytes", 0),
         memory_bytes_max=status.get("memory_bytes_max", 0),

@@ -18,6 +18,18 @@ LOW_PART = 0.1
 RECOVERED = 1.1
 
 
+def reserve_bytes(total: int, sizes: Iterable[int]) -> int:
+    """Return the room that a disk of `total` bytes needs for the log, and for the snapshots in
+    progress of groups of these sizes."""
+    log_bytes = min(WAL_SEGMENTS_MAX * WAL_FILE_BYTES, total // 4)
+    return log_bytes + sum(heapq.nlargest(SNAPSHOTS_SAVED_MAX, sizes))
+
+
+def low_bytes(total: int, reserve: int) -> float:
+    """Return the free space below which a node warns."""
+    return max(total * LOW_PART, 2 * reserve)
+
+
 class Space:
     """See the module docstring.
 
@@ -52,10 +64,9 @@ class Space:
         if (usage := self.usage) is None:
             return
         free, total = usage
-        reserve = min(WAL_SEGMENTS_MAX * WAL_FILE_BYTES, total // 4)
-        reserve += sum(heapq.nlargest(SNAPSHOTS_SAVED_MAX, sizes))
+        reserve = reserve_bytes(total, sizes)
         before = self.is_low, self.is_short
-        self.is_low = free < max(total * LOW_PART, 2 * reserve) * (RECOVERED if self.is_low else 1)
+        self.is_low = free < low_bytes(total, reserve) * (RECOVERED if self.is_low else 1)
         self.is_short = free < reserve * (RECOVERED if self.is_short else 1)
         if before == (self.is_low, self.is_short):
             return

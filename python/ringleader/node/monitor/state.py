@@ -71,6 +71,7 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
         disk_hangs: a sentence that says for how long its disk has not answered.
         disk_low, disk_full: free space is low; only the reserve for the log is left.
         disk_free_bytes: None if unknown.
+        disk_size_bytes: the size of the whole disk; 0 if unknown.
         no_room: its shards that refuse more data, because no majority has disk space.
         data_bytes: the size of the data that counts towards `memory_bytes_max`.
         memory_bytes_max: that limit; 0 if there is none, or if it is unknown.
@@ -88,6 +89,7 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
     disk_low: bool = False
     disk_full: bool = False
     disk_free_bytes: int | None = None
+    disk_size_bytes: int = 0
     no_room: list[int] = []
     data_bytes: int = 0
     memory_bytes_max: int = 0

@@ -1,0 +1,30 @@
+"""A node whose disk hangs for good can be replaced or removed."""
+
+from __future__ import annotations
+
+import pytest
+from elasticsim.cluster_mutants import settings
+from elasticsim.test_simulated_cluster import sound
+from scale import seeds
+
+from ringleader.elasticsim.scenario import HungDisk
+from ringleader.node.elastic.map import Step
+from ringleader.sim.runner import Settings
+
+
+@pytest.mark.sampled(2)
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+@pytest.mark.parametrize("kind", ["replace", "remove"])
+@pytest.mark.parametrize("step", [None, Step.LEARN, Step.SWAP, Step.DELETE], ids=repr)
+def test_the_job_ends_whenever_the_disk_begins_to_hang(
+    step: Step | None, kind: str, consensus: str
+) -> None:
+    chosen = Settings(int(step or 1), "lan-5", "none", clients=2, nodes=4, consensus=consensus)
+    coverage = sound(chosen, HungDisk(kind == "replace", step)).coverage
+    assert coverage["disks hung for good"] == coverage[f"jobs done: {kind}"] == 1
+
+
+@pytest.mark.soak
+def test_disks_hang_for_good_among_other_faults() -> None:
+    runs = [sound(settings(seed, faults="disk,membership")) for seed in seeds(range(1, 7), soak=12)]
+    assert sum(report.coverage["disks hung for good"] for report in runs)
