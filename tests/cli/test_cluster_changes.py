@@ -63,6 +63,30 @@ def test_a_node_comes_and_another_goes(cluster, world):
     assert cluster("remove c --json", 2)["outcome"] == "refused"
 
 
+def test_a_stop_is_not_called_safe_beside_a_failed_replica(cluster, world):
+    world.up["b"].drivers[0]._fail(MemoryError())
+    world.run(3)
+    assert "b: shard 0 failed: the process ran out of memory" in (said := cluster("status", 1))
+    assert "degraded" in said
+    risk = "shard 0 would have no up-to-date majority: the replica on b is stopped by a failure"
+    assert f"note: {risk}" in cluster("drain c --dry-run")
+    assert cluster("drain c --json", 1)["stop_risks"] == [risk]
+    world.up["b"].start()
+    assert "stop it when you like" in cluster("drain c")
+
+
+def test_a_removed_machine_stays_while_a_shard_has_no_majority(cluster, world):
+    world.join("e")
+    cluster("set e weight=0")
+    cluster("rebalance")
+    for name in "bc":
+        world.up[name].drivers[0]._fail(MemoryError())
+    world.run(3)
+    said = cluster("remove e", 1)
+    assert "shard 0 would have no up-to-date majority" in said
+    assert "e is removed, but keep its machine" in said
+
+
 def test_the_key_of_a_local_cluster_is_found(refused, tmp_path):
     directory = local.prepared(tmp_path, local.Options()).directory("us-1")
     directory.mkdir(parents=True)

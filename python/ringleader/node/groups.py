@@ -20,6 +20,7 @@ from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.cluster.layout import ShardLayout
 from ringleader.node.cluster.level import MAPPED
 from ringleader.node.cluster.lives import member
+from ringleader.node.elastic.inspector import snapshot_file
 from ringleader.node.elastic.map import MAP_GROUP
 from ringleader.node.elastic.newborn import Newborn, hurry
 from ringleader.node.locks.group import CellMachine, ignore
@@ -31,6 +32,7 @@ from ringleader.node.shards.resting import Resting
 from ringleader.node.shards.router import Router
 from ringleader.node.shards.shard import Meter, Shard
 from ringleader.node.store.store import Store
+from ringleader.storage.snapshot import SnapshotFile
 from ringleader.storage.wal import Wal
 
 
@@ -173,6 +175,11 @@ class Groups:
     def drivers(self) -> dict[int, Driver]:
         """Return the driver of each replica that runs."""
         return {number: shard.driver for number, shard in self.running.items()}
+
+    def snapshot_files(self) -> dict[int, SnapshotFile]:
+        """Return the newest snapshot of each replica that has one."""
+        files = ((number, snapshot_file(shard.driver)) for number, shard in self.running.items())
+        return {number: file for number, file in files if file is not None}
 
     def attended(self) -> dict[int, Shard]:
         """The serving replicas that may have changed since the last call: the others rest."""

@@ -52,6 +52,7 @@ from ringleader.node.monitor import verdict
 from ringleader.node.monitor.health import HealthServer, NodeStatus, ShardStatus, node_state
 from ringleader.node.monitor.logs import Logger
 from ringleader.node.monitor.metrics import Metrics
+from ringleader.node.monitor.scrub import Scrubber
 from ringleader.node.monitor.state import NodeState, ReplicaStates
 from ringleader.node.observer import Observer
 from ringleader.node.part import Part
@@ -217,6 +218,7 @@ class Node:
                 self._on_dirty,
             )
             self.shards = self.groups.shards
+            self.scrubber = Scrubber(self.disk, self.wal.identity.tag)
             self.backups = Source(self.groups.serving, self.locks, part.disks.restored)
             self.server = self._server()
             self.steward = Steward(part, self.groups, self._use, self._schedule_turn, self._state)
@@ -310,6 +312,7 @@ class Node:
         await listen(self.own, "second_port", self.server.open_second(self.own.second_port))
         await listen(self.own, "locks_port", self.locks.start(self.contexts.locks))
         self.observer.start(self.disk.path)
+        self.scrubber.start()
         self._every(self.config.tick_ms / 1000, self._tick)
         self._every(ATTEND_PERIOD_S, self._attend)
         self._every(host.PERIOD_S, self.locks.attend)
@@ -348,6 +351,7 @@ class Node:
         for timer in self._timers:
             timer.cancel()
         self.observer.stop()
+        self.scrubber.stop()
         await self.health.stop()
         self.console.close()
         self.pacer.close()
@@ -466,8 +470,14 @@ class Node:
         return sum(self.groups.sizes.values()) - self.groups.sizes.get(CELL_GROUP, 0)
 
     def _inspect(self) -> None:
+        """Log the faults of replicas, and replace damaged snapshots by the state in memory."""
         state = NodeState(replicas=self._replica_states())
         self.observer.log_faults(verdict.own_faults(state, self._lagging()))
+        self.scrubber.files = self.groups.snapshot_files()
+        for number, file in self.scrubber.files.items():
+            if file.damage:
+                self.groups.running[number].take_snapshot()
+        self._schedule_turn()
 
     def _replica_states(self) -> ReplicaStates:
         return self.steward.agent.replica_states(self.groups.drivers())
@@ -481,7 +491,7 @@ class Node:
         # The writes of a failed replica never end, whatever the disk does.
         working = (shard for shard in self.groups.running.values() if shard.failed is None)
         ticks = max((shard.disk_silent_ticks for shard in working), default=0)
-        return float(ticks * self.config.tick_ms / 1000)
+        return max(ticks * self.config.tick_ms / 1000, self.observer.space.silent_s)
 
     def _watch_disk(self) -> None:
         silent_s = self.disk_silent_s
@@ -595,6 +605,7 @@ class Node:
             )
 
     def _on_sync(self, count: int, seconds: float) -> None:
+        self.observer.space.note_sync()
         self.sync_count += 1
         self.sync_seconds += seconds
         self.metrics.synced(seconds)

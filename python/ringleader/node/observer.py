@@ -42,7 +42,7 @@ class Observer:
         #: When the certificate in use, or its authority, expires; in seconds since 1970.
         self.certificate_end_s: float | None = None
         self.turns = SlowTurns(logger, config.tick_ms / 1000)
-        self._space = Space(logger)
+        self.space = Space(logger)
         self._shards = config.layout.of(peers.name)
         patience_s = ELECTIONS_QUIET * config.election_ms / 1000
         self._leaders = Leaders(config.groups_of(peers.name), logger, self._absence, patience_s)
@@ -60,11 +60,11 @@ class Observer:
         self._leaders.use(config.groups_of(self.peers.name))
 
     def start(self, directory: Path) -> None:
-        self._space.start(directory)
+        self.space.start(directory)
         self.turns.start()
 
     def stop(self) -> None:
-        self._space.stop()
+        self.space.stop()
         self.turns.stop()
 
     def attend(
@@ -74,7 +74,7 @@ class Observer:
         with the groups that may have changed, and the sizes of all."""
         self._own_absence = "has a disk that hangs" if hangs else "" if is_ready else "is stopping"
         self._follow_groups(groups)
-        self._space.judge(sizes)
+        self.space.judge(sizes)
         has_failed = any(isinstance(shard.failed, StorageError) for shard in groups.values())
         self._guard_disks(has_failed=has_failed)
         was, self._part = self._part, self._own_part()
@@ -107,7 +107,7 @@ class Observer:
         """Refuse more data for shards whose majority needs a disk without room.  One such disk of
         three refuses nothing: that would be worse for clients than the loss of its node."""
         peers = self.peers
-        if peers.no_room != (self._space.is_short or has_failed):
+        if peers.no_room != (self.space.is_short or has_failed):
             peers.no_room = not peers.no_room
             peers.announce()
         no_room = {
@@ -170,12 +170,12 @@ class Observer:
             refuses_writes=self.router.is_full or bool(self.router.no_room),
             memory_full=self.router.is_full,
             no_room=sorted(self.router.no_room),
-            disk_low=self._space.is_low,
-            disk_short=self._space.is_short,
+            disk_low=self.space.is_low,
+            disk_short=self.space.is_short,
             slow_turns=self.turns.count,
             slow_turns_s=self.turns.seconds,
         )
-        if (usage := self._space.usage) is not None:
+        if (usage := self.space.usage) is not None:
             status["disk_free_bytes"], status["disk_size_bytes"] = usage
         if self.certificate_end_s is not None:
             status["certificate_left_s"] = self.certificate_end_s - time.time()

@@ -1,11 +1,14 @@
-"""Free space on a node's disk, and when it is too little."""
+"""Watches a node's disk: how much space is free, and whether it answers while the log is idle."""
 
 from __future__ import annotations
 
 import contextlib
 import heapq
+import os
 import shutil
+import tempfile
 import threading
+import time
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -16,6 +19,10 @@ from ringleader.node.monitor.logs import Logger
 LOW_PART = 0.1
 #: A state ends only this far above its bound, or it would come and go with each file.
 RECOVERED = 1.1
+#: The disk must sync a byte this often.  Without that, only a write would show that it hangs.
+PROBE_PERIOD_S = 5.0
+#: A probe may take this long before it counts.
+PROBE_S_MAX = 3.0
 
 
 def reserve_bytes(total: int, sizes: Iterable[int]) -> int:
@@ -44,6 +51,9 @@ class Space:
         self.is_low = self.is_short = False
         self._logger = logger
         self._stopped = threading.Event()
+        #: When the probe under way began, and when the log last synced.
+        self._probing_s: float | None = None
+        self._synced_s = 0.0
 
     def start(self, directory: Path) -> None:
         """Measure in a thread: a disk that hangs must stop neither the loop nor the exit."""
@@ -52,11 +62,31 @@ class Space:
     def stop(self) -> None:
         self._stopped.set()
 
+    def note_sync(self) -> None:
+        """Note that the log has synced, which proves that the disk answers."""
+        self._synced_s = time.monotonic()
+
+    @property
+    def silent_s(self) -> float:
+        """Seconds for which the disk has left a probe unanswered, once that is too long; else 0."""
+        if (probing_s := self._probing_s) is None:
+            return 0.0
+        waited_s = time.monotonic() - max(probing_s, self._synced_s)
+        return waited_s if waited_s >= PROBE_S_MAX else 0.0
+
     def _measure(self, directory: Path) -> None:
+        probed_s = time.monotonic()
         while not self._stopped.is_set():
+            self._probing_s = now_s = time.monotonic()
             with contextlib.suppress(OSError):  # the log reports a broken disk
                 total, _, free = shutil.disk_usage(directory)
                 self.usage = (free, total) if total else None
+                if now_s - max(probed_s, self._synced_s) >= PROBE_PERIOD_S:
+                    probed_s = now_s
+                    with tempfile.TemporaryFile(buffering=0, dir=directory) as file:
+                        file.write(b"?")
+                        os.fsync(file.fileno())
+            self._probing_s = None
             self._stopped.wait(ATTEND_PERIOD_S)
 
     def judge(self, sizes: Iterable[int]) -> None:

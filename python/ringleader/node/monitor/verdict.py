@@ -61,7 +61,7 @@ class Problem(NamedTuple):
 #: The severity of each kind of fault, and its sentence.
 _FAULTS: Final = {
     kinds.FAILED: (Severity.UNREADY, "{groups} failed"),
-    kinds.DAMAGED: (Severity.UNHEALTHY, "its snapshot of {groups} is damaged"),
+    kinds.DAMAGED: (Severity.UNHEALTHY, "its snapshot of {groups} is damaged until the next write"),
     kinds.MISSING: (Severity.UNHEALTHY, "it lacks {groups}"),
     kinds.REPAIRING: (Severity.UNHEALTHY, "it is repairing its log of {groups}"),
     kinds.LOADING: (Severity.UNHEALTHY, "it is loading a snapshot of {groups}"),
@@ -127,7 +127,8 @@ def titles(numbers: Collection[int]) -> str:
     """Name groups for a message, as in "shard 0, 3 and the map"."""
     shards = sorted(number for number in numbers if number not in _SERVICES)
     names = [f"shard {listed(shards)}"] if shards else []
-    return " and ".join(names + [name for number, name in _SERVICES.items() if number in numbers])
+    names += [name for number, name in _SERVICES.items() if number in numbers]
+    return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
 
 
 def lagging(node: str, states: Iterable[NodeState]) -> list[int]:
