@@ -21,7 +21,7 @@ from ringleader.node.peers import admin, secret
 def world(monkeypatch):
     world = World("raft")
 
-    def ask(directory, request):
+    def ask(directory, request, **options):
         if "a" not in world.up:
             raise UnreachableError("no node answers")
         answers = []
