@@ -21,7 +21,7 @@ from ringleader.elasticsim.operator import SHARDS
 from ringleader.elasticsim.process import Process
 from ringleader.elasticsim.scenario import Elastic, HungDisk, OldOrders
 from ringleader.elasticsim.wire import Frame
-from ringleader.node.elastic import goal, inspector, keys, member, split, steps, upkeep
+from ringleader.node.elastic import goal, inspector, keys, member, relocation, split, steps, upkeep
 from ringleader.node.elastic.map import MAP_GROUP, Map, Step
 from ringleader.node.elastic.member import Member
 from ringleader.node.elastic.replicas import Replicas
@@ -156,6 +156,10 @@ MUTANTS = {
     "split-ends-before-the-child-is-saved": Mutant(
         "12", split.advance, "_born(child, reports)", "[True] * len(child.replicas)", "none",
         Lagging),
+    "a-copy-dials-its-original": Mutant(
+        "3", relocation.awaited, "[] if name in stayed else stayed", "[]", "crash"),
+    "the-map-of-a-copy-is-taken": Mutant(
+        "3", relocation.displaced, "if is_connected(name)", "if False", "crash"),
     "old-slots-after-a-split": Mutant(
         "6", Router._switch, "self.shard_of_slot[:], ", "_, ", "membership"),
     "healthy-with-a-failed-replica": Mutant(

@@ -24,9 +24,11 @@ from ringleader.sim.runner import SECOND, Report, Settings, Subject, Total, run
 MUST_HAPPEN = (
     *(f"jobs done: {kind}" for kind in ("add", "remove", "replace", "set", "split")),
     "commits of a pair's survivor",
+    "copies that wait",
     "crashes inside a turn",
     "disks lost",
     "disks lost in a move of one or two replicas",
+    "maps of copies offered",
     "moves undone",
     "nodes that learn of their removal",
     "replicas failed",

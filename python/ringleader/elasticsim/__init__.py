@@ -7,6 +7,7 @@
     clients     their commands, and the check of their history
     operator    random wishes, new machines, lost disks
     faults      the faults of `sim.nemesis`, and those aimed at one step of a move
+    copies      copies of node directories, started at other addresses
     ending      what must hold when all is over
     scenario    one run
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Final
 
-from ringleader.elasticsim import ending
+from ringleader.elasticsim import copies, ending
 from ringleader.elasticsim.clients import KEYS, THINK_US, Clients
 from ringleader.elasticsim.computer import Site
 from ringleader.elasticsim.faults import ClusterNemesis, fail_replica, in_role, repeat
@@ -51,6 +51,8 @@ class Elastic:
         if "crash" in site.faults.parts and random.random() < 0.4:
             at_us = random.randrange(self.settings.duration_us)
             self.clock.after(at_us, lambda _: fail_replica(site, random))
+        if not site.is_calm:
+            copies.plan(site, self.settings.end_us)
         self.clock.run(self.settings.end_us)
         site.truth.note("all is healed")
         site.is_healed = True
