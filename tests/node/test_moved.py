@@ -229,7 +229,12 @@ def test_a_bad_readdress_changes_nothing(grown: Grown, words: str, said: str) ->
     assert addresses.read(grown.directory) == before
 
 
-def test_readdress_needs_the_directory_of_a_stopped_node(grown: Grown) -> None:
+def test_readdress_needs_the_user_and_the_directory_of_a_stopped_node(
+    grown: Grown, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as patched:
+        patched.setattr("os.geteuid", lambda: -1)
+        refused(run("readdress", "--dir", grown.directory, "n1", "host=a"), "run this as that user")
     refused(run("readdress", "--dir", grown.folder, "n1", "host=a"), "not a node's directory")
     with locked(grown.directory / "log"):
         assert "stop it first" in run("readdress", "--dir", grown.directory, "n1", "host=a").output

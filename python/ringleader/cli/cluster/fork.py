@@ -46,8 +46,8 @@ def fork(file: str, directories: Sequence[Path], allow_empty: bool, same_address
     """Make a new cluster from copies of node directories, as for staging.
 
     Put the copies into the data_dir of FILE, on one machine.  Together they must hold one replica
-    of each shard.  This command REPLACES them with a directory for each node of FILE.  Move each
-    of those to its machine, and start the nodes.
+    of each shard.  This command REPLACES them with a directory for each node of FILE.  Run it as
+    the nodes' user.  Then move each new directory to its machine, and start the nodes.
 
     The new cluster has its own identity and admin key, and it and the original refuse each other.
     FILE must have other addresses than the original, and the same number of shards.  Everything

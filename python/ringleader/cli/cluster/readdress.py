@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -56,6 +57,11 @@ def readdress(words: Sequence[str], directory: Path) -> None:
         raise IdentityError(
             f"{directory}: not a node's directory, which is data_dir/NAME and has "
             f"{identity.FILE_NAME}"
+        )
+    if (owner := (directory / identity.FILE_NAME).stat().st_uid) != os.geteuid():
+        raise IdentityError(
+            f"{directory}: belongs to the user with id {owner}: run this as that user, or the node "
+            "cannot read its new addresses"
         )
     name, log = identity.read(directory)["node"], directory / "log"
     identity.born(directory).claim(directory, name)  # refuses the levels of newer releases
