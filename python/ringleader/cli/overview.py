@@ -11,7 +11,16 @@ GROUPS: Final = {
     "Start here": ("demo", "up", "assign"),
     "Place keys on nodes": ("ring", "balance", "plan", "plot", "availability"),
     "Use a cluster": ("status", "lock", "cell", "bench"),
-    "Operate a cluster": ("serve", "cluster", "join", "backup", "restore", "wal"),
+    "Operate a cluster": (
+        "serve",
+        "cluster",
+        "join",
+        "backup",
+        "restore",
+        "fork",
+        "readdress",
+        "wal",
+    ),
     "Test and compare algorithms": ("simulate", "compare"),
     "Set up your shell": ("completion",),
 }
