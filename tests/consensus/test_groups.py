@@ -510,6 +510,21 @@ def test_a_follower_that_restarts_unnoticed() -> None:
     assert [peek(cluster.nodes[2], group).term for group in cluster.groups] == terms
 
 
+def test_a_follower_that_lost_its_last_entry_at_rest_is_repaired() -> None:
+    cluster = Cluster(1)
+    cluster.make_lead(1)
+    cluster.propose(0, b"last")
+    cluster.tick(5)
+    cluster.settle()
+    log = cluster.disks[3, 0].log
+    log.truncate(log.last)
+    cluster.start(3)
+    cluster.settle()
+    assert cluster.applied[3, 0] == [b"last"]
+    assert peek(cluster.nodes[3], 0).losses == {3: 1}
+    assert not peek(cluster.nodes[3], 0).repairing
+
+
 def test_all_nodes_restart() -> None:
     cluster = Cluster(50)
     cluster.settle()

@@ -42,6 +42,7 @@ from ringleader.consensus.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
+from ringleader.consensus.repair import ABSTAINS
 from ringleader.limits import INDEX_MAX, TERM_MAX
 
 
@@ -352,6 +353,7 @@ FIELDS = message_checks.FIELDS | {
     "hint_index": INDICES,
     "hint_term": TERMS,
     "index_term": TERMS,
+    "nonce": st.integers(0, 2),
     "granted": st.booleans(),
     "pre": st.booleans(),
     "transfer": st.booleans(),
@@ -424,8 +426,8 @@ def test_any_messages_in_any_order(commit: int, steps: list[Any], lazy: bool) ->
         assert core.stable <= log.last
         now = (core.term, core.commit, core.last_applied)
         assert all(old <= new for old, new in zip(seen, now, strict=True)), (seen, now)
-        if core.term == vote[0] and vote[1] is not None:
-            assert core.vote == vote[1], "two votes in one term"
+        if core.term == vote[0] and vote[1] not in (None, ABSTAINS):
+            assert core.vote in (vote[1], ABSTAINS), "two votes in one term"
         seen, vote = now, (core.term, core.vote)
         assert log.last_term <= core.term
         terms = [log.term(index) for index in range(log.base, log.last + 1)]

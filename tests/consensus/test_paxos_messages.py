@@ -26,6 +26,7 @@ from message_checks import (
 )
 from paxos_group import accepted, b, elect, heartbeat, packed, paxos, prepare, promise
 
+from ringleader.consensus import repair
 from ringleader.consensus.log import Block
 from ringleader.consensus.membership import Membership
 from ringleader.consensus.message import Message
@@ -370,6 +371,8 @@ FIELDS = message_checks.FIELDS | {
     "block": blocks(),
     "first": INDICES,
     "last": INDICES,
+    "nonce": st.integers(0, 2),
+    "pre": st.booleans(),
     "membership": st.sampled_from([MEMBERS, MEMBERS, b"", JOINT]),
 }
 
@@ -402,7 +405,7 @@ def nearly_honest(draw: st.DrawFn) -> Any:
 MESSAGES = st.one_of(
     [
         st.builds(kind, **{field: FIELDS[field] for field in kind.FIELDS})
-        for kind in sorted(kinds_of(messages), key=lambda kind: kind.__name__)
+        for kind in sorted(kinds_of(messages) | kinds_of(repair), key=lambda kind: kind.__name__)
     ]
     + [nearly_honest()] * 4
 )

@@ -17,6 +17,7 @@ from scale import seeds
 from ringleader.consensus import paxos, raft, rest
 from ringleader.consensus.driver import Driver
 from ringleader.consensus.membership import ConfChange
+from ringleader.consensus.ready import Ready
 from ringleader.storage.memory import MemoryStorage
 
 ELECTION, HEARTBEAT = 15, 5
@@ -181,6 +182,26 @@ def simulate(family: Any, seed: int, module: Any = rest) -> None:
 @pytest.mark.parametrize("seed", SEEDS)
 def test_under_faults(family: Any, seed: int) -> None:
     simulate(family, seed)
+
+
+@both
+def test_a_resting_group_repairs_a_member_that_lost_its_last_entry(family: Any) -> None:
+    world = World(family, groups=1)
+    name = next(it for it in world.names if it not in world.leaders())
+    image, found = MemoryStorage(), world.disks[name, 0].load()
+    old = Ready(1)
+    old.hard_state, old.block = found.hard_state, found.log.block(1, found.log.last + 1)
+    image.write(old, ignore)
+    world.leader().propose([b"last"], ignore)
+    world.run(300)
+    assert world.all_rest
+    world.disks[name, 0] = image
+    world.start(name)
+    world.run(300)
+    core = world.drivers[name, 0].core
+    assert core.losses == {name: 1}
+    assert (core.repairing, core.commit) == (False, world.leader().core.commit)
+    assert world.all_rest
 
 
 def test_an_acceptor_rests_with_a_value_that_was_never_chosen() -> None:

@@ -13,6 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from message_checks import kinds_of
 
+from ringleader.consensus import repair
 from ringleader.consensus.log import Block
 from ringleader.consensus.membership import Membership
 from ringleader.consensus.message import Message
@@ -82,7 +83,7 @@ def wire(request: pytest.FixtureRequest) -> ModuleType:
     ("wire", "messages"), [(raft_wire, raft_messages), (paxos_wire, paxos_messages)], ids=WIRES
 )
 def test_every_kind_has_a_number(wire: ModuleType, messages: ModuleType) -> None:
-    assert set(wire.KINDS.values()) == kinds_of(messages)
+    assert set(wire.KINDS.values()) == kinds_of(messages) | kinds_of(repair)
 
 
 def test_the_numbers_stay_as_they_are() -> None:

@@ -245,6 +245,16 @@ def other(name: str, kind: int, value: Any, written: Any) -> dict[str, Any]:
     }
 
 
+def repairs(first: int, term: int) -> list[tuple[int, str, dict[str, Any]]]:
+    """The messages of level 5, whose kinds begin at `first`."""
+    return [
+        (first, "LossNotice", {"term": term, "round": 40}),
+        (first + 1, "RepairRequest", {"term": term, "round": 41, "nonce": 2**31 - 2}),
+        (first + 2, "RepairReply", {"term": term, "round": 42, "nonce": 7, "index": 300}),
+        (first + 3, "Abstention", {"term": term, "pre": True}),
+    ]
+
+
 def main() -> None:
     hello = [1, "orders", "paxos", "eu-1", "ü" * 20, 2**62 - 1, 1_700_000_000_000]
     vectors = [
@@ -297,6 +307,10 @@ def main() -> None:
                 [b"data"],
             )
             for consensus, kinds in (("raft", RAFT), ("paxos", PAXOS))
+        ),
+        *(
+            of_messages(f"repair in {consensus}", consensus, [(3, *kind) for kind in kinds], [])
+            for consensus, kinds in (("raft", repairs(13, 6)), ("paxos", repairs(46, BALLOT)))
         ),
     ]
     lines = ",\n".join(json.dumps(vector, ensure_ascii=False) for vector in vectors)

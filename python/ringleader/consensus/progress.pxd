@@ -17,3 +17,9 @@ cdef class CoreProgress:
     cdef public int64_t round_sent
     cdef public int64_t heard
     cdef public bint active
+    cdef public int64_t match_round
+    cdef public int64_t counts_from
+    cdef public int64_t ignored_round
+    cdef public int64_t check_round
+    cdef public int64_t repair_index
+    cdef public int64_t nonce

@@ -38,16 +38,41 @@ class CatchUp:
 class CoreProgress:
     """One member as its leader sees it.
 
-    match       highest index known to be durable on the member. Never decreases.
+    match       highest index known to be durable on the member. Only a repair lowers it.
     next        next index to send. Invariant: match < next.
     commit      the highest commit index sent to it.
     round       the highest round that it answered. Invariant: <= the leader's round.
     round_sent  the round of the last message sent to it.
     heard       the tick of its last reply, or initially of its joining.
     active      it replied within an election timeout before the last quorum check, or since.
+
+    For a member that has lost entries (`ringleader.consensus.repair`):
+
+    match_round     the leader's round when it last learned that the member holds more. Only the
+                    answer to a later round can show a loss.
+    counts_from     answers to earlier rounds are ignored. NEVER while `check_round` is set.
+    ignored_round   the highest round of an ignored answer.
+    check_round     the round that all other voters must answer before the repair begins, or 0.
+    repair_index    the repair ends when the member holds this index.
+    nonce           that of its `RepairRequest`, or 0 if it has sent none.
     """
 
-    __slots__ = ("active", "commit", "heard", "id", "match", "next", "round", "round_sent")
+    __slots__ = (
+        "active",
+        "check_round",
+        "commit",
+        "counts_from",
+        "heard",
+        "id",
+        "ignored_round",
+        "match",
+        "match_round",
+        "next",
+        "nonce",
+        "repair_index",
+        "round",
+        "round_sent",
+    )
 
     def __init__(self, id: NodeId, match: int, next: int) -> None:
         self.id = id
@@ -58,6 +83,21 @@ class CoreProgress:
         self.round_sent = 0
         self.heard = 0
         self.active = True
+        self.match_round = 0
+        self.counts_from = 0
+        self.ignored_round = 0
+        self.check_round = 0
+        self.repair_index = 0
+        self.nonce = 0
+
+    @property
+    def repairing(self) -> bool:
+        """Whether the member has lost entries that it acknowledged, and does not have them back."""
+        return self.check_round != 0 or self.held() < self.repair_index
+
+    def forget(self, commit: int, last: int) -> None:
+        """Forget what the member acknowledged. `commit` and `last` are the leader's."""
+        raise NotImplementedError
 
     def held(self) -> int:
         """The end of the member's durable log prefix."""

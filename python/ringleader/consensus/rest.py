@@ -332,6 +332,8 @@ def _state(group: _Group) -> object:
 
 def _is_idle(group: _Group) -> bool:
     core, driver = group.core, group.driver
+    if core.repairing:
+        return False
     return driver.failed is None and driver.is_idle and 0 < core.last_applied == core.commit
 
 

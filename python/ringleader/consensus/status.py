@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ringleader.consensus.membership import Membership, NodeId
 
 
 @dataclass(frozen=True, slots=True)
 class CorePeerStatus:
-    """The leader's view of a member. `lag` is in entries; `active` means it replied recently."""
+    """The leader's view of a member. `lag` is in entries; `active` means it replied recently.
+    `repairing` means that it has lost acknowledged entries, and does not have them back yet."""
 
     id: NodeId
     match: int
@@ -19,11 +20,12 @@ class CorePeerStatus:
     inflight_entries: int
     inflight_bytes: int
     active: bool
+    repairing: bool = field(default=False, kw_only=True)
 
 
 @dataclass(frozen=True, slots=True)
 class CoreStatus:
-    """One node."""
+    """One node. `repairing` means that it has lost entries, and does not vote for now."""
 
     id: NodeId
     role: str
@@ -45,3 +47,4 @@ class CoreStatus:
     receiving_snapshot_bytes: int
     ticks: int
     rejected: Mapping[str, int]
+    repairing: bool = field(default=False, kw_only=True)

@@ -84,11 +84,13 @@ cdef class MultiPaxos(CoreBase):
     cdef list _report(self, int64_t after, int64_t ballot)
     cdef _on_promise(self, Promise message)
     cdef _count_own_vote(self)
+    cdef _on_abstention(self)
     cdef bint _may_lead(self, node) except -1
     cdef bint _votes(self, node) except -1
     @cython.locals(done=int64_t, slot=int64_t, ballot=int64_t)
     cdef _take_report(self, block)
     cdef _count_answers(self)
+    cdef bint _is_unopposed(self) except -1
     cdef _on_nack(self, Nack message)
     cdef _become_leader(self)
     @cython.locals(first=int64_t, slot=int64_t, top=int64_t)
@@ -98,6 +100,8 @@ cdef class MultiPaxos(CoreBase):
     cdef _on_accept(self, Accept message)
     @cython.locals(peer=Progress, round=int64_t, moved=bint)
     cdef _on_accepted(self, Accepted message)
+    @cython.locals(held=int64_t)
+    cdef bint _shows_loss(self, Progress peer, Accepted message) except -1
     cdef _send_again(self, Progress peer)
     @cython.locals(peer=Progress, index=int64_t, is_boundary=bint)
     cdef _advance_commit(self)

@@ -26,7 +26,8 @@ nodes, but values cannot. When a leader announces a commit index, a follower com
 it accepted in that leader's ballot, and asks for the others (`Fetch`).
 
 `CoreBase` (`ringleader.consensus.core`) has the parts shared with Raft: the clock, reads and
-leases, most of leadership transfer, proposals and `Ready`. This file is in this order:
+leases, most of leadership transfer, proposals, `Ready`, and the repair of members that lost entries
+(`ringleader.consensus.repair`). This file is in this order:
 
     MultiPaxos._step        dispatch of messages
     1  phase 1              PMS §2.2, for all open slots at once (§3)
@@ -51,6 +52,7 @@ Counterparts in `raft/core.py`:
     follower              _on_append_entries            _on_accept, _take
     acknowledgement       AppendReply, _on_append_reply Accepted, _on_accepted
     lost messages         _on_refusal                   _send_again
+    lost entries          _on_append_reply              _shows_loss
     conflicting entries   _on_append_entries            _set_aside, _absorb
     commit                _advance_commit               _advance_commit
     follower's commit     _commit_to                    _learn_from_leader
@@ -106,6 +108,7 @@ from ringleader.consensus.paxos.status import PeerStatus, Status
 from ringleader.consensus.progress import CatchUp, CoreProgress
 from ringleader.consensus.quorum import Majority, QuorumSystem, VoteResult
 from ringleader.consensus.ready import HardState, Placed, ReadState, Ready, Received, Snapshot
+from ringleader.consensus.repair import Abstention
 from ringleader.consensus.survivor import without
 from ringleader.errors import ConfigError, LogError, MembershipError, ProposalRefused
 from ringleader.kernels import hashing
@@ -160,7 +163,7 @@ class MultiPaxos(CoreBase):
     State, in addition to that of `CoreBase`:
 
     term            the highest ballot promised (PMS §2.2).
-    vote            the owner of that ballot, if known.
+    vote            the owner of that ballot, if known, except during a repair.
     log             accepted entries, without gaps; `log.term(slot)` is the ballot.  Invariant:
                     terms are at most `term`; nothing at or below `commit` ever changes.
     aside           blocks of other accepted entries. Invariant: each ends beyond the log.
@@ -314,6 +317,7 @@ class MultiPaxos(CoreBase):
                 inflight_bytes=self._inflight_bytes(peer),
                 active=peer.active,
                 promised=peer.id in self.promised_by,
+                repairing=peer.repairing,
             )
             for peer in self._peers
         )
@@ -386,7 +390,7 @@ class MultiPaxos(CoreBase):
         elif isinstance(message, TimeoutNow):
             self._on_timeout_now(message)
         else:
-            self._reject("unknown message")
+            self._step_repair(message)
 
     def _objection(self, message: Message) -> str | None:
         if message.to != self.id:
@@ -555,15 +559,22 @@ class MultiPaxos(CoreBase):
                     self.known = max(self.known, message.commit)
                     if self.now >= self._fetch_due:
                         self._fetch(message.sender)
+                if self.repairing:
+                    self._reply(Abstention(self.id, message.sender, ballot, True))
+                    return
                 self._reply(Promise(self.id, message.sender, ballot, message.attempt, True))
                 return
             self._become_follower(ballot, None)
-            self.vote = message.sender
+            if not self.repairing:
+                self.vote = message.sender
         elif self.now < self._sworn_until and self.config.check_quorum:
             return  # the previous leader may hold a lease; the sender will retry
         elif message.commit < self.commit:
             # The leader asks a voter of a pending membership, and this voter is ahead of it.
             self._reply(Nack(self.id, message.sender, self.term, ballot, self.commit))
+            return
+        if self.repairing:  # its report would lack what it has forgotten
+            self._reply(Abstention(self.id, message.sender, ballot))
             return
         blocks = self._report(message.commit, ballot)
         parts = len(blocks)
@@ -642,6 +653,26 @@ class MultiPaxos(CoreBase):
         self._answers[self.id] = True
         self._count_answers()
 
+    def _on_abstention(self) -> None:
+        if self.role_number == LEADER:
+            self._newcomer_promised()
+        else:
+            self._count_answers()
+
+    def _is_unopposed(self) -> bool:
+        """Whether every acceptor has promised or abstains. Those that abstain then count as having
+        promised, because the others have reported every value that was chosen."""
+        if not self._abstentions:
+            return False
+        acceptors = self._acceptors()
+        if self.role_number == PROBING:
+            voted = [voter for voter, granted in self._answers.items() if granted]
+            return self._all_others_abstain(acceptors, voted, self.ballot, True)
+        if not self._all_others_abstain(acceptors, self.promised_by, self.term, False):
+            return False
+        self.promised_by.update(acceptors)
+        return True
+
     def _follows(self, peer: CoreProgress) -> bool:
         return self.progress[peer.id].held() >= self.commit
 
@@ -668,6 +699,8 @@ class MultiPaxos(CoreBase):
             result = quorum.vote(self._answers)
             if result == "lost" or (result == "pending" and outcome == "won"):
                 outcome = result
+        if outcome == "pending" and self._is_unopposed():
+            outcome = "won"
         if outcome == "won":
             if self.role_number == PROBING:
                 self._campaign(False, False)
@@ -791,8 +824,12 @@ class MultiPaxos(CoreBase):
         if ballot > self.term:
             self._keep_oath()
             self._become_follower(ballot, message.sender)
-            self.vote = message.sender
+            if not self.repairing:
+                self.vote = message.sender
         self._hear_leader(message.sender)
+        if self.repairing and self._awaits_repair():
+            self._request_repair(message.round)
+            return
         first = last = 0
         block = message.block
         if block is not None and self._take(block):  # if aside is full, the leader resends
@@ -811,6 +848,12 @@ class MultiPaxos(CoreBase):
             return
         peer = self.progress[message.sender]
         round = message.round
+        if round < peer.counts_from:
+            self._ignore(peer, round)
+            return
+        if round > peer.match_round and self._shows_loss(peer, message):
+            self._on_loss(peer)
+            return
         self._heard(peer, round)
         moved = message.last != 0 and peer.holds(message.first, message.last)
         learned = message.commit > peer.known
@@ -820,6 +863,8 @@ class MultiPaxos(CoreBase):
             peer.match + 1, min(message.commit, self._last)
         ):
             moved = True
+        if moved or learned:
+            peer.match_round = self.round
         if round >= peer.mark_round > 0:
             if max(peer.match, self.commit) < peer.mark:
                 self._send_again(peer)
@@ -830,6 +875,18 @@ class MultiPaxos(CoreBase):
             self._advance_commit()
         elif (moved or learned) and message.sender == self.transferee:
             self._try_transfer()
+
+    def _shows_loss(self, peer: Progress, message: Accepted) -> bool:
+        """Whether `message` shows less than `peer` had acknowledged when the Accept was sent.
+
+        A restart may lower an intact member's commit index. But slots after `term_start` are of
+        this ballot in every log. So such a member names them in its answer to a heartbeat, and
+        commits them again at once if it has committed `term_start`.
+        """
+        if self.term_start <= message.commit < peer.known:
+            return True
+        held = peer.held()
+        return held > self.term_start and max(message.last, message.commit) < held
 
     def _send_again(self, peer: Progress) -> None:
         """Resend the slots that were sent before an answered round and did not arrive."""
@@ -1476,6 +1533,7 @@ class MultiPaxos(CoreBase):
                     )
 
     def _newcomer_promised(self) -> None:
+        self._is_unopposed()
         for slot in [slot for slot in self.found if slot <= self._last]:
             del self.found[slot]
         self.term_start = max(self.term_start, max(self.found, default=0))

@@ -34,6 +34,13 @@ class Progress(CoreProgress):
         self.mark_round = 0
         self.fetched = (0, 0, 0)
 
+    def forget(self, commit: int, last: int) -> None:
+        self.match = self.floor = commit
+        self.next = commit + 1
+        self.known = self.mark = self.mark_round = 0
+        self.beyond = []
+        self.fetched = (0, 0, 0)
+
     def copying(self) -> tuple[int, int] | None:
         return self.fetched[1:] if self.known < self.fetched[0] else None
 

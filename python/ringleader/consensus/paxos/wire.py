@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ringleader.consensus import repair
 from ringleader.consensus.message import Message
 from ringleader.consensus.paxos import messages as m
 from ringleader.consensus.wire import MESSAGE_BYTES_MAX, VERSION, Codec
@@ -24,6 +25,10 @@ CODEC = Codec(
         43: m.ReadReply,
         44: m.Propose,
         45: m.ProposeReply,
+        46: repair.LossNotice,
+        47: repair.RepairRequest,
+        48: repair.RepairReply,
+        49: repair.Abstention,
     },
 )
 KINDS = CODEC.kinds

@@ -59,6 +59,7 @@ cdef class Raft(CoreBase):
     cdef _on_vote_reply(self, VoteReply message)
     cdef _count_ballots(self)
     cdef _count_own_vote(self)
+    cdef _on_abstention(self)
     cdef _hear_leader(self, sender)
     cdef _objection(self, Message message)
     cdef bint _outlasts(self, Message message) except -1

@@ -19,8 +19,8 @@ batched: proposals share a block, followers share its bytes, and reads share a h
 Per-entry work is left to the log kernel.
 
 `CoreBase` (`ringleader.consensus.core`) has the parts shared with Paxos: the clock, reads and
-leases (D§6.4), most of leadership transfer (D§3.10), proposals and `Ready`. This file follows the
-order of the paper:
+leases (D§6.4), most of leadership transfer (D§3.10), proposals, `Ready`, and the repair of members
+that lost entries (`ringleader.consensus.repair`). This file follows the order of the paper:
 
     Raft._step              rules for all servers (figure 2)
     1  elections            §5.2, §5.4.1, pre-vote D§9.6, leader stickiness D§4.2.3
@@ -101,6 +101,7 @@ from ringleader.consensus.ready import (
     Received,
     Snapshot,
 )
+from ringleader.consensus.repair import Abstention, LossNotice, RepairReply
 from ringleader.consensus.survivor import without
 from ringleader.errors import (
     ConfigError,
@@ -156,7 +157,8 @@ class Raft(CoreBase):
 
     State, in the names of figure 2 (`CoreBase` has the rest):
 
-    vote            votedFor in `term`. Invariant: changes at most once per term.
+    vote            votedFor in `term`. Invariant: changes at most once per term, except when a
+                    repair begins or ends.
     """
 
     #: In every log, an entry keeps the term in which it was proposed.
@@ -230,6 +232,7 @@ class Raft(CoreBase):
                 witness=peer.witness,
                 snapshot_bytes_sent=peer.offset,
                 in_step=peer.in_step,
+                repairing=peer.repairing,
             )
             for peer in self._peers
         )
@@ -289,6 +292,8 @@ class Raft(CoreBase):
                     self._become_follower(message.term, None)
             elif isinstance(message, VoteReply) and message.pre and message.granted:
                 pass  # a granted pre-vote carries the future term
+            elif isinstance(message, Abstention) and message.pre:
+                pass  # so does an abstention from a pre-vote
             elif isinstance(message, (AppendEntries, InstallSnapshot)):
                 self._become_follower(message.term, message.sender)
             else:
@@ -331,7 +336,7 @@ class Raft(CoreBase):
         elif isinstance(message, Quiesce):
             self._on_quiesce(message)
         else:
-            self._reject("unknown message")
+            self._step_repair(message)
 
     def _objection(self, message: Message) -> str | None:
         if message.to != self.id:
@@ -358,7 +363,7 @@ class Raft(CoreBase):
                 return "impossible snapshot"
         if (
             # A candidate or leader may not be known here yet (§6). Other senders must be members.
-            not isinstance(message, (RequestVote, InstallSnapshot))
+            not isinstance(message, (RequestVote, InstallSnapshot, LossNotice, RepairReply))
             and message.sender not in self.membership.members
             and message.term >= self.term
             and not (message.term == self.term and self._outlasts(message))
@@ -485,6 +490,9 @@ class Raft(CoreBase):
         self._count_ballots()
 
     def _on_request_vote(self, message: RequestVote) -> None:
+        if self.repairing and (message.term > self.term or not message.pre):
+            self._reply(Abstention(self.id, message.sender, message.term, message.pre))
+            return
         # §5.2: one vote per term, and none against a known leader. A pre-vote binds nobody, so one
         # for a later term is always available.
         free = (
@@ -522,6 +530,12 @@ class Raft(CoreBase):
 
     def _count_ballots(self) -> None:
         outcome = self.quorum.vote(self.ballots)
+        if outcome == "pending" and self._abstentions:
+            pre = self.role_number == PRE_CANDIDATE
+            voters = (*self.membership.voters, *self.membership.outgoing)
+            voted = [voter for voter, granted in self.ballots.items() if granted]
+            if self._all_others_abstain(voters, voted, self.term + (1 if pre else 0), pre):
+                outcome = "won"
         if outcome == "won":
             if self.role_number == PRE_CANDIDATE:
                 self._campaign(False, False)
@@ -533,6 +547,10 @@ class Raft(CoreBase):
     def _count_own_vote(self) -> None:
         self.ballots[self.id] = True
         self._count_ballots()
+
+    def _on_abstention(self) -> None:
+        if self.role_number != LEADER:
+            self._count_ballots()
 
     # --- 2  replication: §5.3, §5.4.2 --------------------------------------------------------
 
@@ -558,6 +576,9 @@ class Raft(CoreBase):
     def _on_append_entries(self, message: AppendEntries) -> None:
         """Figure 2, "AppendEntries RPC, receiver implementation"."""
         self._hear_leader(message.sender)
+        if self.repairing and self._awaits_repair():
+            self._request_repair(message.round)
+            return
         block = message.block
         if message.prev_index < self.commit:
             last = block.last if block is not None else message.prev_index
@@ -627,6 +648,18 @@ class Raft(CoreBase):
         if not message.refused and message.match > self._last:
             self._reject("match beyond the log")
             return
+        if message.round < peer.counts_from:
+            self._ignore(peer, message.round)
+            return
+        if (
+            # The hint of an intact member is never below what it has acknowledged.
+            message.refused
+            and message.hint_index < peer.match
+            and message.round > peer.match_round
+            and message.sender in self.progress
+        ):
+            self._on_loss(peer)
+            return
         self._heard(peer, message.round)
         if message.refused:
             self._on_refusal(peer, message)
@@ -642,6 +675,7 @@ class Raft(CoreBase):
         elif peer.next <= self._last:
             self._send_wanted = True
         if moved:
+            peer.match_round = self.round
             if peer.match > self.commit:
                 self._advance_commit()
             if self.transferee is not None and message.sender == self.transferee:
@@ -668,6 +702,7 @@ class Raft(CoreBase):
             or sender != self.leader
             or self._shown.term != term
             or self._outstanding
+            or self.repairing
         ):
             return False
         self.deadline = self.now + self._timeout()
@@ -911,6 +946,9 @@ class Raft(CoreBase):
 
     def _on_install_snapshot(self, message: InstallSnapshot) -> None:
         self._hear_leader(message.sender)
+        if self._awaits_repair():
+            self._request_repair(message.round)
+            return
         if self._install is not None:
             return  # the previous snapshot still waits for `ready()`
         index = message.index
@@ -976,9 +1014,14 @@ class Raft(CoreBase):
         ):
             self._reject("impossible snapshot")
             return
+        if message.round < peer.counts_from:
+            self._ignore(peer, message.round)
+            return
         self._heard(peer, message.round)
         if message.installed:
             moved = peer.acknowledged(message.index)
+            if moved:
+                peer.match_round = self.round
             if peer.snapshot is not None:
                 if peer.match >= self._base:
                     self._end_snapshot(peer)
@@ -1260,7 +1303,7 @@ class Raft(CoreBase):
         if self.role_number != FOLLOWER or message.sender != self.leader:
             return
         self.heard = self.now
-        if self._last == message.index == self.commit:
+        if self._last == message.index == self.commit and not self.repairing:
             self._rest()
         else:
             self._set_election_deadline()

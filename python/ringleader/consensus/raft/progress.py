@@ -100,6 +100,12 @@ class Progress(CoreProgress):
         self.offset = self.sent = self.stalled = 0
         self.offset_round = 0
 
+    def forget(self, commit: int, last: int) -> None:
+        self.match = 0
+        self.in_step = False
+        self.catch_up = None
+        self.become_probe(last + 1)
+
     def copying(self) -> tuple[int, int] | None:
         return None if self.snapshot is None else (self.offset, self.snapshot.source.total_bytes)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ringleader.consensus import repair
 from ringleader.consensus.message import Message
 from ringleader.consensus.raft import messages as m
 from ringleader.consensus.wire import MESSAGE_BYTES_MAX, VERSION, Codec
@@ -23,6 +24,10 @@ CODEC = Codec(
         10: m.ReadReply,
         11: m.Propose,
         12: m.ProposeReply,
+        13: repair.LossNotice,
+        14: repair.RepairRequest,
+        15: repair.RepairReply,
+        16: repair.Abstention,
     },
 )
 KINDS = CODEC.kinds

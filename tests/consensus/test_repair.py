@@ -1,0 +1,348 @@
+"""A member that lost acknowledged entries is noticed and repaired, and does no harm meanwhile."""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from ringleader.consensus import paxos, raft
+from ringleader.consensus.driver import Driver
+from ringleader.consensus.membership import ConfChange
+from ringleader.consensus.repair import (
+    ABSTAINS,
+    Abstention,
+    LossNotice,
+    RepairReply,
+    RepairRequest,
+)
+from ringleader.errors import ProposalRefused
+from ringleader.storage.memory import MemoryDisk
+from ringleader.storage.record import LogIdentity
+from ringleader.storage.wal import GroupStorage
+
+ELECTION = 10
+
+
+class Machine:
+    def __init__(self) -> None:
+        self.commands: list[bytes] = []
+
+    def apply(self, entries: Any) -> list[None]:
+        commands = [bytes(command) for _, command in entries]
+        self.commands += commands
+        return [None] * len(commands)
+
+    def snapshot(self) -> bytes:
+        return b",".join(self.commands)
+
+    def restore(self, source: Any) -> None:
+        self.commands = source.read(0, source.total_bytes).split(b",")
+
+
+class Group:
+    """Nodes with real logs on disks in memory. "a" leads, and has committed `b"old"`."""
+
+    def __init__(self, family: Any, names: str = "abc", **settings: Any) -> None:
+        self.family, self.names = family, names
+        self.config = family.Config(election_ticks=ELECTION, heartbeat_ticks=1, **settings)
+        if family is paxos:
+            self.config = replace(self.config, window=16)
+        self.disks = {name: MemoryDisk() for name in names}
+        self.drivers: dict[str, Any] = {}
+        self.wire: deque[Any] = deque()
+        self.sent: list[Any] = []
+        self.cuts: set[str] = set()
+        self.drops: Callable[[Any], bool] = lambda message: False
+        self.starts = 0
+        for name in names:
+            self.start(name)
+        self.elect("a")
+        self.write("a", b"old")
+
+    def __getitem__(self, name: str) -> Any:
+        return self.drivers[name].core
+
+    def start(self, name: str) -> None:
+        storage = GroupStorage(self.disks[name], LogIdentity("test", name))
+        found = storage.load()
+        self.starts += 1
+        state = {"log": found.log, "hard_state": found.hard_state, "snapshot": found.snapshot}
+        if self.family is paxos:
+            state["aside"] = found.aside
+        make = raft.Raft if self.family is raft else paxos.MultiPaxos
+        core = make(name, [*self.names], config=self.config, seed=self.starts, **state)
+        transport: Any = SimpleNamespace(send=self.send)
+        self.drivers[name] = Driver(core, storage, transport, Machine(), keep_entries=0)
+
+    def send(self, messages: Sequence[Any]) -> None:
+        self.sent += messages
+        self.wire += messages
+
+    def deliver(self) -> None:
+        while self.wire:
+            message = self.wire.popleft()
+            if not self.cuts & {message.sender, message.to} and not self.drops(message):
+                self.drivers[message.to].receive(message)
+
+    def run(self, ticks: int, only: str = "") -> None:
+        for _ in range(ticks):
+            for name in only or self.names:
+                self.drivers[name].tick()
+            self.deliver()
+
+    def elect(self, name: str) -> None:
+        self[name].campaign()
+        self.drivers[name].pump()
+        self.deliver()
+        assert self[name].role == "leader"
+
+    def write(self, name: str, command: bytes) -> list[str]:
+        outcomes: list[str] = []
+        self.drivers[name].propose([command], lambda outcome: outcomes.append(outcome.kind))
+        self.run(2, only=name)
+        return outcomes
+
+    def image(self, name: str) -> dict[str, bytes]:
+        return {file: bytes(data) for file, data in self.disks[name].contents.items()}
+
+    def put_back(self, name: str, image: dict[str, bytes]) -> None:
+        self.disks[name] = MemoryDisk(image)
+        self.start(name)
+
+    def lose_last_write(self, name: str = "c") -> None:
+        """Commit `b"new"`, and put the node's disk back to before it."""
+        image = self.image(name)
+        assert self.write("a", b"new") == ["applied"]
+        self.put_back(name, image)
+
+    def commands(self, name: str) -> list[bytes]:
+        return list(self.drivers[name].machine.commands)
+
+    def leaders(self) -> list[str]:
+        return [it for it in self.names if self[it].role == "leader" and it not in self.cuts]
+
+    def kinds(self) -> Counter[type]:
+        return Counter(map(type, self.sent))
+
+
+@pytest.fixture(params=[raft, paxos], ids=["raft", "paxos"])
+def family(request: pytest.FixtureRequest) -> Any:
+    return request.param
+
+
+def is_reply(message: Any) -> bool:
+    return isinstance(message, RepairReply)
+
+
+def carries_entries(message: Any) -> bool:
+    return getattr(message, "block", None) is not None
+
+
+def test_a_follower_with_a_flipped_bit_in_its_last_block_is_repaired(family: Any) -> None:
+    group = Group(family)
+    group.write("a", b"the last value")
+    data = group.disks["c"].contents[max(group.disks["c"].contents)]
+    data[data.rindex(b"the last value")] ^= 1
+    group.start("c")
+    assert group["c"].log.last == group["a"].log.last - 1
+    group.run(5)
+    assert group.commands("c") == [b"old", b"the last value"]
+    assert group["a"].losses == group["c"].losses == {"c": 1}
+    assert not group["c"].status().repairing
+    assert not any(peer.repairing for peer in group["a"].status().peers)
+    group.cuts = {"b"}
+    assert group.write("a", b"next") == ["applied"]
+    group.cuts = {"a"}
+    group.run(6 * ELECTION)
+    assert group.leaders() == ["c"], "it votes and leads again"
+
+
+def test_entries_that_the_leader_has_compacted_come_back_as_a_snapshot(family: Any) -> None:
+    group = Group(family)
+    group.lose_last_write()
+    group.drivers["a"].take_snapshot()
+    assert group["a"].log.base == group["a"].commit
+    group.run(ELECTION)
+    assert group.commands("c") == [b"old", b"new"]
+    assert group["c"].losses
+    assert not group["c"].repairing
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("drops", [is_reply, carries_entries])
+def test_it_does_not_help_to_elect_a_leader_without_the_lost_entry(
+    family: Any, drops: Callable[[Any], bool], restarts: bool
+) -> None:
+    group = Group(family)
+    group.drops = lambda message: message.to == "b" and carries_entries(message)
+    group.lose_last_write()  # only "a" has it now
+    group.drops = lambda message: drops(message) or carries_entries(message)
+    group.run(4)
+    assert group["c"].status().repairing
+    assert [peer.id for peer in group["a"].status().peers if peer.repairing] == ["c"]
+    if restarts:
+        group.start("c")
+    with pytest.raises(ProposalRefused, match="it has lost entries"):
+        group["c"].campaign()
+    group.cuts, group.drops = {"a"}, lambda message: False
+    group.run(10 * ELECTION)
+    assert group.leaders() == []
+    assert group["c"].vote == ABSTAINS
+    group.cuts = set()
+    group.run(10 * ELECTION)
+    assert group.commands("b") == group.commands("c") == [b"old", b"new"]
+    assert not group["c"].repairing
+
+
+def test_a_deposed_leader_commits_nothing_with_a_member_that_forgot_its_vote(family: Any) -> None:
+    group = Group(family, check_quorum=False)
+    image = group.image("c")
+    group.write("a", b"new")
+    group.cuts = {"a"}
+    group.elect("b")
+    assert group.write("b", b"of b") == ["applied"]
+    group.put_back("c", image)
+    group.cuts = {"b"}
+    group.run(3, only="a")
+    outcomes = group.write("a", b"of a")
+    reads: list[str] = []
+    group.drivers["a"].read(lambda outcome: reads.append(outcome.kind))
+    group.run(3 * ELECTION, only="a")
+    assert outcomes == reads == []
+    group.cuts = set()
+    group.run(3 * ELECTION)
+    assert all(group.commands(name) == [b"old", b"new", b"of b"] for name in "abc")
+
+
+def test_a_quorum_is_not_enough_because_the_candidate_may_be_outside_it(family: Any) -> None:
+    group = Group(family, "abcde", check_quorum=False, pre_vote=False)
+    image = group.image("c")
+    group.write("a", b"new")
+    group.cuts = {"a", "b", "d"}
+    group["e"].campaign()
+    group.drivers["e"].pump()
+    group.deliver()
+    assert group["c"].vote == "e"
+    group.put_back("c", image)
+    group.cuts = {"e"}
+    group.run(3 * ELECTION, only="a")
+    assert group["c"].repairing
+    assert group.write("a", b"next") == ["applied"], "three of five go on"
+    assert group["a"].progress["c"].held() == 0
+    group.drivers["a"].change_config(ConfChange(remove=["e"]))
+    group.run(2 * ELECTION, only="ac")
+    assert not group["c"].repairing, "a voter that was removed is not waited for"
+
+
+def test_the_next_leader_finishes_the_repair(family: Any) -> None:
+    group = Group(family, "abcde")
+    group.lose_last_write()
+    group.drops = is_reply
+    group.run(4)
+    group.drops = lambda message: False
+    group.start("a")
+    group.run(6 * ELECTION)
+    (leader,) = group.leaders()
+    assert group[leader].losses == {"c": 1}
+    assert group.commands("c") == [b"old", b"new"]
+    assert not group["c"].repairing
+
+
+def test_a_leader_that_came_after_the_loss_sends_the_entries_without_noticing(family: Any) -> None:
+    group = Group(family)
+    group.lose_last_write()
+    group.cuts = {"c"}
+    group.drivers["a"].transfer("b")
+    group.run(3)
+    group.cuts = set()
+    group.run(ELECTION)
+    assert group.leaders() == ["b"]
+    assert group.commands("c") == [b"old", b"new"]
+    assert not group["b"].losses
+
+
+@pytest.mark.parametrize("pre_vote", [True, False])
+def test_a_group_of_two_elects_the_intact_member(family: Any, pre_vote: bool) -> None:
+    group = Group(family, "ac", pre_vote=pre_vote)
+    group.lose_last_write()
+    group.drops = is_reply
+    group.run(4)
+    group.drops = lambda message: False
+    group.start("a")
+    group.run(6 * ELECTION)
+    assert group.kinds()[Abstention]
+    assert group.write("a", b"next") == ["applied"]
+    assert group.commands("c") == [b"old", b"new", b"next"]
+
+
+def test_delayed_answers_are_not_taken_for_a_loss(family: Any) -> None:
+    group = Group(family)
+    group.cuts = {"c"}
+    group.write("a", b"missed")
+    group.cuts = set()
+    group.run(ELECTION)
+    for number in range(3):
+        group.write("a", b"%d" % number)
+    group.start("c")  # a restart also lowers its commit index
+    group.run(3)
+    group.wire += [message for message in group.sent if message.sender == "c"]
+    group.run(3)
+    assert not group["a"].losses
+    assert not group.kinds()[LossNotice]
+
+
+def test_delayed_messages_of_a_repair_neither_begin_nor_end_another(family: Any) -> None:
+    group = Group(family)
+    group.lose_last_write()
+    group.run(5)
+    old = [it for it in group.sent if isinstance(it, LossNotice | RepairRequest | RepairReply)]
+    group.wire += old
+    group.run(3)
+    assert group["a"].losses == group["c"].losses == {"c": 1}
+    group.lose_last_write()
+    group.cuts = {"b"}
+    group.run(3)
+    group.wire += old
+    group.run(3)
+    assert group["c"].repairing
+    assert group["c"].log.last < group["a"].log.last
+
+
+def test_without_announcements_it_is_repaired_with_the_first_release_messages(family: Any) -> None:
+    group = Group(family)
+    group["a"].announces_loss = False
+    group.lose_last_write()
+    group.run(5)
+    assert group["a"].losses == {"c": 1}
+    assert group.commands("c") == [b"old", b"new"]
+    assert not {LossNotice, RepairRequest, RepairReply, Abstention} & group.kinds().keys()
+    group.cuts = {"b"}
+    assert group.write("a", b"next") == ["applied"]
+
+
+@pytest.mark.parametrize(
+    ("make", "reason"),
+    [
+        (lambda term: LossNotice("b", "c", term, 5), None),
+        (lambda term: LossNotice("a", "c", term - 1, 5), None),
+        (lambda term: LossNotice("a", "c", term, -1), "impossible round"),
+        (lambda term: RepairReply("a", "c", term, 1, 1, -1), "impossible index"),
+        (lambda term: RepairRequest("c", "a", term, 1, 0), "impossible round"),
+        (
+            lambda term: RepairRequest("c", "a", term, 999, 1),
+            "answer to a round that was never sent",
+        ),
+    ],
+)
+def test_invalid_messages_begin_no_repair(family: Any, make: Any, reason: str | None) -> None:
+    group = Group(family)
+    message = make(group["a"].term)
+    group.wire.append(message)
+    group.run(2)
+    assert list(group[message.to].rejected) == ([reason] if reason else [])
+    assert not any(group[name].losses for name in "abc")
