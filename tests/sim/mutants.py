@@ -33,7 +33,9 @@ from sim.mutation import (
     OWN,
     RECORD,
     RECOVERY,
+    REPAIRS_AT_ONCE,
     RETURNS,
+    ROLLED_BACK,
     USUAL,
     WAL,
     Catch,
@@ -447,9 +449,12 @@ MUTANTS: tuple[Mutant, ...] = (
                     "            return\n"
                     "        if not message.refused and message.match > self._last:\n"
                     '            self._reject("match beyond the log")\n'
-                    "            return\n"
-                    "        self._heard(peer, message.round)\n"
-                    "        if message.refused:\n",
+                    "            return\n",
+                    "",
+                ),
+                ("            and message.round > peer.match_round\n", "            and False\n"),
+                (
+                    "        self._heard(peer, message.round)\n        if message.refused:\n",
                     "        self._heard("
                     "peer, message.round if message.round <= self.round else 0)\n"
                     "        if message.refused:\n",
@@ -991,6 +996,39 @@ MUTANTS: tuple[Mutant, ...] = (
         "Raft §5.1 (persistent state); docs/design/raft.md, Recovery",
         RETURNS,
         setting=FORGETFUL,
+    ),
+    _mutant(
+        "lost entries not noticed",
+        {17},
+        "a refusal below what a follower acknowledged is dropped as delayed, so the follower never "
+        "catches up",
+        "etcd-io/etcd#10166",
+        _in(CORE, ("and message.hint_index < peer.match", "and False")),
+        setting=ROLLED_BACK,
+    ),
+    _mutant(
+        "delayed refusal taken for a loss",
+        {17},
+        "any refusal below what a follower acknowledged begins a repair, however old it is",
+        OWN,
+        _in(CORE, ("            and message.round > peer.match_round\n", "")),
+        setting=replace(ROLLED_BACK, faults=FAULTS["network"]),
+    ),
+    _mutant(
+        "campaigns while it is repaired",
+        {17},
+        "a node that knows that it lost entries still campaigns",
+        "tigerbeetle/tigerbeetle#2767",
+        _in(CORE_BASE, ("        elif self.repairing:\n", "        elif False:\n")),
+        setting=ROLLED_BACK,
+    ),
+    _mutant(
+        "repaired by a deposed leader",
+        {17},
+        "a leader counts a repaired node at once, though that node may have voted in a later term",
+        OWN,
+        REPAIRS_AT_ONCE,
+        setting=ROLLED_BACK,
     ),
     _mutant(
         "a group at rest never wakes",

@@ -275,8 +275,23 @@ RETURNS = changes_in(
         "        node.disk.wipe()\n        node.lost = True\n",
         "        node.disk.wipe()\n"
         "        self.checker.shadows[node.id] = self.checker._new_shadow(node.id)\n"
+        "        self.checker.rolled_back.add(node.id)\n"
         "        self._restart_later(node, self.election_us)\n",
     ),
+)
+
+#: Followers' disks are put back to older images, and a leader that is cut off goes on leading.
+ROLLED_BACK = Setting(
+    profile="lan-3",
+    faults=faults("rollback"),
+    seconds=2.0,
+    clients=2,
+    config=(("lease", False), ("pre_vote", True), ("check_quorum", False)),
+)
+
+#: The leader repairs a member without asking the other voters for their terms.
+REPAIRS_AT_ONCE = changes_in(
+    CORE_BASE, ("if peer.check_round and self._others_answered(peer):", "if peer.check_round:")
 )
 
 #: Leases in use, and clocks that drift so far that a lease which ignores it is no lease.

@@ -10,7 +10,9 @@ from sim.mutation import (
     DRIFTING,
     FORGETFUL,
     OWN,
+    REPAIRS_AT_ONCE,
     RETURNS,
+    ROLLED_BACK,
     USUAL,
     Mutant,
     Setting,
@@ -99,6 +101,9 @@ _LEASES = Setting(
     config=(("lease", True), ("pre_vote", True), ("check_quorum", True)),
 )
 _READS = replace(_LEASES, config=(("lease", False), ("pre_vote", True), ("check_quorum", False)))
+#: The leader does not look for lost slots.
+_UNNOTICED = _in(CORE, ("and self._shows_loss(peer, message):", "and False:"))
+
 MUTANTS: tuple[Mutant, ...] = (
     # --- promises
     _mutant(
@@ -212,10 +217,10 @@ MUTANTS: tuple[Mutant, ...] = (
             ),
             (
                 "            self._become_follower(ballot, None)\n"
-                "            self.vote = message.sender\n",
+                "            if not self.repairing:\n",
                 "            self._become_follower(ballot, None)\n"
                 "            self.term = ballot\n"
-                "            self.vote = message.sender\n",
+                "            if not self.repairing:\n",
             ),
         ),
         setting=_ALL,
@@ -740,11 +745,37 @@ MUTANTS: tuple[Mutant, ...] = (
     _mutant(
         "returns as the acceptor it was",
         {2, 3, 4, 7, 13},
-        "a node whose disk was lost starts again under its old id: it reports nothing of what it "
-        "had accepted, and promises again",
+        "a node whose disk was lost starts again under its old id, and no leader notices: it "
+        "reports nothing of what it had accepted, and promises again",
         "Paxos Made Simple §2.5 (stable storage); Paxos Made Live §5.1",
-        RETURNS,
+        (*RETURNS, *_UNNOTICED),
         setting=replace(FORGETFUL, consensus="paxos"),
+    ),
+    _mutant(
+        "lost slots not noticed",
+        {19},
+        "the leader goes on counting an acceptor that shows less than it acknowledged",
+        OWN,
+        _UNNOTICED,
+        setting=replace(ROLLED_BACK, consensus="paxos"),
+    ),
+    _mutant(
+        "promises while it is repaired",
+        {19},
+        "an acceptor that knows that it lost values promises, and reports what is left",
+        "Paxos Made Live §5.1",
+        _in(CORE, ("if self.repairing:  # its report would lack", "if False:  #")),
+        setting=replace(
+            ROLLED_BACK, consensus="paxos", config=(("pre_vote", False), ("check_quorum", True))
+        ),
+    ),
+    _mutant(
+        "accepts below a forgotten promise",
+        {19},
+        "a leader counts a repaired acceptor at once, though it may have promised a higher ballot",
+        OWN,
+        REPAIRS_AT_ONCE,
+        setting=replace(ROLLED_BACK, consensus="paxos"),
     ),
 )
 

@@ -8,6 +8,7 @@ rules are in `sim.invariants` (Raft) and `sim.paxos_invariants` (Multi-Paxos).
 
 from __future__ import annotations
 
+import copy
 import zlib
 from collections import Counter, deque
 from collections.abc import Callable, Iterable
@@ -20,8 +21,11 @@ from ringleader.consensus.log import Block
 from ringleader.consensus.membership import Membership, NodeId
 from ringleader.consensus.message import ReadReply, TimeoutNow
 from ringleader.consensus.ready import HardState, Ready, Snapshot
+from ringleader.consensus.repair import ABSTAINS, LossNotice
 from ringleader.errors import InvariantViolation
 from ringleader.sim.clock import Clock
+
+S = TypeVar("S", bound="BaseShadow")
 
 #: Number of events reported with a violation.
 STORY_EVENTS = 60
@@ -57,6 +61,16 @@ COMMON: tuple[Invariant, ...] = (
         "the user's invariant holds after every command, snapshot and read",
         "ringleader.sim.user; `ringleader simulate` has none",
     ),
+)
+
+#: The last invariant of both families. Multi-Paxos has more before it, so its number differs.
+REPAIR = Invariant(
+    17,
+    "repair",
+    "a leader notices a member that lost acknowledged entries, and takes no other for one; once it "
+    "knows, that member votes only when it has them back, and accepts nothing in a term below a "
+    "vote that it forgot",
+    "ringleader.consensus.repair",
 )
 
 
@@ -116,8 +130,15 @@ class BaseShadow:
         self.stable = 0
         self.pending.clear()
 
+    def copy(self: S) -> S:
+        """A record that later events do not change."""
+        other = copy.copy(self)
+        other.pending = self.pending.copy()
+        return other
 
-S = TypeVar("S", bound=BaseShadow)
+    def end(self) -> int:
+        """The highest index of an entry that the node's disk may hold."""
+        raise NotImplementedError
 
 
 class Checker(Generic[S]):
@@ -158,11 +179,16 @@ class Checker(Generic[S]):
         self.told: set[tuple[int, NodeId]] = set()
         #: The highest index of a write that was acknowledged to a client.
         self.acknowledged = 0
+        #: The nodes whose disk was ever put back.
+        self.rolled_back: set[NodeId] = set()
+        #: Node -> what it knows to have lost: the end of its log, and the term of its last vote.
+        self.forgotten: dict[NodeId, tuple[int, int]] = {}
         self.coverage: Counter[str] = Counter()
         self.trace: deque[tuple[Any, ...]] = deque(maxlen=STORY_EVENTS)
         self._sent: dict[type, Callable[[S, Any, Any], None]] = {
             TimeoutNow: self._sent_timeout_now,
             ReadReply: self._sent_read_reply,
+            LossNotice: self._sent_loss_notice,
         }
         self._names = {invariant.number: invariant.name for invariant in self.invariants}
 
@@ -232,6 +258,18 @@ class Checker(Generic[S]):
         """The committed command at `index`, with its index; None: a control entry."""
         raise NotImplementedError
 
+    def _votes(self, message: Any) -> bool:
+        """Whether `message` asks for a vote or grants one."""
+        raise NotImplementedError
+
+    def _acknowledges(self, message: Any) -> bool:
+        """Whether `message` tells a leader that its entries are accepted."""
+        raise NotImplementedError
+
+    def _forget_campaigns(self, node: NodeId, after: int) -> None:
+        """A node has forgotten its own campaigns in terms above `after`, and may repeat them."""
+        raise NotImplementedError
+
     # --- violations --------------------------------------------------------------------------
 
     def violate(self, number: int, node: NodeId | None, text: str) -> NoReturn:
@@ -265,7 +303,8 @@ class Checker(Generic[S]):
             )
         if (
             hard_state.term == s.durable_term
-            and s.durable_vote is not None
+            and s.durable_vote not in (None, ABSTAINS)
+            and hard_state.vote != ABSTAINS
             and hard_state.vote != s.durable_vote
         ):
             self.violate(
@@ -290,6 +329,45 @@ class Checker(Generic[S]):
         s.snapshot = snapshot_index
         s.durable_term, s.durable_vote = hard_state.term, hard_state.vote
         s.term, s.vote = core.term, core.vote
+
+    # --- lost entries: the invariant REPAIR----------------------------------------------------
+
+    def violate_repair(self, node: NodeId, text: str) -> NoReturn:
+        self.violate(self.invariants[-1].number, node, text)
+
+    def put_back(self, shadow: S) -> None:
+        """A stopped node's disk is again as it was when `shadow` was copied."""
+        shadow = shadow.copy()
+        shadow.life, shadow.up = self.shadows[shadow.id].life, False
+        self.shadows[shadow.id] = shadow
+        self.rolled_back.add(shadow.id)
+
+    def forgot(self, real: S) -> None:
+        """A node has learned that it lost the disk that `real` describes."""
+        voted_in = real.durable_term if real.durable_vote not in (None, real.id, ABSTAINS) else 0
+        term = self.shadows[real.id].durable_term
+        self.forgotten[real.id] = (real.end(), voted_in)
+        self._forget_campaigns(real.id, term)
+        if voted_in > term:
+            self.coverage["later votes forgotten"] += 1
+
+    def abstains(self, node: NodeId) -> bool:
+        """Whether a node is under repair, or would be after a restart."""
+        s = self.shadows.get(node)
+        return s is not None and ABSTAINS in (s.vote, s.durable_vote)
+
+    def _sent_after_loss(self, s: S, message: Any) -> None:
+        end, voted_in = self.forgotten[s.id]
+        if self._votes(message) and s.end() < end:
+            self.violate_repair(
+                s.id, f"sends {message!r}, but lacks entries up to {end} that it lost"
+            )
+        if self._acknowledges(message) and message.term < voted_in:
+            self.violate_repair(s.id, f"sends {message!r}, but had voted in term {voted_in}")
+
+    def _sent_loss_notice(self, s: S, core: Any, message: LossNotice) -> None:
+        if message.to not in self.rolled_back:
+            self.violate_repair(s.id, f"sends {message!r} to a node that has lost nothing")
 
     # --- the disk ----------------------------------------------------------------------------
 
@@ -316,6 +394,8 @@ class Checker(Generic[S]):
         for message in messages:
             if message.sender != node or message.to == node:
                 self.violate(10, node, f"sends {message!r}")
+            if node in self.forgotten:
+                self._sent_after_loss(s, message)
             check = checks.get(type(message))
             if check is not None:
                 check(s, core, message)

@@ -37,6 +37,7 @@ from ringleader.sim.nemesis import Decision, Nemesis, schedule
 from ringleader.sim.network import Network
 from ringleader.sim.paced import PacedMachine, SimPacer
 from ringleader.sim.profiles import DiskFaults, Faults, Profile
+from ringleader.sim.rollback import Rollback
 from ringleader.sim.workload import KeyValue, Pending, Scenario, Undecided, describe
 from ringleader.sim.wrappers import SimMachine, SimStorage, SimTransport
 from ringleader.storage.record import LogIdentity
@@ -58,6 +59,7 @@ class SimNode:
     fuse        number of steps until it crashes inside an event; -1 for never.
     lost        its disk is damaged, and it never restarts.
     bare        it is a witness, or is joining as one, and has no state machine.
+    rollback    the fault that has put its disk back, until the node knows of that.
     waiting     the clients' attempts that have no outcome yet.
     """
 
@@ -83,6 +85,7 @@ class SimNode:
         "port",
         "power",
         "rejected",
+        "rollback",
         "storage",
         "ticker",
         "ticks",
@@ -121,6 +124,7 @@ class SimNode:
         self.leases = cluster.config.lease
         self.up = False
         self.lost = False
+        self.rollback: Rollback | None = None
         self.busy = False
         self.life = 0
         self.fuse = -1
@@ -131,8 +135,13 @@ class SimNode:
 
     @property
     def damaged(self) -> bool:
-        """Whether the node is lost, or will be once it reads damaged data."""
-        return self.lost or bool(self.disk.flipped)
+        """Whether the node is lost, will be once it reads damaged data, or lacks entries."""
+        return self.lost or bool(self.disk.flipped) or self.forgets
+
+    @property
+    def forgets(self) -> bool:
+        """Whether the node's disk was put back, and the node does not vote yet."""
+        return self.rollback is not None or self.checker.abstains(self.id)
 
     # --- start and stop ----------------------------------------------------------------------
 
@@ -737,6 +746,8 @@ class Cluster:
                 continue
             if not node.up:
                 return f"node {member} is down"
+            if node.forgets:
+                return f"node {member} is not repaired"
             if core.membership.is_witness(member):
                 if node.core.commit != index:
                     return f"witness {member} is at {node.core.commit}, the leader at {index}"
@@ -745,8 +756,8 @@ class Cluster:
             elif node.machine.inner.state() != leader.machine.inner.state():
                 self.checker.violate(5, member, f"its state differs from that of {leader.id}")
         for id, node in self.nodes.items():
-            if id in core.membership.members or not node.up or node.bare:
-                continue  # a witness never requests votes
+            if id in core.membership.members or not node.up or node.bare or node.forgets:
+                continue  # a witness never requests votes, nor does a node under repair
             if node.core.term > core.term and not self.config.pre_vote:
                 continue  # each campaign raises its term, so no leader can inform it
             known = node.core.membership
@@ -789,6 +800,8 @@ class Cluster:
         if node.disk.hangs:  # the node would hang reading its log
             self._restart_later(node, self.disk_restart_us)
             return
+        if node.rollback is not None:
+            node.rollback.undo()
         try:
             node.start()
             self.checker.coverage["restarts"] += 1
@@ -859,6 +872,8 @@ class Cluster:
     def may_lose(self, node: NodeId) -> bool:
         """Whether every active configuration keeps its quorums and a possible leader without
         `node`."""
+        if any(other.forgets for other in self.nodes.values()):
+            return False  # a repair needs an answer from every voter
         in_force = [other.core.membership for other in self.nodes.values() if other.up]
         return all(
             self._keeps_quorum(each, node)

@@ -317,6 +317,18 @@ class SimDisk:
         self.flipped.clear()
         self._busy_until_us = self._unwritten_bytes = 0
 
+    def image(self) -> dict[str, bytes]:
+        """A copy of all files, as a snapshot of a running machine would hold them."""
+        return {name: bytes(file.data) for name, file in self._files.items()}
+
+    def put_back(self, image: dict[str, bytes]) -> None:
+        """Replace all files with those of `image`."""
+        self.wipe()
+        for name, data in image.items():
+            file = self._files[name] = _File()
+            file.data += data
+        self.settle()
+
     def _crash_file(self, file: _File) -> None:
         random = self._random
         faults = self.faults

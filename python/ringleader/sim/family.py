@@ -12,6 +12,7 @@ from functools import lru_cache
 from random import Random
 from typing import Any
 
+from ringleader.consensus import repair
 from ringleader.consensus.config import CoreConfig
 from ringleader.consensus.driver import Recovered
 from ringleader.consensus.membership import Membership, NodeId
@@ -30,6 +31,8 @@ from ringleader.sim.profiles import Faults, Profile
 
 #: Creates a core from a node's recovered state.
 CoreFactory = Callable[[NodeId, Membership, Recovered, Any, int], Any]
+
+_REPAIR_MESSAGES = (repair.LossNotice, repair.RepairRequest, repair.RepairReply, repair.Abstention)
 
 
 @dataclass(frozen=True)
@@ -286,6 +289,7 @@ FAMILIES: dict[str, Family] = {
                 raft_messages.SnapshotReply,
                 raft_messages.TimeoutNow,
                 raft_messages.VoteReply,
+                *_REPAIR_MESSAGES,
             ),
             core=raft_core,
             draw_config=draw_raft_config,
@@ -314,6 +318,7 @@ FAMILIES: dict[str, Family] = {
                 paxos_messages.ReadReply,
                 paxos_messages.Propose,
                 paxos_messages.ProposeReply,
+                *_REPAIR_MESSAGES,
             ),
             core=paxos_core,
             draw_config=draw_paxos_config,

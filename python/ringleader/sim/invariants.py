@@ -29,8 +29,10 @@ from ringleader.consensus.raft.messages import (
     VoteReply,
 )
 from ringleader.consensus.ready import HardState, Ready, Snapshot
+from ringleader.consensus.repair import ABSTAINS
 from ringleader.sim.checker import (
     COMMON,
+    REPAIR,
     BaseShadow,
     Checker,
     Invariant,
@@ -131,6 +133,7 @@ INVARIANTS: tuple[Invariant, ...] = (
         "Raft §8; Herlihy and Wing",
     ),
     *COMMON,
+    REPAIR,
 )
 
 
@@ -173,6 +176,14 @@ class Shadow(BaseShadow):
         self.bare = False
         self.offered = (0, 0)
         super().__init__(node)
+
+    def copy(self) -> Shadow:
+        other = super().copy()
+        other.words, other.durable, other.configs = self.words[:], self.durable[:], self.configs[:]
+        return other
+
+    def end(self) -> int:
+        return max(len(self.words), len(self.durable)) - 1
 
 
 def _end(words: list[int]) -> tuple[int, int]:
@@ -269,6 +280,17 @@ class RaftChecker(Checker[Shadow]):
     def configurations(self) -> Iterable[Membership]:
         return [shadow.configs[-1][1] for shadow in self.shadows.values() if shadow.configs]
 
+    def _votes(self, message: Any) -> bool:
+        return isinstance(message, RequestVote) or getattr(message, "granted", False)
+
+    def _acknowledges(self, message: Any) -> bool:
+        return isinstance(message, AppendReply | SnapshotReply)
+
+    def _forget_campaigns(self, node: NodeId, after: int) -> None:
+        for term, voters in self.grants.items():
+            if term > after and voters.get(node) == node and term not in self.leaders:
+                del voters[node]
+
     # --- restarts ----------------------------------------------------------------------------
 
     def started(
@@ -306,8 +328,8 @@ class RaftChecker(Checker[Shadow]):
             self._check_run(s, base + 1, words[base + 1 :], items)
             skip = snapshot_index - base  # the snapshot's membership covers these entries
             self._note_configs(s, snapshot_index + 1, words[snapshot_index + 1 :], items[skip:])
-        if hard_state.vote is not None:  # it may have become durable without being confirmed
-            self.grants.setdefault(hard_state.term, {})[node] = hard_state.vote
+        if hard_state.vote not in (None, ABSTAINS):  # it may be durable without being confirmed
+            self.grants.setdefault(hard_state.term, {}).setdefault(node, hard_state.vote)
         s.commit = core.commit
         if s.commit >= len(self.ledger) or words[s.commit] != self.ledger[s.commit]:
             self.violate(7, node, f"restarts with commit index {s.commit}, which is not committed")
@@ -520,6 +542,9 @@ class RaftChecker(Checker[Shadow]):
             term, vote = hard_state.term, hard_state.vote
             if term < s.durable_term:
                 self.violate(6, node, f"writes term {term} after term {s.durable_term}")
+            if ABSTAINS in (vote, s.durable_vote if term == s.durable_term else None):
+                s.durable_term, s.durable_vote = term, vote  # a repair begins or ends
+                return
             if term == s.durable_term and s.durable_vote not in (None, vote):
                 self.violate(
                     1, node, f"votes for {vote} in term {term} after voting for {s.durable_vote}"
@@ -699,7 +724,7 @@ class RaftChecker(Checker[Shadow]):
             s.leads = 0
             s.role = ""
         elif core.vote != s.vote:
-            if s.vote is not None:
+            if s.vote is not None and ABSTAINS not in (s.vote, core.vote):
                 self.violate(1, node, f"votes for {core.vote} in term {term}, after {s.vote}")
             s.vote = core.vote
         if core.commit != s.commit:

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
 from ringleader.errors import MembershipError, NotLeader, ProposalRefused
 from ringleader.sim.profiles import Faults
+from ringleader.sim.rollback import Rollback
 
 if TYPE_CHECKING:
     from ringleader.sim.cluster import Cluster, SimNode
@@ -64,6 +65,7 @@ def schedule(seed: int, faults: Faults, until_us: int) -> list[Decision]:
         ("transfer", membership.transfer_every_us, none),
         ("snapshot", membership.snapshot_every_us, none),
         ("lose", faults.loss.disk_every_us, faults.loss.disk_us),
+        ("rollback", faults.rollback.every_us, faults.rollback.age_us),
     )
     drawn: list[tuple[int, int, str, int]] = []
     for order, (kind, every_us, lasts_us) in enumerate(kinds):
@@ -90,9 +92,14 @@ class Nemesis:
         #: Decision number -> the (sources, targets) that its active partition cuts.
         self._cuts: dict[int, list[tuple[list[NodeId], list[NodeId]]]] = {}
         self._clogs: dict[tuple[NodeId, NodeId], int] = {}
+        self._isolations = 0
         self._healed = False
         for decision in decisions:
             cluster.clock.at(max(decision.at_us, cluster.clock.now_us), self._begin, decision)
+
+    @property
+    def is_healed(self) -> bool:
+        return self._healed
 
     def heal(self) -> None:
         """End all faults, and start no more."""
@@ -179,6 +186,16 @@ class Nemesis:
         for sources, targets in cuts:
             cluster.network.cut(sources, targets)
         self._end(self._mend, decision, decision.number)
+
+    def isolate(self, node: NodeId, lasts_us: int) -> None:
+        """Cut one node off from all others for a while."""
+        others = [other for other in self.cluster.nodes if other != node]
+        self._isolations += 1
+        number = -self._isolations  # no decision has it
+        self._cuts[number] = [([node], others), (others, [node])]
+        for sources, targets in self._cuts[number]:
+            self.cluster.network.cut(sources, targets)
+        self.cluster.clock.after(lasts_us, lambda _: None if self._healed else self._mend(number))
 
     def _mend(self, number: int) -> None:
         for sources, targets in self._cuts.pop(number):
@@ -289,6 +306,13 @@ class Nemesis:
         if node is not None and cluster.may_lose(node.id):
             cluster.lose(node)
             self._end(self._replace, decision, node.id)
+
+    def _rollback(self, decision: Decision, random: Random) -> None:
+        cluster = self.cluster
+        nodes = [node for node in cluster.nodes.values() if node.up and not node.damaged]
+        followers = [node for node in nodes if node is not cluster.leader()]
+        if followers and cluster.neighbours is None:
+            Rollback(cluster, random.choice(followers), decision.lasts_us, random)
 
     def _replace(self, lost: NodeId) -> None:
         """Ask the leader to replace a lost node, and retry until done."""

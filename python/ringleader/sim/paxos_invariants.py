@@ -32,8 +32,10 @@ from ringleader.consensus.paxos.messages import (
 )
 from ringleader.consensus.quorum import QuorumSystem, disjoint_pair
 from ringleader.consensus.ready import HardState, Ready, Snapshot
+from ringleader.consensus.repair import ABSTAINS
 from ringleader.sim.checker import (
     COMMON,
+    REPAIR,
     Checker,
     Invariant,
     membership_of,
@@ -152,6 +154,7 @@ INVARIANTS: tuple[Invariant, ...] = (
         "every election quorum of a configuration meets every replication quorum of it",
         "Howard, Malkhi and Spiegelman, Flexible Paxos, 2016, §3",
     ),
+    REPAIR._replace(number=19),
 )
 
 
@@ -215,6 +218,17 @@ class PaxosChecker(Checker[PaxosShadow]):
     def configurations(self) -> Iterable[Membership]:
         # Even a slot of the first configuration may still be learned.
         return list(self.proposed)
+
+    def _votes(self, message: Any) -> bool:
+        return isinstance(message, Promise) or (isinstance(message, Prepare) and not message.probe)
+
+    def _acknowledges(self, message: Any) -> bool:
+        return isinstance(message, Accepted)
+
+    def _forget_campaigns(self, node: NodeId, after: int) -> None:
+        for ballot, (owner, _) in list(self.prepared.items()):
+            if ballot > after and owner == node and ballot not in self.leaders:
+                del self.prepared[ballot]
 
     # --- quorums -----------------------------------------------------------------------------
 
@@ -833,7 +847,7 @@ class PaxosChecker(Checker[PaxosShadow]):
             s.role = ""
         if core.vote != s.vote:
             s.vote = core.vote
-            if s.vote is not None and number_of(s.vote) != owner_number(term):
+            if s.vote not in (None, ABSTAINS) and number_of(s.vote) != owner_number(term):
                 self.violate(1, node, f"considers {s.vote!r} the owner of {describe(term)}")
         moved = core.commit != s.commit
         if moved and core.commit < s.commit:

@@ -165,6 +165,14 @@ class PaxosShadow(BaseShadow):
         self.loaded: tuple[Memory, list[tuple[int, int, bytes]], int] = (Memory(), [], 0)
         super().__init__(node)
 
+    def copy(self) -> PaxosShadow:
+        other = super().copy()
+        other.written, other.durable = self.written.copy(), self.durable.copy()
+        return other
+
+    def end(self) -> int:
+        return max(max([len(it.words) - 1, *it.aside]) for it in (self.written, self.durable))
+
     def begin(self) -> None:
         super().begin()
         self.probe = 0

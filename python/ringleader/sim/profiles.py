@@ -272,6 +272,15 @@ class Pieces:
 
 
 @dataclass(frozen=True)
+class RollbackFaults:
+    """A follower's disk is put back to an image of age `age_us` (`sim.rollback`), except in a
+    `RaftGroups`. Not a part of `all`."""
+
+    every_us: int = 0
+    age_us: tuple[int, int] = (0, 0)
+
+
+@dataclass(frozen=True)
 class Faults:
     name: str = "none"
     network: NetworkFaults = NetworkFaults()
@@ -282,6 +291,7 @@ class Faults:
     groups: GroupKinds = GroupKinds()
     loss: LossFaults = LossFaults()
     pieces: Pieces = Pieces()
+    rollback: RollbackFaults = RollbackFaults()
 
     @property
     def parts(self) -> Iterator[str]:
@@ -361,6 +371,7 @@ FAULTS: dict[str, Faults] = {
             loss=_LOSS,
         ),
         Faults("pieces", pieces=Pieces(paced=True)),
+        Faults("rollback", rollback=RollbackFaults(1 * SECOND, (10 * MS, 2 * SECOND))),
     )
 }
 

@@ -1,0 +1,154 @@
+"""The fault `rollback`: a follower's disk is put back to an older image.
+
+The node forgets entries that it acknowledged, and perhaps its votes. No algorithm is safe while
+such a loss goes unnoticed. The cores promise safety from the moment that the node knows of it
+(`consensus.repair`). So until then, the node gets no ticks, and hears only new heartbeats of one
+leader that can notice the loss. If that leader falls silent, the node gets its real disk back.
+
+Two thirds of these faults go further. Either the leader is cut off first, so that the node forgets
+a vote for its successor, or the leader crashes as soon as the node knows of its loss.
+"""
+
+from __future__ import annotations
+
+from random import Random
+from typing import TYPE_CHECKING, Any
+
+from ringleader.consensus.repair import ABSTAINS, LossNotice
+from ringleader.sim.clock import Ticker
+
+if TYPE_CHECKING:
+    from ringleader.sim.cluster import Cluster, SimNode
+
+
+class _Image:
+    """A copy of a node's disk, and of the checker's record of that disk."""
+
+    def __init__(self, node: SimNode) -> None:
+        self.files = node.disk.image()
+        self.shadow = node.checker.shadows[node.id].copy()
+
+    def put_back(self, node: SimNode) -> None:
+        node.disk.put_back(self.files)
+        node.checker.put_back(self.shadow)
+
+
+class Rollback:
+    """One such fault. It takes the image at once, and puts it back after `age_us`."""
+
+    def __init__(self, cluster: Cluster, node: SimNode, age_us: int, random: Random) -> None:
+        self.cluster = cluster
+        self.node = node
+        self.random = random
+        self.variant = random.choice(("plain", "forgets a vote", "leader crashes"))
+        self._old = _Image(node)
+        #: The real disk, from the rollback until the node knows of its loss.
+        self._real: _Image | None = None
+        cluster.clock.after(age_us, self._choose_leader)
+
+    def _choose_leader(self, _: None) -> None:
+        cluster = self.cluster
+        leader = cluster.leader()
+        if leader is None or leader is self.node or cluster.nemesis.is_healed:
+            return
+        self.leader, self.term = leader, leader.core.term
+        wait_us = 0
+        if self.variant == "forgets a vote":
+            cluster.nemesis.isolate(leader.id, 10 * cluster.election_us)
+            wait_us = self.random.randint(2, 4) * cluster.election_us
+        cluster.clock.after(wait_us, self._stop)
+
+    def _stop(self, _: None) -> None:
+        """Stop the node a little early, so that the others commit what it holds."""
+        node, cluster = self.node, self.cluster
+        if node.up and self._leads() and not cluster.nemesis.is_healed:
+            node.power = False
+            cluster.crash(node, cluster.election_us)
+            cluster.clock.after(cluster.election_us // 3, self._roll_back)
+
+    def _leads(self) -> bool:
+        core = self.leader.core
+        return bool(
+            self.leader.up
+            and (core.role, core.term) == ("leader", self.term)
+            and self.node.id in core.progress
+        )
+
+    def _is_noticeable(self) -> bool:
+        """Whether the group can bear the loss, and the leader has the means to notice it."""
+        node, cluster = self.node, self.cluster
+        if node.up or node.disk.full or node.disk.hangs or cluster.nemesis.is_healed:
+            return False
+        if not self._leads() or not cluster.may_lose(node.id):
+            return False
+        if any(other.damaged for other in cluster.nodes.values()):
+            return False  # the repair would wait for its answer
+        core = self.leader.core
+        held = core.progress[node.id].held()
+        return bool(
+            max(self._old.shadow.end(), core.term_start) < held
+            # The checkers cannot take back an acceptance that may yet complete a quorum.
+            and cluster.checker.shadows[node.id].end() <= cluster.checker.committed_last
+        )
+
+    def _roll_back(self, _: None) -> None:
+        node, cluster = self.node, self.cluster
+        if not self._is_noticeable():
+            return
+        cluster.note("rollback", node.id, self.variant)
+        real = _Image(node)
+        self._old.put_back(node)
+        cluster.restart(node)
+        self._real, node.rollback = real, self
+        if not node.up:
+            return
+        assert node.ticker is not None
+        node.ticker.cancel()
+        node.ticker = None
+        self._life, self._round = node.life, self.leader.core.round
+        cluster.network.attach(node.id, self._receive)
+        cluster.network.mend([node.id], [self.leader.id])
+        cluster.network.mend([self.leader.id], [node.id])
+        self._watch(cluster.clock.now_us + 20 * cluster.election_us)
+
+    def _receive(self, message: Any) -> None:
+        if (message.sender, message.term) != (self.leader.id, self.term):
+            return
+        is_heartbeat = getattr(message, "block", True) is None and hasattr(message, "round")
+        if isinstance(message, LossNotice) or (is_heartbeat and message.round > self._round):
+            self.node.receive(message)
+
+    def _watch(self, until_us: int) -> None:
+        node, cluster = self.node, self.cluster
+        if self._real is None or not node.up or node.life != self._life:
+            return
+        if cluster.checker.shadows[node.id].durable_vote == ABSTAINS:
+            self._release()
+        elif not self._leads() or cluster.clock.now_us > until_us:
+            cluster.crash(node, 0)
+        else:
+            peer = self.leader.core.progress[node.id]
+            if peer.round > self._round and not peer.repairing:
+                cluster.checker.violate_repair(
+                    self.leader.id, f"counts an answer in which {node.id} shows its loss"
+                )
+            cluster.clock.after(cluster.profile.tick_us // 4, self._watch, until_us)
+
+    def _release(self) -> None:
+        """The node knows of its loss. From now on it runs like any other."""
+        node, cluster = self.node, self.cluster
+        assert self._real is not None
+        cluster.checker.forgot(self._real.shadow)
+        cluster.checker.coverage["disks rolled back"] += 1
+        self._real = node.rollback = None
+        cluster.network.attach(node.id, node.receive)
+        node.ticker = Ticker(node.clock, cluster.profile.tick_us, node.tick)
+        if self.variant == "leader crashes" and not cluster.nemesis.is_healed:
+            cluster.crash(self.leader, 5 * cluster.election_us)
+
+    def undo(self) -> None:
+        """Give the stopped node its real disk back. It has promised nothing meanwhile."""
+        assert self._real is not None
+        self._real.put_back(self.node)
+        self.cluster.checker.coverage["rollbacks undone"] += 1
+        self._real = self.node.rollback = None

@@ -1,0 +1,31 @@
+"""Groups keep all invariants while the disks of their followers are put back to older images."""
+
+from __future__ import annotations
+
+import pytest
+from scale import seeds
+
+from ringleader.shardsim.scenario import Shards
+from ringleader.sim import runner
+from ringleader.sim.profiles import SECOND
+
+both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
+
+
+@both
+@pytest.mark.parametrize("scenario", [None, Shards()], ids=["map", "store"])
+def test_rolled_back_followers_are_repaired(consensus: str, scenario: Shards | None) -> None:
+    settings = runner.Settings(1, "lan-3", "rollback", 3 * SECOND, clients=2, consensus=consensus)
+    report = runner.run(settings, scenario=scenario)
+    assert report.failure is None
+    assert report.coverage["disks rolled back"]
+
+
+@pytest.mark.soak
+@both
+@pytest.mark.parametrize("faults", ["network,crash,membership,rollback", "all,pieces,rollback"])
+@pytest.mark.parametrize("seed", seeds(range(6), soak=30))
+def test_rollbacks_among_other_faults(consensus: str, faults: str, seed: int) -> None:
+    profile = ("lan-3", "lan-5", "wan-3dc")[seed % 3]
+    settings = runner.Settings(seed, profile, faults, 10 * SECOND, clients=2, consensus=consensus)
+    assert runner.run(settings).failure is None, settings.command
