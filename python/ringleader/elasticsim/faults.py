@@ -207,6 +207,9 @@ class ClusterNemesis(Nemesis):
         if self._stop(node, decision):
             node.disk.flip_synced()
 
+    def _rollback(self, decision: Decision, random: Random) -> None:
+        """This fault is left out: an image holds many groups, and not every leader can notice."""
+
     def _lose(self, decision: Decision, random: Random) -> None:
         if random.randrange(2):
             step = random.choice([Step.SWAP] * 3 + [*Step])

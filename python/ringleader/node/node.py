@@ -44,7 +44,7 @@ from ringleader.node.console import locks as console_locks
 from ringleader.node.console.site import Console
 from ringleader.node.elastic import agent, home
 from ringleader.node.elastic.door import Door
-from ringleader.node.elastic.map import Map
+from ringleader.node.elastic.map import Map, title
 from ringleader.node.elastic.valve import Valve
 from ringleader.node.groups import Groups
 from ringleader.node.locks import host
@@ -64,6 +64,7 @@ from ringleader.node.redis.requests import RequestLimits
 from ringleader.node.redis.server import ClientSettings, Server
 from ringleader.node.shards import rejoin, resting
 from ringleader.node.shards.pacer import LoopPacer
+from ringleader.node.shards.repair import Repairs
 from ringleader.node.shards.router import Router
 from ringleader.node.shards.routing import Topology
 from ringleader.node.shards.shard import Shard
@@ -217,6 +218,8 @@ class Node:
                 self.metrics,
                 self._on_dirty,
             )
+            repairs = Repairs(self.groups.running, self.peers.level, logger, title, config.tick_ms)
+            self.clock.drivers.append(repairs)
             self.shards = self.groups.shards
             self.scrubber = Scrubber(self.disk, self.wal.identity.tag)
             self.backups = Source(self.groups.serving, self.locks, part.disks.restored)

@@ -94,9 +94,12 @@ def _fault(driver: Driver) -> Fault | None:
         return Fault(state.FAILED, state.cause(driver.failed))
     if (file := snapshot_file(driver)) is not None and file.damage:
         return Fault(state.DAMAGED, file.damage)
+    core: Any = driver.core
+    if core.repairing:
+        return Fault(state.REPAIRING)
     if driver.restoring:
         return Fault(state.LOADING)
-    return Fault(state.LEADERLESS) if driver.core.leader is None else None
+    return Fault(state.LEADERLESS) if core.leader is None else None
 
 
 def _voters(core: Any) -> list[tuple[str, ...]]:
@@ -121,7 +124,7 @@ def _behind(core: Any, led: _Leadership, voters: set[str], now_s: float) -> dict
         held = peer.held() if peer is not None else 0
         least = min(least, held)
         since_s = next((at_s for at_s, index in commits if index > held), now_s)
-        is_silent = peer is None or not peer.active
+        is_silent = peer is None or not peer.active or peer.repairing
         if is_silent:
             led.silent_s[id] = silent_s.get(id, now_s)
             since_s = min(since_s, led.silent_s[id])
