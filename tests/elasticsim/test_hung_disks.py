@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from elasticsim.cluster_mutants import settings
 from elasticsim.test_simulated_cluster import sound
@@ -9,6 +11,7 @@ from scale import seeds
 
 from ringleader.elasticsim.scenario import HungDisk
 from ringleader.node.elastic.map import Step
+from ringleader.sim.profiles import FAULTS, SECOND
 from ringleader.sim.runner import Settings
 
 
@@ -25,6 +28,9 @@ def test_the_job_ends_whenever_the_disk_begins_to_hang(
 
 
 @pytest.mark.soak
-def test_disks_hang_for_good_among_other_faults() -> None:
-    runs = [sound(settings(seed, faults="disk,membership")) for seed in seeds(range(1, 7), soak=12)]
-    assert sum(report.coverage["disks hung for good"] for report in runs)
+def test_disks_hang_for_good_among_other_faults(monkeypatch: pytest.MonkeyPatch) -> None:
+    usual = FAULTS["all"]
+    often = replace(usual, disk=replace(usual.disk, hang_every_us=2 * SECOND))
+    monkeypatch.setitem(FAULTS, "all", often)
+    runs = [sound(settings(seed, faults="all")) for seed in seeds(range(1, 7), soak=12)]
+    assert sum(report.coverage.get("disks hung for good", 0) for report in runs)

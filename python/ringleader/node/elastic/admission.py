@@ -16,7 +16,7 @@ from ringleader.node.elastic.refusals import Refused
 NOTED_BYTES_MIN: Final = 10**6
 #: A refusal gives the figures of this many nodes.
 NODES_SHOWN: Final = 3
-_MEMORY_ADVICE: Final = "raise that limit and restart the node, or delete keys"
+_MEMORY_ADVICE: Final = "raise that limit and restart the node, delete keys"
 _DISK_ADVICE: Final = "free or add disk space"
 
 

@@ -481,15 +481,18 @@ class Shard:
                 self.on_dirty(self)
             self._reads.append((command, args, waiter, origin))
             return PENDING
-        if machine.expires:
+        if machine.next_due_ms is not None:
             wall_ms = self.time_ms()
             if machine.is_due(command, args, wall_ms):
                 # Through the log, so that all replicas agree on when it expired.
                 return PENDING if self.enqueue(args, waiter, origin) else BUSY
+            reply = machine.read(args, hide_due_ms=wall_ms)
+        else:
+            reply = machine.read(args)
         self.reads += 1
-        reply = machine.read(args, hide_due_ms=wall_ms) if machine.expires else machine.read(args)
-        is_quick = reply.__class__ is bytes and len(reply) <= SHARD_QUICK_READ_BYTES
-        if reply is not None and not (is_quick and len(args) == 2):
+        if reply.__class__ is bytes and len(reply) <= SHARD_QUICK_READ_BYTES and len(args) == 2:
+            return reply
+        if reply is not None:
             self._budget.charge(self.clock.now_s() - now_s)
         return reply
 

@@ -9,7 +9,8 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping
 from itertools import islice
-from typing import Final
+from operator import attrgetter
+from typing import Any, Final
 
 from ringleader.kernels import keyspace
 from ringleader.limits import SLOT_DUE_KEYS_MAX, STORE_STEP_ITEMS, STORE_STEP_PAGES
@@ -118,10 +119,9 @@ class Keys(ABC):
         expiry = data.key_bytes // (len(data) or 1) + PACKED_EXPIRY_BYTES
         return data.key_bytes + data.value_bytes + items + expiry * data.expiry_count
 
-    @property
-    def next_due_ms(self) -> int | None:
-        """When the next key expires; None if no key has an expiry."""
-        return self.data.next_due
+    #: When the next key expires; None if no key has an expiry.  Every read asks, so this runs no
+    #: Python code.
+    next_due_ms: Any = property(attrgetter("data.next_due"))
 
     # --- single keys -----------------------------------------------------------------------------
 

@@ -30,7 +30,6 @@ Run: TypeAlias = Callable[[list[bytes]], Reply]
 Steps: TypeAlias = Generator[None, None, Reply]
 #: With more arguments, the commands below have passed the check of their arity.
 _FEW_ARGS: Final = 16
-_ITEM_BYTES: Final = STORE_STEP_BYTES // STORE_STEP_ITEMS
 _LISTS: Final = frozenset((list, dict))
 #: The commands whose short request can return many strings, without and with a cursor.
 _LISTINGS: Final = frozenset((b"HGETALL", b"HKEYS", b"HVALS", b"KEYS", b"SLOT.KEYS"))
@@ -63,30 +62,24 @@ class Runner:
 
     def batch(self, commands: Iterable[list[bytes]]) -> Steps:
         """Run a batch, and return the list of its replies."""
-        replies, run = [], self._run
+        replies: list[Reply] = []
+        run, has_time = self._run, self._has_time
         for args in commands:
-            if self._ends_step(args):
+            # The arguments give only a lower bound of the cost.  The rest depends on the data, such
+            # as the keys that a SCAN visits or the value that APPEND copies, and shows in the time.
+            if replies and (self._work >= STORE_STEP_ITEMS or not has_time()):
+                self._work = 0
                 yield
-            if len(args) > _FEW_ARGS:
+            count = len(args)
+            self._work += STORE_COMMAND_ITEMS + count
+            if count > _FEW_ARGS:
                 reply = yield from self._long(args, run)
-            elif args[0] == b"EXEC" and len(args) == 3:
+            elif count == 3 and args[0] == b"EXEC":
                 reply = yield from self._transaction(args)
             elif (reply := run(args)).__class__ in _LISTS:
                 reply = self._kept(args, reply)
             replies.append(reply)
         return replies
-
-    def _ends_step(self, args: list[bytes]) -> bool:
-        """Whether this command must wait for the next step.  The first of a step never does.
-
-        The arguments give only a lower bound of the cost.  The rest depends on the data, such as
-        the keys that a SCAN visits or the value that APPEND copies, and shows in the time used.
-        """
-        cost = STORE_COMMAND_ITEMS + len(args) + len(args[-1]) // _ITEM_BYTES
-        work = self._work
-        is_over = work >= STORE_STEP_ITEMS or (work > 0 and not self._has_time())
-        self._work = cost if is_over else work + cost
-        return is_over
 
     def _long(self, args: list[bytes], run: Run) -> Steps:
         """Run a command with many arguments.  Empty it too, because freeing them takes time."""
@@ -110,8 +103,10 @@ class Runner:
         replies, size, most = [], 0, self._reply_bytes_max
         is_too_large = False
         for inside in commands:
-            if self._ends_step(inside):
+            if replies and (self._work >= STORE_STEP_ITEMS or not self._has_time()):
+                self._work = 0
                 yield
+            self._work += STORE_COMMAND_ITEMS + len(inside)
             if is_too_large and (command := find(inside[0])) and not command.is_write:
                 continue
             if len(inside) > _FEW_ARGS:
