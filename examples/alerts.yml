@@ -50,6 +50,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not ready. Its /ready says why."
 
+      - alert: RingleaderUnhealthy
+        expr: ringleader_healthy == 0
+        for: 10m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} has a replica that cannot be relied on. Its /health says why."
+
       - alert: RingleaderReplicaFallsBehind
         expr: ringleader_lag_entries > 1000 and deriv(ringleader_lag_entries[5m]) > 0
         for: 5m

@@ -293,6 +293,10 @@ def test_it_follows_a_leaders_death_and_a_node_that_hangs(
         page.sees("us-1 is down; all shards have a leader", "#headline")
         page.sees("us-1 is down: connection refused", "#problems li")
         page.sees("6 of 6 shards serve with a replica missing")
+        assert all(row[1] == "degraded" for row in page.rows("Shards"))
+        assert (
+            next(row for row in page.rows("Nodes") if row[0].startswith("us-1"))[8] == "\N{EN DASH}"
+        )
         assert "us-1" not in leaders()
         picture(page, MANUAL / "console-now.png", 7)
     heal(orders)

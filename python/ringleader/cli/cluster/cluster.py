@@ -107,7 +107,10 @@ def set_() -> None:
 @_dry_run
 @_wait
 def drain() -> None:
-    """Prepare a node for a stop: others lead, its data stays, and no repair begins."""
+    """Prepare a node for a stop: others lead, its data stays, and no repair begins.
+
+    The command fails unless every group keeps an up-to-date majority without the node.
+    """
 
 
 @_errand
