@@ -107,6 +107,17 @@ def test_empty_containers_go_at_once_when_room_gets_short(
     assert ann.has("/o/0/l/c")
 
 
+def test_a_container_stays_while_it_has_data_that_was_written_to_it(
+    lone: Lone, ann: Client
+) -> None:
+    for path in ("/a", "/b"):
+        ann.do(f.create(path, mode=f.CONTAINER), f.create(f"{path}/c"), f.delete(f"{path}/c"))
+        ann.do(f.put(path, b"a counter"))
+    ann.do(f.put("/b", b""))
+    lone.wait(61)
+    assert (ann.data("/a"), ann.has("/b")) == (b"a counter", False)
+
+
 def test_a_container_that_was_used_again_is_not_removed_early(lone: Lone, ann: Client) -> None:
     ann.do(f.create("/a", mode=f.CONTAINER), f.create("/b"))
     late = [c.Prune(path.encode(), ann.stat(path).pzxid) for path in ("/a", "/b")]

@@ -144,11 +144,21 @@ class Tracker:
         for _ in range(min(len(unswept), CELL_SWEEP_ZNODES)):
             if len(due) >= CELL_REMOVALS_MAX:
                 break
-            if tree.is_due(path := unswept.pop(), time_ms):
+            if self._has_written_data(path := unswept.pop()):
+                continue
+            if tree.is_due(path, time_ms):
                 due.append(c.Reap(path, tree.nodes[path].czxid))
             elif path.startswith(crowded) and self._is_left_empty(path, time_ms):
                 due.append(c.Prune(path, tree.nodes[path].pzxid))
         return due
+
+    def _has_written_data(self, path: bytes) -> bool:
+        """Whether this is a container that stays, because somebody has written data to it.
+
+        `Cell.lock` creates containers, and programs keep data in the znode of a lock.
+        """
+        node = self.machine.tree.nodes.get(path)
+        return node is not None and node.kind == c.CONTAINER and bool(node.version and node.data)
 
     def _short_of_room(self) -> tuple[bytes, ...]:
         """The beginnings of the paths below which empty containers go early."""

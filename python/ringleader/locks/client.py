@@ -137,8 +137,8 @@ class Cell(BaseCell):
 
         Args:
             path: the lock's znode.  If it is missing, it is created as a container, as are those
-                above it.  The cell removes a container a minute after its last child, so create
-                the znode yourself if it is to keep data.
+                above it.  The cell removes a container a minute after its last child, unless
+                data was written to it.  A ZooKeeper removes it even then.
             data: what `contenders` shows of this client.
             shared: hold it together with other shared holders.  kazoo's `WriteLock` waits for
                 them, but its `Lock` does not.
