@@ -170,7 +170,15 @@ def test_everyday_jobs_on_one_node_with_password_and_tls(tmp_path: Path) -> None
             everyday_jobs(cell)
             cell.set("/big", big := os.urandom(2**20))
             assert cell.get("/big") == big
+
+        async def read(password: str | None) -> bytes:
+            async with aio.connect(hosts, timeout=PATIENCE_S, password=password, tls=tls) as cell:
+                return await cell.get("/big")
+
+        assert asyncio.run(read("sesame")) == big
         for wrong in (None, "barley"):
+            with pytest.raises(errors.AccessDenied, match="password"):
+                asyncio.run(read(wrong))
             with pytest.raises(errors.AccessDenied, match="password"):
                 locks.connect(hosts, password=wrong, tls=tls)
         with pytest.raises(errors.CellUnavailable):

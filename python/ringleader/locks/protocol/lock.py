@@ -237,7 +237,7 @@ class Claim:
 
     def _on_deleted(self, call: Call) -> None:
         self._is_gone = call.code in (Code.OK, Code.NO_NODE)
-        if not self._is_gone and call.op == Op.DELETE:
+        if call.op == Op.DELETE and not (self._is_gone or call.code == Code.SESSION_EXPIRED):
             log.warning("%s: the release was refused with error %d", text(self._lock), call.code)
         self._answered.set()
 
