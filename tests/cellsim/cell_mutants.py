@@ -34,6 +34,8 @@ from ringleader.cell.tracker import Tracker
 from ringleader.cellsim.scenario import Cells
 from ringleader.cellsim.session import Session
 from ringleader.errors import InvariantViolation
+from ringleader.locks.protocol import session as library
+from ringleader.locks.protocol.lock import Claim
 from ringleader.sim.cluster import Cluster
 from ringleader.sim.profiles import FAULTS, PROFILES
 from ringleader.sim.runner import SECOND, Settings, run
@@ -123,6 +125,18 @@ def ping_once_more(seed: int) -> None:
     client.hangs_until_us = 100 * SECOND
     cluster.crash(leader, SECOND)
     clock.run(18 * SECOND)
+
+
+def with_the_library(seed: int) -> Cluster:
+    """A sound cell.  Two of its six clients run the real client library, and often misbehave."""
+    lan, faults, consensus = PROFILES["lan-3"], FAULTS["none"], settings(seed).consensus
+    cluster = Cluster(
+        lan, faults, seed, consensus=consensus, scenario=Cells(), clients=6, duration_us=4 * SECOND
+    )
+    for client in cluster.workload.clients[4:]:
+        client.fault_rate = 0.5
+    cluster.clock.run(4 * SECOND)
+    return cluster
 
 
 class Mutant(NamedTuple):
@@ -248,6 +262,20 @@ MUTANTS = {
         "cache", Speaker.invalidate, "tree.zxid", "tree.zxid - 1"),
     "C5-client-caches-overtaken": Mutant(
         "cache", Session._on_read, "zxid < it.invalidated", "False"),
+    "lost-waits-for-a-server": Mutant(
+        "lost", library.Session.check_clock, "self.now() >= self.lost_at", "False",
+        story=with_the_library),
+    "release-does-not-wait": Mutant(
+        "release", Claim.release, "session.wait(self._answered, limit_s)", "()",
+        story=with_the_library),
+    "timeout-waits-for-a-connected-server": Mutant(
+        "timeout", library.Session.ask, "min(until_s,", "min(until_s + 99 * self.is_attached,",
+        story=with_the_library),
+    "cancelled-claim-stays": Mutant(
+        "cancel", Claim.acquire, "self.withdraw()", "pass", story=with_the_library),
+    "claim-under-way-stays": Mutant(
+        "cancel", Claim.withdraw, "session.send(calls.sync(), listing)", "pass",
+        story=with_the_library),
     "restore-forgets-term": Mutant(MIRROR, Machine.restoring, "= saved_term", "= 0"),
     "open-before-the-bounds": Mutant(MIRROR, Cell.receive, "if self.machine.term:", "if True:"),
     # With all faults, a run ends with a new leader, which gets everything again.

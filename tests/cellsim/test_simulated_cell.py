@@ -14,6 +14,7 @@ from cellsim.cell_mutants import (
     recorded,
     running,
     settings,
+    with_the_library,
 )
 from click.testing import CliRunner
 from scale import seeds
@@ -63,6 +64,16 @@ def test_the_rules_hold_and_everything_happens() -> None:
     assert total.coverage["cell: leaders"] > 2 * total.runs
     assert total.coverage["operations checked"] > 10 * total.runs
     assert not total.coverage["histories undecided"]
+
+
+def test_the_rules_hold_for_the_client_library() -> None:
+    total = Total()
+    for seed in seeds(range(1, 3), soak=60):
+        total.add(sound(settings(seed, clients=6)))
+    for seed in {at for name, at in recorded().items() if MUTANTS[name].story is with_the_library}:
+        total.coverage.update(with_the_library(seed).checker.coverage)
+    events = "locks taken", "locks lost", "locks that time out", "waits cancelled"
+    assert [name for name in events if not total.coverage[f"cell: library {name}"]] == []
 
 
 def test_a_few_watches_are_set_again_at_one_zxid() -> None:

@@ -7,6 +7,7 @@
     wire        requests as ZooKeeper's bytes
     session     a client's connection, pings, watches and cache; it checks every reply
     clients     what clients do: lock, write, read, check sequencers, hang and die
+    library     clients that run the real rules of `ringleader.locks`
     scenario    `Cells`, and the faults that it adds
 
 The cell's own messages share the links of the consensus group, with all their faults.  ACLs,

@@ -24,6 +24,7 @@ from typing import Any
 
 from ringleader.cell import commands as c
 from ringleader.cellsim.clients import KEYS, Client, Service
+from ringleader.cellsim.library import LibraryClient
 from ringleader.cellsim.mirror import ZnodeModel
 from ringleader.cellsim.replica import Replica, WatchedMachine
 from ringleader.cellsim.session import World
@@ -55,6 +56,8 @@ class CellWorkload(Workload):
             self._start(node)
         if [*cluster.faults.parts]:
             self._every(4, self._disturb_client)
+            if len(self.clients) > len(self.world.sessions):
+                self._every(12, self._disturb_library)
         if cluster.faults.network.partition_every_us:
             self._every(10, self._lag)
             self._every(40, self._isolate)
@@ -67,6 +70,8 @@ class CellWorkload(Workload):
                 self.truth.expiry.level_us = self.random.randrange(40 * self.truth.unit_us)
 
     def client(self, number: int, seed: int) -> Any:
+        if number % 6 >= 4:  # two of the usual six
+            return LibraryClient(self.world, number, seed)
         return Client(self.world, self.service, number, seed)
 
     def _start(self, node: SimNode) -> None:
@@ -92,6 +97,10 @@ class CellWorkload(Workload):
         holders = [*self.service.believed] if random.random() < 0.4 else []
         client: Any = random.choice(holders or self.world.sessions)
         client.misbehave()
+
+    def _disturb_library(self, random: Random) -> None:
+        clients: list[Any] = self.clients
+        random.choice([each for each in clients if isinstance(each, LibraryClient)]).misbehave()
 
     def _pause(self, random: Random) -> None:
         most_us = random.choice((4, 4, 16)) * self.truth.unit_us

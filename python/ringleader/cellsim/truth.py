@@ -31,11 +31,15 @@ RULES: Final = {
     "belief": "clients that are not in doubt never believe in claims that exclude each other",
     "sequencer": "a sequencer is judged by a current state, so a service takes no late write",
     "delay": "after an expiry, nobody whom the claim excluded holds for the lock-delay",
+    "lost": "the client library tells a holder of its loss before the session expires",
+    "release": "when the library's release returns on a working connection, the claim is gone",
+    "timeout": "under any faults, the library's wait for a lock ends at its timeout",
+    "cancel": "a wait that is cancelled or times out leaves no claim",
     "remains": "a session that has ended leaves no znode of its name",
     "cache": "no cached read is older than a write that was answered before it",
 }
 #: These need steady clocks that drift, but do not jump.
-TIMED: Final = frozenset(("S4", "S5", "expiry", "belief", "delay", "cache"))
+TIMED: Final = frozenset(("S4", "S5", "expiry", "belief", "delay", "lost", "cache"))
 #: The first one has a lock-delay.
 LOCKS: Final = (b"/slow", b"/fast")
 
