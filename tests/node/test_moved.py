@@ -293,6 +293,20 @@ def test_an_address_that_was_set_while_a_node_was_down_takes_one_start(
     assert served == ([new] if is_taken else [old, new])
 
 
+def test_a_node_that_cannot_listen_names_both_commands(
+    grown: Grown, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(serve, "_signals", lambda: (asyncio.Event(), asyncio.Event()))
+    monkeypatch.setattr(serve, "gc", Mock())
+    monkeypatch.setattr(serve.logs, "configure", Mock())
+    grown.n2.close()
+    with (
+        socket.create_server(("127.0.0.1", grown.config.node("n1").peer_port)),
+        pytest.raises(OSError, match=r"cannot listen.*readdress --dir .*ringleader fork"),
+    ):
+        serve.run(grown.config, "n1")
+
+
 # --- fork ---------------------------------------------------------------------------------------
 
 

@@ -136,6 +136,15 @@ def explained(
     )
 
 
+def advice(node: Node) -> str:
+    """Say what to do if a node cannot listen because it has moved, or is a copy."""
+    move = shlex.join(["ringleader", "readdress", "--dir", str(node.directory), node.name])
+    return (
+        f"If the node has moved, run `{move} host=...`, or see `ringleader readdress --help`.  If "
+        "it is a copy, see `ringleader fork --help`"
+    )
+
+
 def record(node: Node) -> None:
     """Record the place where a node is starting."""
     used = relocation.addresses_of(node.config.nodes)

@@ -171,12 +171,14 @@ async def _start(node: Node) -> bool:
     """Open the node's ports.  Returns False if that failed, and it has another address now."""
     try:
         await node.start()
-    except OSError:
+    except OSError as error:
         # Its address may have been corrected while it was down, and nobody can dial it to say so.
         await node.door.ask_around()
         if await moved.has_saved_new_address(node):
             return False
-        raise
+        if not node.config.epoch:
+            raise
+        raise type(error)(error.errno, f"{error.strerror}.  {moved.advice(node)}") from error
     return True
 
 

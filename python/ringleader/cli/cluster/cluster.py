@@ -87,7 +87,8 @@ def set_() -> None:
       weight, dc, zone    replicas move to match
       host, port, peer-port, http-port, locks-port, second-port
                           one node at a time: restart it next.  If that fails,
-                          correct the address, and start it again
+                          correct the address, and start it again.  Without a
+                          quorum, use `ringleader readdress`
 
     \b
     Of the cluster, as in `set replicas eu=3,us=2`:
