@@ -16,7 +16,7 @@ from typing import Any
 
 from cellsim import cell_mutants
 
-from ringleader.elasticsim.faults import fail_replica
+from ringleader.elasticsim.faults import FAILED_US, fail_replica
 from ringleader.elasticsim.operator import SHARDS
 from ringleader.elasticsim.process import Process
 from ringleader.elasticsim.scenario import Elastic, HungDisk, OldOrders
@@ -91,7 +91,7 @@ class Failing(Elastic):
         self.finish()
 
     def break_replica(self) -> None:
-        fail_replica(self.site, self.random)
+        fail_replica(self.site, self.random, self.clock.now_us + FAILED_US)
 
 
 def _has_data(message: object) -> bool:

@@ -44,8 +44,8 @@ def repeat(node: Computer, order: bytes, delay_us: int) -> None:
     node.later(delay_us, node.process.receive, frame)
 
 
-def fail_replica(site: Site, random: Random) -> None:
-    """Stop one replica for good, as an error of its machine does, until its node is restarted."""
+def fail_replica(site: Site, random: Random, until_us: int) -> None:
+    """Stop one replica, as an error of its machine does.  Its node restarts by `until_us`."""
     nodes = [node for node in site.running() if node.process.drivers]
     if nodes and not site.is_healed:
         node = random.choice(nodes)
@@ -53,8 +53,8 @@ def fail_replica(site: Site, random: Random) -> None:
         site.truth.note(node.id, "has a failed replica of", title(number))
         site.truth.coverage["replicas failed"] += 1
         node.run(node.process.drivers[number].close)
-        life = node.life
-        site.clock.after(FAILED_US, lambda _: node.crash(0) if node.life == life else None)
+        life, lasts_us = node.life, max(0, min(FAILED_US, until_us - site.clock.now_us))
+        site.clock.after(lasts_us, lambda _: node.crash(0) if node.life == life else None)
 
 
 def _group_of(order: bytes) -> int:

@@ -32,6 +32,8 @@ class HealthCheck:
         #: By group: its voters and its last term, each with the time of the last change.
         self._voters: dict[int, tuple[object, int]] = {}
         self._terms: dict[int, tuple[object, int]] = {}
+        #: By node: the number of its process, and the time of the last change.
+        self._starts: dict[str, tuple[int, int]] = {}
         #: The commit index of each group at earlier looks, newest first.
         self._commits: deque[tuple[int, dict[int, int]]] = deque(maxlen=64)
         site.clock.after(LOOK_US, self._look)
@@ -56,6 +58,9 @@ class HealthCheck:
         site, truth, now_us = self.site, self.site.truth, self.site.clock.now_us
         site.clock.after(LOOK_US, self._look)
         self._commits.appendleft((now_us, {n: it.commit for n, it in truth.groups.items()}))
+        for name, node in site.nodes.items():
+            if name not in self._starts or self._starts[name][0] != node.life:
+                self._starts[name] = node.life, now_us
         before, self._faults = self._faults, {}
         for number, facts in truth.groups.items():
             term = max(facts.leaders, default=0)
@@ -95,9 +100,12 @@ class HealthCheck:
         found = {}
         for id in facts.membership.voters:
             fault, _, begun_us = self._faults.get((number, id), ("", 0, 0))
-            if fault and begun_us <= since_us:
-                found[id] = fault
-            elif not fault and facts.cores[id].log.last < due:
+            if fault:
+                # A node that has missed a split does not know what it lacks.  Only its leader does.
+                if begun_us <= (lag_us if fault == "is missing" else since_us):
+                    found[id] = fault
+            # A restart may have lost entries that the replica had until then.
+            elif self._starts[node_of(id)][1] <= lag_us and facts.cores[id].log.last < due:
                 found[id] = f"lacks entry {due}"
         return found
 

@@ -50,7 +50,7 @@ class Elastic:
         random = Random(f"{site.seed}:failed replica")
         if "crash" in site.faults.parts and random.random() < 0.4:
             at_us = random.randrange(self.settings.duration_us)
-            self.clock.after(at_us, lambda _: fail_replica(site, random))
+            self.clock.after(at_us, lambda _: fail_replica(site, random, self.settings.end_us))
         if not site.is_calm:
             copies.plan(site, self.settings.end_us)
         self.clock.run(self.settings.end_us)

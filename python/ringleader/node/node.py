@@ -474,6 +474,7 @@ class Node:
 
     def _inspect(self) -> None:
         """Log the faults of replicas, and replace damaged snapshots by the state in memory."""
+        # Lag is measured between looks, so there must be one even while the agent reports nothing.
         state = NodeState(replicas=self._replica_states())
         self.observer.log_faults(verdict.own_faults(state, self._lagging()))
         self.scrubber.files = self.groups.snapshot_files()

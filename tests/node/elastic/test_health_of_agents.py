@@ -51,6 +51,20 @@ def test_a_follower_that_answers_but_stores_nothing_is_found(world):
     assert (world.ask().problems, safe(world.ask())) == ((), ["a", "b", "c"])
 
 
+def test_a_lost_replica_is_a_problem_until_its_new_copy_votes(world):
+    name = followers(world)[0]
+    world.loses = lambda to, group, it: (to, group) == (name, 0)
+    world.up[name].wipe()
+    world.until(lambda: 0 in world.up[name].drivers)
+    world.loses = lambda to, group, it: False
+    world.until(lambda: world.up[name].drivers[0].core.leader)
+    agent = world.up[name].agent
+    assert agent.replica_states(agent.replicas.drivers).faults[0].kind == "missing"
+    world.settle()
+    world.run(1.5)
+    assert world.ask().problems == ()
+
+
 def test_a_drain_relies_on_no_node_whose_disk_hangs_while_it_is_idle(world):
     hung, drained = followers(world, MAP_GROUP)
     world.up[hung].save = lambda kept, done: None
@@ -70,5 +84,5 @@ def test_reports_of_an_older_release_count_as_unchecked(world):
     world.run(1.5)
     status = world.ask()
     assert status.problems == ()
-    assert {*status.unchecked} == {world.leader(0).name, world.leader(MAP_GROUP).name}
+    assert status.unchecked == ("a", "b", "c")
     assert messages.decode(messages.encode(messages.Report(1, 1, 1))).state is None

@@ -154,8 +154,8 @@ def _verdict(errand: Errand, node: str, done: str, safe: str, unsafe: str) -> st
         for words in found:
             errand.say(words, "red")
         raise NotYet(f"{done}, but {unsafe}.  See `ringleader cluster status`")
-    if status.unchecked is None or status.unchecked:
-        older = ", ".join(status.unchecked or [status.coordinator])
+    others = (name for name in status.unchecked or () if name != node)
+    if older := status.coordinator if status.unchecked is None else ", ".join(others):
         return (
             f"{done}.  The release on {older} cannot tell whether all replicas are up to date: "
             f"run `ringleader status --check` before you stop {node}"

@@ -59,7 +59,11 @@ class Inspector:
         for number, driver in drivers.items():
             core: Any = driver.core
             group = groups.get(number)
-            if fault := _fault(driver):
+            fault = _fault(driver)
+            if group and group.move and core.id not in (each.member for each in group.replicas):
+                # This counts only if the node's old replica is lost, and this one replaces it.
+                fault = fault or Fault(state.MISSING, "a new copy is on its way")
+            if fault:
                 # A replica that is still coming, or is going, need not serve.
                 is_placed = map is None or (group is not None and self._name in group.nodes)
                 if is_placed or fault.kind in (state.FAILED, state.DAMAGED):
@@ -75,7 +79,7 @@ class Inspector:
                 continue
             self._led[number] = led
             voters = _voters(core)
-            if behind := _behind(core, led, {id for each in voters for id in each}, now_s):
+            if behind := _behind(core, led, voters, now_s):
                 found.behind[number] = behind
             if len(voters) > 1 or number == MAP_GROUP or (group and group.move):
                 found.voters[number] = [sorted(node_of(id) for id in each) for each in voters]
@@ -104,22 +108,30 @@ def _fault(driver: Driver) -> Fault | None:
 
 def _voters(core: Any) -> list[tuple[str, ...]]:
     """Return each set of voters that a leader needs now, or will need after a proposed change."""
-    memberships = [core.membership]
-    if core.is_changing:
-        memberships += [each for _, each in core.memberships[-2:]]
+    if not core.is_changing and not core.membership.outgoing:
+        return [core.membership.voters]
+    memberships = [core.membership, *(each for _, each in core.memberships[-2:])]
     sets = (ids for each in memberships for ids in (each.voters, each.outgoing))
     return [ids for ids in dict.fromkeys(sets) if ids]
 
 
-def _behind(core: Any, led: _Leadership, voters: set[str], now_s: float) -> dict[str, float]:
+def _behind(
+    core: Any, led: _Leadership, voters: list[tuple[str, ...]], now_s: float
+) -> dict[str, float]:
     """Note the commit index, and return for how long each node's voter has been behind."""
     commits, commit = led.commits, max(core.commit, led.inherited)
+    peers = core.progress.values()
+    if len(voters) == 1 and all(
+        peer.active and not peer.repairing and peer.held() >= commit for peer in peers
+    ):
+        led.commits, led.silent_s, led.is_behind = [], {}, False
+        return {}
     if not commits or (commit > commits[-1][1] and now_s - commits[-1][0] >= NOTE_PERIOD_S):
         commits.append((now_s, commit))
     behind: dict[str, float] = {}
     silent_s, led.silent_s = led.silent_s, {}
     least = commit
-    for id in sorted(voters - {core.id}):
+    for id in sorted({id for each in voters for id in each} - {core.id}):
         peer = core.progress.get(id)
         held = peer.held() if peer is not None else 0
         least = min(least, held)

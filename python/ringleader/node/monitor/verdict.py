@@ -61,7 +61,10 @@ class Problem(NamedTuple):
 #: The severity of each kind of fault, and its sentence.
 _FAULTS: Final = {
     kinds.FAILED: (Severity.UNREADY, "{groups} failed"),
-    kinds.DAMAGED: (Severity.UNHEALTHY, "its snapshot of {groups} is damaged until the next write"),
+    kinds.DAMAGED: (
+        Severity.UNHEALTHY,
+        "its snapshot of {groups} is damaged, and the next write there replaces it",
+    ),
     kinds.MISSING: (Severity.UNHEALTHY, "it lacks {groups}"),
     kinds.REPAIRING: (Severity.UNHEALTHY, "it is repairing its log of {groups}"),
     kinds.LOADING: (Severity.UNHEALTHY, "it is loading a snapshot of {groups}"),
@@ -79,7 +82,7 @@ class Health:
         nodes: the problems of each node.
         unsound: for each group that has such replicas, the nodes whose replica is a problem, each
             with one word: a kind of fault, "down", or "unavailable" if the node has the fault.
-        unchecked: the nodes that lead a group, but are too old to say who is behind.
+        unchecked: the nodes of an older release, which reports too little for a safe stop.
         at_risk: the groups that need a node for an up-to-date majority, by that node and by the
             reasons why other replicas do not count.  The node "" has those that have no such
             majority even now.
@@ -224,9 +227,7 @@ def assess(
             leaders.setdefault(number, []).append(state)
         yield
     health = Health()
-    health.unchecked = sorted(
-        name for name, it in up.items() if it.replicas.leads and not it.replicas.checks_followers
-    )
+    health.unchecked = sorted(name for name, it in up.items() if not it.replicas.checks_followers)
     out = {name: texts[0] for name, state in up.items() if (texts := _outages(state))}
     # Writes are refused if the majority needs a full disk.
     unfit = {name: f"the disk of {name} is nearly full" for name in up if up[name].disk_full}

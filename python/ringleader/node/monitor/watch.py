@@ -39,7 +39,7 @@ from ringleader.node.cluster.config import ClusterConfig, NodeConfig
 from ringleader.node.cluster.level import FIRST
 from ringleader.node.monitor import verdict
 from ringleader.node.monitor.health import LocksStatus, NodeStatus, node_state
-from ringleader.node.monitor.state import LAGGING, MISSING, Fault, NodeState
+from ringleader.node.monitor.state import MISSING, Fault, NodeState
 from ringleader.node.monitor.verdict import Health, titles
 
 #: Seconds to wait for a node's answer.
@@ -297,8 +297,8 @@ def _locks(
             said[name] = own
             if not own.get("leader"):
                 troubles[name] = "it knows no leader"
-            elif health.unsound.get(CELL_GROUP, {}).get(name) == LAGGING:
-                troubles[name] = "it lags behind the leader"
+            elif word := health.unsound.get(CELL_GROUP, {}).get(name):
+                troubles[name] = f"its replica is {word}"
     leaders = [name for name in said if said[name].get("leader") == name]
     best = max(leaders or said, key=lambda n: (said[n]["term"], said[n]["zxid"]), default="")
     numbers = said.get(best, {})

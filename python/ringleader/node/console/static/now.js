@@ -38,7 +38,8 @@ function tiles({ nodes, shards, locks, consensus }) {
       shards.leaderless ? "bad" : shards.short ? "warn" : ""),
     tile("Keys", count(shards.keys), "", `${bytes(shards.bytes)}, without copies`),
     locks && tile("Lock service", count(locks.sessions), locks.sessions === 1 ? "session" : "sessions",
-      locks.leader ? `led by ${locks.leader}` : "no leader", locks.leader ? "" : "bad"));
+      locks.leader ? `led by ${locks.leader}` : "no leader",
+      !locks.leader ? "bad" : Object.keys(locks.troubles).length > 0 ? "warn" : ""));
 }
 
 function charts() {
