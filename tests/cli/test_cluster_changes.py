@@ -11,6 +11,8 @@ from ringleader.cli.cluster.screens import job_lines
 from ringleader.cli.cluster.settings import wish_of
 from ringleader.errors import UnreachableError
 from ringleader.node.cluster import local
+from ringleader.node.cluster.config import Tls
+from ringleader.node.elastic import keys
 from ringleader.node.elastic.agent import PERIOD_S
 from ringleader.node.elastic.report import JobStatus, MoveStatus, Status
 from ringleader.node.elastic.requests import SetNode, SetPolicy
@@ -99,6 +101,17 @@ def test_a_node_joins_a_local_cluster_in_its_directory(cluster, world, tmp_path)
     first, second = (cluster(f"add {name} --json")["message"].split() for name in "de")
     assert first[-4:-1] == ["--dir", str(config.directory("d")), "--port"]
     assert int(second[-1]) == int(first[-1]) + 1
+
+
+def test_a_rotation_updates_the_copy_of_the_key_that_it_used(cluster, world, tmp_path):
+    admin.write_key(tmp_path, b"former", [("127.0.0.1", 1)], Tls())
+    assert "upgrade --finish" in cluster("rotate-key", 2)
+    world.level = keys.LEVEL
+    world.run(1)
+    assert "would replace the admin key" in cluster("rotate-key --dry-run")
+    assert admin._read(tmp_path / admin.FILE_NAME).key == b"former"
+    assert "other copies no longer work" in cluster("rotate-key")
+    assert admin._read(tmp_path / admin.FILE_NAME).key == world.map.head.rotated_key
 
 
 def test_dry_runs_change_nothing(cluster, world):

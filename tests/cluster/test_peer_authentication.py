@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import shutil
 import signal
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -109,7 +110,8 @@ def test_a_password_is_changed_dropped_and_added_node_by_node(cluster: Locked) -
             cluster.reload(name, *passwords)
     cluster.restart("eu-3")
     cluster.set_passwords("eu-3", "berry")
-    shutil.rmtree(cluster.stop("eu-3") and cluster.nodes["eu-3"].directory)
+    cluster.stop("eu-3")
+    shutil.rmtree(cluster.nodes["eu-3"].directory)
     cluster.restart("eu-3", "--refetch")  # only the reloaded password admits it
     for passwords in ((), ("cherry",)):
         for name in cluster.nodes:
@@ -127,7 +129,8 @@ def test_an_upgrade_turns_authentication_on_and_closes_no_connection(
     cluster.start()
     cluster.healthy("eu-1")
     cluster.call("eu-1", "SET", "k", "v")
-    shutil.rmtree(cluster.stop("eu-3") and cluster.nodes["eu-3"].directory)
+    cluster.stop("eu-3")
+    shutil.rmtree(cluster.nodes["eu-3"].directory)
     for name, options in (("eu-3", ["--refetch"]), ("eu-2", []), ("eu-1", [])):
         cluster.nodes[name].release = None
         cluster.restart(name, *options)
@@ -136,6 +139,48 @@ def test_an_upgrade_turns_authentication_on_and_closes_no_connection(
     assert cluster.call("eu-3", "GET", "k") == b"v"
     assert [cluster.count(name, 'connected"') for name in cluster.nodes] == before
     cluster.refuses_a_stranger_as("eu-2")
+
+
+def test_a_cluster_of_the_first_release_authenticates_after_one_finish(
+    cluster: Locked, tmp_path: Path
+) -> None:
+    older = releases.release(releases.FIRST, tmp_path / "older")
+    for node in cluster.nodes.values():
+        node.release = older
+    cluster.start()
+    for name, node in cluster.nodes.items():
+        cluster.stop(name)
+        node.release = None
+        cluster.start(name)
+    finish = ["cluster", "upgrade", "--finish", "--config", str(cluster.config)]
+    wait_until(lambda: CliRunner().invoke(app, finish).exit_code == 0, "the level rises", step=0.5)
+    cluster.healthy("eu-1")
+    assert not any(cluster.count(name, '"reason": "password"') for name in cluster.nodes)
+    cluster.refuses_a_stranger_as("eu-2")
+
+
+def test_a_restored_cluster_authenticates_and_has_another_key(
+    cluster: Locked, tmp_path: Path
+) -> None:
+    def run(*words: object) -> None:
+        result = CliRunner().invoke(app, [*map(str, words), "--config", str(cluster.config)])
+        assert result.exit_code == 0, result.output
+
+    cluster.start()
+    cluster.healthy("eu-1")
+    cluster.call("eu-1", "SET", "k", "v")
+    former = copy_of_key(cluster, "eu-1", tmp_path / "former")
+    run("backup", tmp_path / "backup")
+    token = int(time.time())
+    cluster.stop()
+    for name, node in cluster.nodes.items():
+        shutil.rmtree(node.directory)
+        run("restore", tmp_path / "backup", "--node", name, "--token", token)
+    cluster.start()
+    cluster.healthy("eu-1")
+    assert cluster.call("eu-2", "GET", "k") == b"v"
+    assert is_refused(former)
+    cluster.refuses_a_stranger_as("eu-3")
 
 
 def copy_of_key(cluster: Locked, name: str, folder: Path) -> Path:

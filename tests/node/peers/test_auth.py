@@ -8,9 +8,11 @@ import asyncio
 import contextlib
 import random
 from collections.abc import AsyncIterator
+from pathlib import Path
 from typing import Any
 
 import pytest
+import structlog
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from node.peers.test_peers import (  # noqa: F401
     ByHand,
@@ -21,11 +23,14 @@ from node.peers.test_peers import (  # noqa: F401
     run,
     until,
 )
+from ports import free_ports
 
 from ringleader.consensus.raft.wire import CODEC
 from ringleader.errors import FormatError, RefusedError
 from ringleader.node.cluster.about import About
 from ringleader.node.cluster.level import NEWEST, Level
+from ringleader.node.cluster.parse import parse_config
+from ringleader.node.node import Node
 from ringleader.node.peers import auth, cpace
 from ringleader.node.peers import codec as c
 from ringleader.node.peers.auth import Credentials, Handshake
@@ -350,6 +355,30 @@ def test_a_peer_that_proves_only_the_key_is_connected_and_logged(
     run(test)
     warned = {entry["peer"] for entry in logged if "another password" in entry["event"]}
     assert warned == {(): {"us-1"}, ("b",): {"us-1", "eu-1"}, ("b", "a"): set()}[passwords]
+
+
+@on_uvloop
+def test_a_whole_node_takes_its_password_from_the_cluster_file(run: Any, tmp_path: Path) -> None:
+    (tmp_path / "password").write_text("right", encoding="utf-8")
+    ports, kinds = iter(free_ports(6)), ("port", "peer_port", "http_port")
+    nodes = [
+        {"name": name, "host": "127.0.0.1", **{kind: next(ports) for kind in kinds}}
+        for name in ("eu-1", "us-1")
+    ]
+    given = {"name": "orders", "shards": 1, "replicas": 2, "nodes": nodes}
+    config = parse_config(given | {"password_file": str(tmp_path / "password")})
+
+    async def test() -> None:
+        node = Node(config, "eu-1", tmp_path / "eu-1", structlog.get_logger())
+        await node.start()
+        try:
+            async with ByHand.to((node.own.host, node.own.peer_port)) as other:
+                other.hello(cluster_id=config.identity().cluster_id, about=About(1, NEWEST))
+                assert await other.next() == (c.BYE, c.Bye("password", auth.NOT_OFFERED))
+        finally:
+            await node.stop()
+
+    run(test)
 
 
 @on_uvloop
