@@ -364,6 +364,7 @@ def test_a_wiped_disk_and_another_cluster_get_no_say(tmp_path: Path) -> None:
         assert cluster.enter("eu-2", made, "--dir", tmp_path / "twin").exit_code == 0
         cluster.nodes["eu-2"] = second
         cluster.grant(requests.Pause())
-        cluster.says("eu-1", "belongs to another cluster")
+        cluster.says("eu-1", "does not answer at that node's address")
+        cluster.says("eu-2", "belongs to another cluster")
         assert '"connected"' not in second.log.read_text("utf-8")
         assert home.load(second.directory)[0].epoch == before < cluster.seen().epoch
