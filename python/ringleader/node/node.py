@@ -44,12 +44,13 @@ from ringleader.node.console import locks as console_locks
 from ringleader.node.console.site import Console
 from ringleader.node.elastic import agent, home
 from ringleader.node.elastic.door import Door
-from ringleader.node.elastic.map import Map, title
+from ringleader.node.elastic.map import Map
 from ringleader.node.elastic.valve import Valve
 from ringleader.node.groups import Groups
 from ringleader.node.locks import host
 from ringleader.node.monitor import verdict
 from ringleader.node.monitor.health import HealthServer, NodeStatus, ShardStatus, node_state
+from ringleader.node.monitor.leaders import label
 from ringleader.node.monitor.logs import Logger
 from ringleader.node.monitor.metrics import Metrics
 from ringleader.node.monitor.scrub import Scrubber
@@ -218,7 +219,7 @@ class Node:
                 self.metrics,
                 self._on_dirty,
             )
-            repairs = Repairs(self.groups.running, self.peers.level, logger, title, config.tick_ms)
+            repairs = Repairs(self.groups.running, self.peers.level, logger, label, config.tick_ms)
             self.clock.drivers.append(repairs)
             self.shards = self.groups.shards
             self.scrubber = Scrubber(self.disk, self.wal.identity.tag)
