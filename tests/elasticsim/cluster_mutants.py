@@ -153,6 +153,8 @@ MUTANTS = {
         "12", Replicas._drop, "self.host.drop(number, dropped)", "dropped()", "none"),
     "removal-waits-for-a-hung-disk": Mutant(
         "12", upkeep._forgotten, "cleared and is_deleting", "cleared", "none", HungDisk()),
+    "idle-leader-with-a-hung-disk-stays": Mutant(
+        "12", Member.steer, " or blocks_move", "", "none", HungDisk(is_idle=True)),
     "split-ends-before-the-child-is-saved": Mutant(
         "12", split.advance, "_born(child, reports)", "[True] * len(child.replicas)", "none",
         Lagging),

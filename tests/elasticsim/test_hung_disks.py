@@ -27,6 +27,12 @@ def test_the_job_ends_whenever_the_disk_begins_to_hang(
     assert coverage["disks hung for good"] == coverage[f"jobs done: {kind}"] == 1
 
 
+@pytest.mark.parametrize("seed", [1, 2])
+def test_a_leader_with_a_hung_disk_hands_over_an_idle_shard_that_moves(seed: int) -> None:
+    coverage = sound(settings(seed, faults="none"), HungDisk(is_idle=True)).coverage
+    assert coverage["jobs done: replace"] == 1
+
+
 @pytest.mark.soak
 def test_disks_hang_for_good_among_other_faults(monkeypatch: pytest.MonkeyPatch) -> None:
     usual = FAULTS["all"]

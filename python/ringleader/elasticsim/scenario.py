@@ -151,10 +151,14 @@ class _Killing(Elastic):
 @dataclass(frozen=True)
 class HungDisk:
     """Makes runs with one fault: the disk of a node hangs for good, and the node is replaced or
-    removed.  The disk hangs from `step` of the first move on, or from before the request."""
+    removed.  The disk hangs from `step` of the first move on, or from before the request.
+
+    If `is_idle`, no client writes meanwhile, and each move needs a new snapshot.
+    """
 
     is_replaced: bool = True
     step: Step | None = None
+    is_idle: bool = False
 
     def __call__(self, settings: Settings) -> Simulation:
         return _Hanging(settings, self)
@@ -172,6 +176,11 @@ class _Hanging(Elastic):
         self.operator.found(self.count, 3)
         self.wait(self.unfinished)
         self.clock.run(self.clock.now_us + 2 * site.election_us)
+        if self.plan.is_idle:
+            self.clients.is_stopped = True
+            self.wait(self._restless)
+            for each in site.running():
+                each.process.agent.member.log_bytes_max = 0
         node = site.nodes[truth.leader(self.random.choice((0, MAP_GROUP)))]
 
         def on_step(number: int, move: Move, step: Step) -> None:

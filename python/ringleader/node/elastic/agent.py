@@ -239,6 +239,8 @@ class Agent:
         self._report_due_s = host.now_s() + REPORT_PERIOD_S
         if map is None:
             return
+        state = self._node_state()
+        self.member.disk_hangs = bool(state.disk_hangs)
         self.member.steer(map)
         replicas.ask()
         drivers = replicas.drivers
@@ -258,7 +260,7 @@ class Agent:
             self.splitter.born(),
             self._setup,
             self.splitter.prepared,
-            state=replace(self._node_state(), replicas=self.replica_states(drivers)),
+            state=replace(state, replicas=self.replica_states(drivers)),
             saved=replicas.saved.map.epoch if replicas.saved.map else 0,
             memory={n: host.memory(n) for n in drivers if n != MAP_GROUP and leads(drivers[n])},
         )

@@ -91,7 +91,9 @@ def changed(old: Map, change: Change) -> Map | None:
 def _check_disks(old: Map, change: Change) -> None:
     """Refuse a new disk id that is invalid.  One that the map has already may stay."""
     known = {"", *(it.disk for it in (*old.nodes.values(), *old.invitations.values()))}
-    for name, each in (*change.nodes.items(), *change.invitations.items()):
+    entries: list[tuple[str, Node | Invitation | None]]
+    entries = [*change.nodes.items(), *change.invitations.items()]
+    for name, each in entries:
         if each and each.disk not in known and not is_disk_id(each.disk):
             raise FormatError(f"cluster map: the disk id of {name[:80]!r} is invalid")
 

@@ -78,12 +78,19 @@ class _Work:
 
 
 class Member:
-    """See the module's docstring.  `drivers` are the replicas that run on this node."""
+    """See the module's docstring.  `drivers` are the replicas that run on this node.
+
+    Attributes:
+        disk_hangs: this node's disk does not answer.  The agent sets it.
+        log_bytes_max: `LOG_BYTES_MAX`, unless a simulation lowers it.
+    """
 
     def __init__(
         self, host: Host, drivers: dict[int, Driver], send: Send, election_s: float
     ) -> None:
         self.host = host
+        self.disk_hangs = False
+        self.log_bytes_max = LOG_BYTES_MAX
         self._drivers = drivers
         self._send = send
         self._election_s = election_s
@@ -150,7 +157,9 @@ class Member:
                 core: Any = driver.core
                 order = () if group.move else map.preferred(number)
                 core.set_priorities({each.member: len(order) - at for at, each in enumerate(order)})
-            if self.host.name in drained:
+            # Without writes, a core does not notice a hung disk, but a move needs a snapshot.
+            blocks_move = self.disk_hangs and group.move and len(group.replicas) > 2
+            if self.host.name in drained or blocks_move:
                 self._drain(number, map)
 
     def _drain(self, number: int, map: Map) -> None:
@@ -175,7 +184,7 @@ class Member:
         work = self._work.get(number)
         if work is None or (work.move, work.term) != (move, core.term):
             first = _snapshot_index(core) + 1
-            is_long = core.log.payload_size(first, core.last_applied + 1) > LOG_BYTES_MAX
+            is_long = core.log.payload_size(first, core.last_applied + 1) > self.log_bytes_max
             cut = core.last_applied if is_long and not move.undo else 0
             work = self._work[number] = _Work(move, core.term, cut, core.commit, now_s, now_s)
         target = move.target.member if move.target else None

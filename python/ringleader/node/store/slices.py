@@ -100,7 +100,8 @@ class Runner:
             return self._run(args)
         if not is_unchanged(self._store, watches):
             return NULL_ARRAY
-        replies, size, most = [], 0, self._reply_bytes_max
+        replies: list[Reply] = []
+        size, most = 0, self._reply_bytes_max
         is_too_large = False
         for inside in commands:
             if replies and (self._work >= STORE_STEP_ITEMS or not self._has_time()):
