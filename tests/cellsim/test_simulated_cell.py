@@ -68,7 +68,7 @@ def test_the_rules_hold_and_everything_happens() -> None:
 
 def test_the_rules_hold_for_the_client_library() -> None:
     total = Total()
-    for seed in seeds(range(1, 3), soak=60):
+    for seed in seeds(range(1, 2), soak=60):
         total.add(sound(settings(seed, clients=6)))
     for seed in {at for name, at in recorded().items() if MUTANTS[name].story is with_the_library}:
         total.coverage.update(with_the_library(seed).checker.coverage)

@@ -258,6 +258,8 @@ def test_the_timeout_of_a_lock_holds_on_a_silent_network(world, timeout, waits_s
     session.transport.is_silent = True
     steps = claim_on(session).acquire(session.deadline(timeout))
     assert world.seconds_until(errors.LockTimeout, steps) == waits_s
+    world.run(session.close())  # as when the error leaves the block of `connect`
+    assert world.lone.seconds == waits_s + 1
 
 
 def test_the_timeout_of_a_lock_holds_if_the_network_falls_silent_in_the_queue(world):
@@ -282,11 +284,11 @@ def test_the_grace_period_holds_on_a_silent_network(world):
 
 
 def test_a_slow_write_outlasts_a_short_grace_period_while_pings_are_answered(world):
-    session = world.connect(grace=0)
+    session = world.connect(grace=3)
     kept = []
     world.lone.propose = kept.extend
     steps = znodes.create(session, "/slow", b"", False, False)
-    while world.lone.seconds < 2.5:
+    while world.lone.seconds < 7:
         next(steps)
         world.step()
     del world.lone.propose

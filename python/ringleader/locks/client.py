@@ -45,8 +45,8 @@ def connect(
             path after the last host is a chroot, below which all paths are then.
         timeout: the cell frees this client's locks after so many seconds of silence.  It may choose
             another value: see `Cell.timeout`.
-        grace: for how many seconds a call waits while no server answers; at least 1 on an
-            open connection.
+        grace: for how many seconds a call waits while no server answers anything.  A server
+            that is connected gets at least 1 s.
         password: the cluster's.
         tls: a context, or True to trust the system's authorities.
         connect_timeout: for how many seconds to try to connect.  The default is `timeout`.

@@ -178,7 +178,14 @@ class Session:
 
     def close(self, until_s: float = math.inf) -> Steps[None]:
         """End the session.  Its holders hear of that before the cell frees their locks."""
-        began_s, safe_until = self.now(), self.safe_until
+        least_s, safe_until = self.now() + ANSWER_S_MIN, self.safe_until
+        earlier = self._calls[0] if self._calls else None
+
+        def limit_s() -> float:
+            """A call that has just timed out is not followed by a long wait for the same server."""
+            works = self.is_attached and not (earlier and earlier.code == calls.NO_REPLY)
+            return min(until_s, max(least_s, safe_until if works else 0.0))
+
         try:
             self.is_closing = True
             self._lose_all()
@@ -188,11 +195,7 @@ class Session:
                 call = Call(Op.CLOSE, b"")
                 call.done = Signal()
                 self.send(call)
-                limit_s = began_s + ANSWER_S_MIN
-                yield from self.wait(
-                    call.done,
-                    lambda: min(until_s, max(limit_s, safe_until if self.is_attached else 0)),
-                )
+                yield from self.wait(call.done, limit_s)
         finally:
             self.end(SessionLost, "the session is closed")
 
@@ -393,8 +396,7 @@ class Session:
         """Ping if it is time.  Returns when the next ping is due."""
         if not self.is_attached or self._answer_by < math.inf:
             return math.inf
-        # Several pings fit into the grace period, so that `gives_up_at` can tell slow from silent.
-        every_s = min(self.timeout_s * PING, max(self.options.grace_s, ANSWER_S_MIN) / 3)
+        every_s = self.timeout_s * PING
         for subscriber in self.subscribers:
             every_s = min(every_s, subscriber.ping_s)
         if now_s < self._asked_s + every_s:
