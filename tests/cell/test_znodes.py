@@ -119,12 +119,12 @@ def test_a_container_stays_while_it_has_data_that_was_written_to_it(
 
 
 def test_a_container_that_was_used_again_is_not_removed_early(lone: Lone, ann: Client) -> None:
-    ann.do(f.create("/a", mode=f.CONTAINER), f.create("/b"))
-    late = [c.Prune(path.encode(), ann.stat(path).pzxid) for path in ("/a", "/b")]
-    ann.do(f.create("/a/c"), f.delete("/a/c"))
+    ann.do(f.create("/a", mode=f.CONTAINER), f.create("/b"), f.create("/d", mode=f.CONTAINER))
+    late = [c.Prune(path.encode(), ann.stat(path).pzxid) for path in ("/a", "/b", "/d")]
+    ann.do(f.create("/a/c"), f.delete("/a/c"), f.put("/d", b"new"))
     lone.propose(late)
     lone.settle()
-    assert ann.names("/") == ["a", "b", "zookeeper"]
+    assert ann.names("/") == ["a", "b", "d", "zookeeper"]
 
 
 def test_a_ttl_runs_from_the_last_change_whoever_leads(lone: Lone, ann: Client) -> None:

@@ -172,10 +172,11 @@ class Checkpoint(Record, tag=7):
 
 
 class Prune(Record, tag=8):
-    """Removes an empty container before its time, unless its children have changed.  Level 5."""
+    """Removes an empty container before its time, if `zxid` was the last change of its data or its
+    children.  Level 5."""
 
     path: bytes
-    pzxid: Natural
+    zxid: Natural
 
 
 Command: TypeAlias = Open | Attach | Write | Lead | Expire | Reap | Checkpoint | Prune

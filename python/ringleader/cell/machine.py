@@ -293,8 +293,9 @@ class Machine:
     def _prune(self, command: c.Prune) -> None:
         tree, path = self.tree, command.path
         node = tree.nodes.get(path)
-        is_empty = node and node.kind == c.CONTAINER and path not in tree.children
-        if is_empty and tree.nodes[path].pzxid == command.pzxid:
+        if node is None or node.kind != c.CONTAINER or path in tree.children:
+            return
+        if max(node.pzxid, node.mzxid) == command.zxid:
             tree.zxid += 1
             tree.remove(path)
             self._report()

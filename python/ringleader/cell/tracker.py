@@ -149,7 +149,8 @@ class Tracker:
             if tree.is_due(path, time_ms):
                 due.append(c.Reap(path, tree.nodes[path].czxid))
             elif path.startswith(crowded) and self._is_left_empty(path, time_ms):
-                due.append(c.Prune(path, tree.nodes[path].pzxid))
+                node = tree.nodes[path]
+                due.append(c.Prune(path, max(node.pzxid, node.mzxid)))
         return due
 
     def _has_written_data(self, path: bytes) -> bool:

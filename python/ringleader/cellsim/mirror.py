@@ -155,8 +155,9 @@ class Mirror:
                 if not self.is_due(path):
                     return
                 self._remove(path)
-            case c.Prune(path, pzxid) if self.state.get(path, Node()).pzxid == pzxid:
-                if self.state.children(path):
+            case c.Prune(path, changed):
+                node = self.state.get(path, Node())
+                if max(node.pzxid, node.mzxid) != changed or self.state.children(path):
                     return
                 self._remove(path)
             case c.Lead(term):
