@@ -15,6 +15,7 @@ import sys
 import textwrap
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
@@ -36,7 +37,7 @@ from ringleader.cellsim.session import Session
 from ringleader.errors import InvariantViolation
 from ringleader.locks.protocol import session as library
 from ringleader.locks.protocol.lock import Claim
-from ringleader.sim.cluster import Cluster
+from ringleader.sim.cluster import Cluster, draw_config
 from ringleader.sim.profiles import FAULTS, PROFILES
 from ringleader.sim.runner import SECOND, Settings, run
 
@@ -102,6 +103,28 @@ def kill_a_holder(seed: int, every_s: int = 3, nodes: int = 3) -> float:
 def kill_alone(seed: int) -> float:
     """The same with a sole replica, whose stalls cause no election."""
     return kill_a_holder(seed, nodes=1)
+
+
+def cut_off_the_leader(seed: int) -> None:
+    """It goes on believing that it leads, while the others elect another one."""
+    lan, faults, consensus = PROFILES["lan-3"], FAULTS["none"], settings(seed).consensus
+    config = draw_config(lan, faults, Random(seed), consensus)
+    config = replace(config, check_quorum=False, lease=False)
+    scenario = Cells(["S7"])
+    cluster = Cluster(lan, faults, seed, consensus=consensus, scenario=scenario, config=config)
+    cluster.clock.run(SECOND)
+    cluster.network.isolate(cluster.leader().id)
+    cluster.clock.run(4 * SECOND)
+
+
+def slow_down_a_follower(seed: int) -> None:
+    """It falls behind by more than `cache_ms`, and keeps its clients."""
+    lan, faults, consensus = PROFILES["lan-3"], FAULTS["none"], settings(seed).consensus
+    cluster = Cluster(lan, faults, seed, consensus=consensus, scenario=Cells(["cache"]), clients=4)
+    cluster.clock.run(SECOND)
+    follower = next(each for each in cluster.nodes if each != cluster.leader().id)
+    cluster.workload.world.replicas[follower].lag_us = SECOND, 4 * SECOND
+    cluster.clock.run(4 * SECOND)
 
 
 def stall_for_long(seed: int) -> None:
@@ -246,7 +269,7 @@ MUTANTS = {
         "S6", Speaker._start, "request.pings > self.pings.confirmed", "False"),
     "restore-keeps-clients": Mutant(
         "S6", Cell.on_restore, 'self.close_all("replica was behind")', "pass"),
-    "sync-without-lease": Mutant("S7", *_UNCERTAIN, "network"),
+    "sync-without-lease": Mutant("S7", *_UNCERTAIN, "none", cut_off_the_leader),
     "sync-by-old-round": Mutant("S7", Speaker._start, "round > self._synced", "self._synced < 0"),
     "sync-does-nothing": Mutant(HISTORY, reads.needs_sync, "op == Op.SYNC or ", "", "network"),
     "write-waits-for-ever": Mutant(
@@ -256,7 +279,7 @@ MUTANTS = {
     "C2-old-confirmation-counts": Mutant("cache", Caches.is_over, ">= hold.zxid", "> 0"),
     "C3-no-hold": Mutant("cache", Stream.write, "caches.is_over(hold)", "True"),
     "C3-half-the-hold": Mutant("cache", Caches.hold, "/ 1000", "/ 2000"),
-    "C4-pong-from-behind": Mutant("cache", *_BEHIND),
+    "C4-pong-from-behind": Mutant("cache", *_BEHIND, "none", slow_down_a_follower),
     "C4-client-trusts-too-long": Mutant("cache", Session.read_cache, "* 900", "* 1800"),
     "C5-invalidation-with-old-zxid": Mutant(
         "cache", Speaker.invalidate, "tree.zxid", "tree.zxid - 1"),
