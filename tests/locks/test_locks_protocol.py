@@ -288,7 +288,7 @@ def test_a_slow_write_outlasts_a_short_grace_period_while_pings_are_answered(wor
     kept = []
     world.lone.propose = kept.extend
     steps = znodes.create(session, "/slow", b"", False, False)
-    while world.lone.seconds < 7:
+    while world.lone.seconds < 4.75:  # after 5 s, the node would close the connection
         next(steps)
         world.step()
     del world.lone.propose
