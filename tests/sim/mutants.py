@@ -33,6 +33,7 @@ from sim.mutation import (
     OWN,
     RECORD,
     RECOVERY,
+    REPAIRING,
     REPAIRS_AT_ONCE,
     RETURNS,
     ROLLED_BACK,
@@ -452,7 +453,7 @@ MUTANTS: tuple[Mutant, ...] = (
                     "            return\n",
                     "",
                 ),
-                ("            and message.round > peer.match_round\n", "            and False\n"),
+                ("and peer.shows_loss(message)", "and False"),
                 (
                     "        self._heard(peer, message.round)\n        if message.refused:\n",
                     "        self._heard("
@@ -1003,7 +1004,7 @@ MUTANTS: tuple[Mutant, ...] = (
         "a refusal below what a follower acknowledged is dropped as delayed, so the follower never "
         "catches up",
         "etcd-io/etcd#10166",
-        _in(CORE, ("and message.hint_index < peer.match", "and False")),
+        _in(PROGRESS, ("refusal.hint_index < self.match and", "False and")),
         setting=ROLLED_BACK,
     ),
     _mutant(
@@ -1011,7 +1012,7 @@ MUTANTS: tuple[Mutant, ...] = (
         {17},
         "any refusal below what a follower acknowledged begins a repair, however old it is",
         OWN,
-        _in(CORE, ("            and message.round > peer.match_round\n", "")),
+        _in(PROGRESS, (" and refusal.round > self.match_round", "")),
         setting=replace(ROLLED_BACK, faults=FAULTS["network"]),
     ),
     _mutant(
@@ -1019,7 +1020,7 @@ MUTANTS: tuple[Mutant, ...] = (
         {17},
         "a node that knows that it lost entries still campaigns",
         "tigerbeetle/tigerbeetle#2767",
-        _in(CORE_BASE, ("        elif self.repairing:\n", "        elif False:\n")),
+        _in(REPAIRING, ("if self.repairing:  # it does not campaign", "if False:")),
         setting=ROLLED_BACK,
     ),
     _mutant(

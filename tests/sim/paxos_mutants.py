@@ -102,7 +102,7 @@ _LEASES = Setting(
 )
 _READS = replace(_LEASES, config=(("lease", False), ("pre_vote", True), ("check_quorum", False)))
 #: The leader does not look for lost slots.
-_UNNOTICED = _in(CORE, ("and self._shows_loss(peer, message):", "and False:"))
+_UNNOTICED = _in(CORE, ("if round > peer.match_round and", "if False and"))
 
 MUTANTS: tuple[Mutant, ...] = (
     # --- promises

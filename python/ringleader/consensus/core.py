@@ -14,8 +14,7 @@ The code is in this order:
     4  reads and transfer   D§6.4, D§3.10, leader priority
     5  proposals
     6  Ready                output, and the caller's reports
-    7  repair               of members that lost acknowledged entries
-    8  hooks                methods that each algorithm implements
+    7  hooks                methods that each algorithm implements
 
 The file is plain Python. The build adds the C types of core.pxd; RINGLEADER_PURE=1 runs the source.
 """
@@ -62,13 +61,6 @@ from ringleader.consensus.ready import (
     SnapshotChunk,
     new_ready,
 )
-from ringleader.consensus.repair import (
-    ABSTAINS,
-    Abstention,
-    LossNotice,
-    RepairReply,
-    RepairRequest,
-)
 from ringleader.errors import (
     FormatError,
     LimitError,
@@ -110,11 +102,6 @@ class CoreBase:
                     for slow round trips. May change at any time and differ between nodes: leader
                     stickiness and leases do not use it.
     progress        on the leader, the replication state of each other member.
-    repairing       this node has lost entries that it acknowledged, and does not vote until it has
-                    them back (`ringleader.consensus.repair`). Invariant: `vote` is `ABSTAINS`.
-    losses          how often this node has learned of such a loss, by member, itself included.
-    announces_loss  whether a leader tells a member of its loss. Clear it while some members run a
-                    version without `LossNotice`. They are then repaired, but go on voting.
 
     The disk hangs (`disk_hangs`) if writes are pending and none has finished for an election
     timeout plus `disk_slack_ticks`, which also delays the quorum check. The node then
@@ -263,16 +250,6 @@ class CoreBase:
         self._disk_since = 0
         self.rejected: dict[str, int] = {}
 
-        # Repair of this node: the nonce of its requests, and the leader's reply.
-        self.repairing = self.vote == ABSTAINS
-        self._nonce = self._draw() if self.repairing else 0
-        self._repair: RepairReply | None = None
-        # Repair of others. Candidate: the election, as (term, pre), in which each last abstained.
-        self.losses: dict[NodeId, int] = {self.id: 1} if self.repairing else {}
-        self.announces_loss = True
-        self._repairs_peers = False
-        self._abstentions: dict[NodeId, tuple[int, bool]] = {}
-
     # --- views -------------------------------------------------------------------------------
 
     @property
@@ -337,7 +314,6 @@ class CoreBase:
             "receiving_snapshot_bytes": self._incoming_bytes if self._incoming else 0,
             "ticks": self.now,
             "rejected": dict(self.rejected),
-            "repairing": self.repairing,
         }
 
     # --- time --------------------------------------------------------------------------------
@@ -359,9 +335,6 @@ class CoreBase:
         self._disk_since += self.now - self.deadline
         if self.role_number == LEADER:
             self._on_leader_deadline()
-        elif self.repairing:
-            self._request_repair(0)  # wakes a quiesced leader
-            self._set_election_deadline()
         elif self._disk_hangs():
             self._set_election_deadline()
         elif self._promotable():
@@ -397,9 +370,6 @@ class CoreBase:
                 self._become_follower(self.term, None)
                 return
             self.transfer(heir.id)
-        if self._repairs_peers:
-            self._announce_losses()
-            self._check_repairs()
         self._prefer_leader()
         self.deadline = self.now + config.heartbeat_ticks
         self._round_wanted = True
@@ -440,8 +410,6 @@ class CoreBase:
             self._reject(problem)
             return
         self._step(message)
-        if self.repairing:
-            self._try_end_repair()
 
     def _is_usable(self, membership: bytes) -> bool:
         """Whether an encoded membership is valid and usable with this node's settings."""
@@ -488,7 +456,7 @@ class CoreBase:
         self._become(FOLLOWER)
         if term > self.term:
             self.term = term
-            self.vote = ABSTAINS if self.repairing else None
+            self.vote = None
         self.leader = leader
         self._end_election()
         self._set_election_deadline()
@@ -506,7 +474,6 @@ class CoreBase:
         self._round_ticks.clear()
         self._lease_from = -NEVER
         self._round_wanted = self._send_wanted = False
-        self._repairs_peers = False
         self._end_transfer()
         self._preferred = None
         self._tickets.clear()
@@ -518,16 +485,10 @@ class CoreBase:
 
         Raises:
             MembershipError: this node is not a voter, or is a witness.
-            ProposalRefused: the current leader may hold a lease, or this node's disk hangs, or it
-                is being repaired.
+            ProposalRefused: the current leader may hold a lease, or this node's disk hangs.
         """
         if self.role_number == LEADER:
             return
-        if self.repairing:
-            raise ProposalRefused(
-                f"{self.id!r} cannot lead now: it has lost entries, and waits for a leader to "
-                "send them again"
-            )
         if not self._promotable():
             raise MembershipError(
                 f"{self.id!r} cannot lead: it is not a voter, is a witness, or is installing "
@@ -618,8 +579,6 @@ class CoreBase:
             peer.round = round
             if round > self.round_acked:
                 self._count_rounds()
-            if self._repairs_peers:
-                self._check_repairs()
 
     def _majority_match(self) -> int:
         """The highest index stored on a majority, or `commit` if that is higher."""
@@ -901,8 +860,6 @@ class CoreBase:
             or message.sender != self.leader
             or message.term != self.term
         ):
-            return
-        if self.repairing:
             return
         if self._promotable() and not self._disk_hangs():
             self._campaign(False, True)
@@ -1258,8 +1215,6 @@ class CoreBase:
             and ready.hard_state.vote == self.id
         ):
             self._count_own_vote()
-        if self.repairing:
-            self._try_end_repair()
 
     def applied(self, index: int) -> None:
         """Report that the state machine has applied all entries up to `index`.
@@ -1288,149 +1243,7 @@ class CoreBase:
             if ready.last > index:
                 ready.last = index
 
-    # --- 7  repair: `ringleader.consensus.repair` gives the steps and why they are safe --------
-
-    def _step_repair(self, message: Message) -> None:
-        """Process a message that is none of the algorithm's own."""
-        if isinstance(message, Abstention):
-            if self.role_number != FOLLOWER and self._knows_voter(message.sender):
-                self._abstentions[message.sender] = (message.term, bool(message.pre))
-                self._on_abstention()
-        elif not isinstance(message, (LossNotice, RepairRequest, RepairReply)):
-            self._reject("unknown message")
-        elif message.term != self.term:
-            return
-        elif isinstance(message, RepairRequest):
-            self._on_repair_request(message)
-        elif self.role_number != FOLLOWER or message.sender != self.leader:
-            return
-        elif isinstance(message, LossNotice):
-            self._on_loss_notice(message)
-        elif self.repairing and message.nonce == self._nonce:
-            self._repair = message
-
-    def _knows_voter(self, node: NodeId) -> bool:
-        """Whether `node` votes in any membership that this node knows."""
-        return any(membership.is_voter(node) for _, membership in self.memberships)
-
-    def _all_others_abstain(
-        self, voters: Sequence[NodeId], voted: Collection[NodeId], term: int, pre: bool
-    ) -> bool:
-        """Whether some `voters` have `voted` for this node, and all the others abstain."""
-        if not self._abstentions or not voted:
-            return False
-        for voter in voters:
-            if voter not in voted and self._abstentions.get(voter) != (term, pre):
-                return False
-        return True
-
-    # The leader's side.
-
-    def _suspend(self, peer: CoreProgress) -> None:
-        """Stop counting `peer`, which has lost entries, until all other voters have answered."""
-        self._stir()
-        if not peer.repairing:
-            self.losses[peer.id] = self.losses.get(peer.id, 0) + 1
-        peer.forget(self.commit, self._last)
-        peer.match_round = self.round
-        peer.counts_from = NEVER
-        peer.check_round = self.round + 1
-        self._repairs_peers = self._round_wanted = True
-
-    def _on_loss(self, peer: CoreProgress) -> None:
-        """An answer of `peer` has shown less than it acknowledged."""
-        self._suspend(peer)
-        peer.nonce = 0
-        self._announce_losses()
-        self._check_repairs()
-
-    def _announce_losses(self) -> None:
-        """Tell each member under repair of its loss, until its request shows that it knows."""
-        for peer in self._peers:
-            if self.announces_loss and not peer.nonce and peer.repairing:
-                self._early.append(LossNotice(self.id, peer.id, self.term, self.round))
-
-    def _on_repair_request(self, message: RepairRequest) -> None:
-        peer = self.progress.get(message.sender)
-        if peer is None:
-            return
-        if message.round > self.round:
-            self._reject("answer to a round that was never sent")
-            return
-        self._stir()
-        if message.nonce == peer.nonce:
-            if not peer.check_round:
-                self._grant_repair(peer)  # the reply was lost
-        elif message.round > peer.match_round:  # else it may be from a repair that has ended
-            self._suspend(peer)
-            peer.nonce = message.nonce
-        self._ignore(peer, message.round)
-
-    def _ignore(self, peer: CoreProgress, round: int) -> None:
-        """Count an answer toward no quorum. It still shows that `peer` is in this term."""
-        if round > peer.ignored_round:
-            peer.ignored_round = round
-        self._check_repairs()
-
-    def _check_repairs(self) -> None:
-        """Begin to send the lost entries to each member for which all voters have answered."""
-        self._repairs_peers = False
-        for peer in self._peers:
-            if peer.check_round and self._others_answered(peer):
-                peer.forget(self.commit, self._last)
-                peer.check_round = 0
-                peer.counts_from = self.round + 1
-                peer.repair_index = max(self.commit, self.term_start)
-                self._round_wanted = True
-                if peer.nonce:
-                    self._grant_repair(peer)
-            if peer.repairing:
-                self._repairs_peers = True
-
-    def _others_answered(self, peer: CoreProgress) -> bool:
-        for other in self._peers:
-            answered = max(other.round, other.ignored_round)
-            if other is not peer and answered < peer.check_round and self._knows_voter(other.id):
-                return False
-        return True
-
-    def _grant_repair(self, peer: CoreProgress) -> None:
-        self._early.append(
-            RepairReply(self.id, peer.id, self.term, self.round, peer.nonce, peer.repair_index)
-        )
-
-    # The member's side.
-
-    def _on_loss_notice(self, message: LossNotice) -> None:
-        reply = self._repair
-        if reply is not None and (message.term, message.round) <= (reply.term, reply.round):
-            return  # delayed: that loss is being repaired, or was
-        if self._awaits_repair():
-            return
-        if not self.repairing:
-            self.losses[self.id] = self.losses.get(self.id, 0) + 1
-        self.repairing = True
-        self.vote = ABSTAINS
-        self._nonce = self._draw()
-        self._repair = None
-
-    def _awaits_repair(self) -> bool:
-        """Whether this node must not accept entries: it may have forgotten a later term."""
-        return self.repairing and (self._repair is None or self._repair.term != self.term)
-
-    def _request_repair(self, round: int) -> None:
-        if self.leader is not None:
-            self._reply(RepairRequest(self.id, self.leader, self.term, round, self._nonce))
-
-    def _try_end_repair(self) -> None:
-        reply = self._repair
-        if reply is None or self._awaits_repair():
-            return
-        if min(self.commit, self.stable) >= reply.index:
-            self.repairing = False
-            self.vote = reply.sender  # it may have voted in this term, so it must not again
-
-    # --- 8  hooks: methods that each algorithm implements ------------------------------------
+    # --- 7  hooks: methods that each algorithm implements ------------------------------------
 
     def membership_at(self, index: int) -> Membership:
         """The membership to record in a snapshot at `index`."""
@@ -1470,10 +1283,6 @@ class CoreBase:
 
     def _count_own_vote(self) -> None:
         """Count a candidate's own vote, now that it is durable."""
-        raise NotImplementedError
-
-    def _on_abstention(self) -> None:
-        """Count the votes again, now that another voter abstains."""
         raise NotImplementedError
 
     def _may_lead(self, node: NodeId) -> bool:

@@ -17,8 +17,6 @@ from typing import Any
 from ringleader.consensus.config import CoreConfig
 from ringleader.consensus.driver import Driver
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
-from ringleader.consensus.paxos.ballot import describe as describe_ballot
-from ringleader.consensus.paxos.ballot import round_of
 from ringleader.consensus.quorum import Majority
 from ringleader.consensus.raft.groups import Envelope, RaftGroups
 from ringleader.consensus.ready import FoundedState
@@ -38,6 +36,7 @@ from ringleader.sim.network import Network
 from ringleader.sim.paced import PacedMachine, SimPacer
 from ringleader.sim.profiles import DiskFaults, Faults, Profile
 from ringleader.sim.rollback import Rollback
+from ringleader.sim.trace import event_text
 from ringleader.sim.workload import KeyValue, Pending, Scenario, Undecided, describe
 from ringleader.sim.wrappers import SimMachine, SimStorage, SimTransport
 from ringleader.storage.record import LogIdentity
@@ -975,32 +974,4 @@ def draw_config(
 
 def describe_event(event: tuple[Any, ...]) -> str:
     """An event of the trace, in words."""
-    now_us, kind, node, what = event
-    time = f"{now_us / 1e6:12.6f}"
-    if kind == "fault":
-        return f"{time}  --- {what}"
-    if kind == "heal":
-        return f"{time}  --- all is healed"
-    if isinstance(what, Envelope):
-        said = ", ".join(map(_describe_message, messages_of(what))) or "nothing for this group"
-        return f"{time}  {node} <- {what.sender}: {said}"
-    if kind == "receive":
-        return f"{time}  {node} <- {_describe_message(what)}"
-    return f"{time}  {node} {kind} {what}"
-
-
-def _describe_message(message: Any) -> str:
-    """Like `repr`, but shows the length of long bytes, and commands as text."""
-    fields = []
-    for name in message.FIELDS:
-        value = getattr(message, name)
-        if name == "payloads":
-            text = ", ".join(map(describe, value))
-        elif isinstance(value, bytes) and len(value) > 8:
-            text = f"<{len(value)} bytes>"
-        elif name in ("term", "ballot") and round_of(value):
-            text = describe_ballot(value)
-        else:
-            text = repr(value)
-        fields.append(f"{name}={text}")
-    return f"{type(message).__name__}({', '.join(fields)})"
+    return event_text(event, messages_of, describe)

@@ -33,13 +33,14 @@ from ringleader.consensus.repair import ABSTAINS
 from ringleader.sim.checker import (
     COMMON,
     REPAIR,
-    BaseShadow,
     Checker,
     Invariant,
     membership_of,
     read_block,
 )
 from ringleader.sim.clock import Clock
+from ringleader.sim.raft_memory import Run
+from ringleader.sim.raft_memory import Shadow as Shadow
 
 _TERM = CONTROL_BIT - 1
 
@@ -137,55 +138,6 @@ INVARIANTS: tuple[Invariant, ...] = (
 )
 
 
-class _Run:
-    """The entries of one term, as its leader appended them.
-
-    start       index of the first.
-    before      the term of the entry before it.
-    words       the words of the column of terms, in order.
-    items       (index, payload), in the same order.
-    """
-
-    __slots__ = ("before", "items", "start", "words")
-
-    def __init__(self, start: int, before: int) -> None:
-        self.start = start
-        self.before = before
-        self.words: list[int] = []
-        self.items: list[tuple[int, bytes]] = []
-
-
-class Shadow(BaseShadow):
-    """The checker's record of one node; see `BaseShadow`.
-
-    words       the log as handed to the disk, by index; words[0] = 0. Advanced by `wrote`.
-                Invariant: it equals the ledger up to the node's commit index.
-    durable     the log as confirmed by the disk. Advanced by `synced`.
-    pending     (ready, first, words, index of a snapshot).
-    configs     (index, membership), ascending: the configurations in `words`.
-    bare        the node is or was a witness, so its log has no payloads.
-    offered     (term, index) of the last entry sent to it, which may still be in flight.
-    """
-
-    __slots__ = ("bare", "configs", "durable", "offered", "words")
-
-    def __init__(self, node: NodeId) -> None:
-        self.words: list[int] = [0]
-        self.durable: list[int] = [0]
-        self.configs: list[tuple[int, Membership]] = []
-        self.bare = False
-        self.offered = (0, 0)
-        super().__init__(node)
-
-    def copy(self) -> Shadow:
-        other = super().copy()
-        other.words, other.durable, other.configs = self.words[:], self.durable[:], self.configs[:]
-        return other
-
-    def end(self) -> int:
-        return max(len(self.words), len(self.durable)) - 1
-
-
 def _end(words: list[int]) -> tuple[int, int]:
     """(term, index) of the last entry. The higher pair wins an election (§5.4.1)."""
     return words[-1] & _TERM, len(words) - 1
@@ -225,7 +177,7 @@ class RaftChecker(Checker[Shadow]):
         self.ledger: list[int] = [0]
         #: Term -> the highest index that its leader was the first to commit.
         self.committed: dict[int, int] = {}
-        self.runs: dict[int, _Run] = {}
+        self.runs: dict[int, Run] = {}
         self._quorum = config.quorum
         self._systems: dict[tuple[NodeId, ...], QuorumSystem] = {}
         #: Term -> voter -> whom it voted for, durably.
@@ -362,7 +314,7 @@ class RaftChecker(Checker[Shadow]):
                     self.violate(
                         3, s.id, f"entry {index} of term {term} is not from its leader, {leader}"
                     )
-                run = self.runs[term] = _Run(index, before)
+                run = self.runs[term] = Run(index, before)
             elif before != term and (run.start != index or run.before != before):
                 self.violate(
                     3,
@@ -397,7 +349,7 @@ class RaftChecker(Checker[Shadow]):
             at = end
 
     def _differ(
-        self, s: Shadow, run: _Run, offset: int, words: list[int], items: list[tuple[int, bytes]]
+        self, s: Shadow, run: Run, offset: int, words: list[int], items: list[tuple[int, bytes]]
     ) -> None:
         for place, (word, item) in enumerate(zip(words, items, strict=True), offset):
             if place >= len(run.words):
@@ -410,7 +362,7 @@ class RaftChecker(Checker[Shadow]):
                     f"{run.items[place][1]!r} elsewhere",
                 )
 
-    def _check_controls(self, s: Shadow, run: _Run, offset: int) -> None:
+    def _check_controls(self, s: Shadow, run: Run, offset: int) -> None:
         """Check the configurations among a leader's new entries (invariant 8)."""
         for place in range(offset, len(run.words)):
             if not run.words[place] & CONTROL_BIT:

@@ -31,7 +31,7 @@ from ringleader.consensus.paxos.messages import (
     SnapshotPart,
 )
 from ringleader.consensus.quorum import QuorumSystem, disjoint_pair
-from ringleader.consensus.ready import HardState, Ready, Snapshot
+from ringleader.consensus.ready import BytesSource, HardState, Ready, Snapshot
 from ringleader.consensus.repair import ABSTAINS
 from ringleader.sim.checker import (
     COMMON,
@@ -42,7 +42,7 @@ from ringleader.sim.checker import (
     read_block,
 )
 from ringleader.sim.clock import Clock
-from ringleader.sim.paxos_memory import Memory, PaxosShadow, Phase1, Slot, Value, Write
+from ringleader.sim.paxos_memory import Memory, PaxosShadow, Phase1, Slot, Value, Write, nodes_in
 
 _TERM = CONTROL_BIT - 1
 #: Reports that a proposal breaks an invariant: its number, and the end of the message.
@@ -370,7 +370,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         if slot > phase_1.last:
             if membership.voters not in phase_1.free:
                 if not self._is_quorum(membership, phase_1.mask, elects=True):
-                    violate(3, f" by the promises of {_nodes(phase_1.mask)} of {membership!r}")
+                    violate(3, f" by the promises of {nodes_in(phase_1.mask)} of {membership!r}")
                 phase_1.free.add(membership.voters)
         else:
             self._check_reports(violate, slot, ballot, value, record, membership)
@@ -663,7 +663,7 @@ class PaxosChecker(Checker[PaxosShadow]):
                 self.violate(
                     11,
                     s.id,
-                    f"prepares {describe(ballot)}, though only {_nodes(would)} of {membership!r} "
+                    f"prepares {describe(ballot)}, though only {nodes_in(would)} of {membership!r} "
                     "would have promised",
                 )
 
@@ -827,7 +827,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         if message.offset == 0:
             membership = Membership.from_bytes(message.membership)
             snapshot: Any = Snapshot(
-                message.index, message.ballot, membership, _NO_SOURCE, message.checksum
+                message.index, message.ballot, membership, BytesSource(b""), message.checksum
             )
             self._check_snapshot(s, 10, snapshot)
         self.coverage["snapshot chunks sent"] += 1
@@ -894,8 +894,8 @@ class PaxosChecker(Checker[PaxosShadow]):
                 self.violate(
                     3,
                     s.id,
-                    f"leads ballot {describe(ballot)} by the promises of {_nodes(phase_1.mask)} of "
-                    f"{membership!r}",
+                    f"leads ballot {describe(ballot)} by the promises of "
+                    f"{nodes_in(phase_1.mask)} of {membership!r}",
                 )
         self.leaders[ballot] = s.id
 
@@ -970,20 +970,3 @@ class PaxosChecker(Checker[PaxosShadow]):
         value = self.slots[index].value
         assert value is not None
         return None if value[0] else (index, value[1])
-
-
-class _NoSource:
-    """An empty source, for a snapshot of which only the metadata is known."""
-
-    total_bytes = 0
-
-    def read(self, offset: int, count: int) -> bytes:
-        return b""
-
-
-_NO_SOURCE = _NoSource()
-
-
-def _nodes(mask: int) -> list[int]:
-    """The nodes in a set of bits."""
-    return [node for node in range(mask.bit_length()) if mask >> node & 1]

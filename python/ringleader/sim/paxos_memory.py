@@ -179,3 +179,8 @@ class PaxosShadow(BaseShadow):
         self.claimed = (0, 0, 0)
         self.shown: Block | None = None
         self.parts: tuple[int, int, list[Block]] = (0, 0, [])
+
+
+def nodes_in(mask: int) -> list[int]:
+    """The nodes in a set of bits."""
+    return [node for node in range(mask.bit_length()) if mask >> node & 1]

@@ -12,13 +12,14 @@ a vote for its successor, or the leader crashes as soon as the node knows of its
 from __future__ import annotations
 
 from random import Random
-from typing import TYPE_CHECKING, Any
+from typing import Any, TypeAlias
 
 from ringleader.consensus.repair import ABSTAINS, LossNotice
 from ringleader.sim.clock import Ticker
 
-if TYPE_CHECKING:
-    from ringleader.sim.cluster import Cluster, SimNode
+#: The classes of `sim.cluster`. That module imports this one.
+Cluster: TypeAlias = Any
+SimNode: TypeAlias = Any
 
 
 class _Image:

@@ -2,7 +2,6 @@
 cimport cython
 from libc.stdint cimport int64_t
 
-from ringleader.consensus.core cimport CoreBase
 from ringleader.consensus.message cimport (
     Message,
     Propose,
@@ -27,13 +26,14 @@ from ringleader.consensus.paxos.messages cimport (
 from ringleader.consensus.paxos.progress cimport Progress
 from ringleader.consensus.progress cimport CoreProgress
 from ringleader.consensus.ready cimport Ready
+from ringleader.consensus.repairing cimport RepairingCore
 
 # Once compiled, these constants are C variables and not module attributes.
 cdef int FOLLOWER, PROBING, CANDIDATE, LEADER
 cdef int64_t ROUND_JUMP_MAX, NEVER, NOWHERE, BLOCK_BYTES_MAX, ASIDE_SLACK_BYTES
 
 
-cdef class MultiPaxos(CoreBase):
+cdef class MultiPaxos(RepairingCore):
     cdef readonly int64_t number
     cdef int64_t _window
     cdef int64_t _run_start
@@ -100,8 +100,6 @@ cdef class MultiPaxos(CoreBase):
     cdef _on_accept(self, Accept message)
     @cython.locals(peer=Progress, round=int64_t, moved=bint)
     cdef _on_accepted(self, Accepted message)
-    @cython.locals(held=int64_t)
-    cdef bint _shows_loss(self, Progress peer, Accepted message) except -1
     cdef _send_again(self, Progress peer)
     @cython.locals(peer=Progress, index=int64_t, is_boundary=bint)
     cdef _advance_commit(self)

@@ -52,7 +52,6 @@ Counterparts in `raft/core.py`:
     follower              _on_append_entries            _on_accept, _take
     acknowledgement       AppendReply, _on_append_reply Accepted, _on_accepted
     lost messages         _on_refusal                   _send_again
-    lost entries          _on_append_reply              _shows_loss
     conflicting entries   _on_append_entries            _set_aside, _absorb
     commit                _advance_commit               _advance_commit
     follower's commit     _commit_to                    _learn_from_leader
@@ -71,7 +70,6 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import pairwise
 
 from ringleader.consensus.constants import CANDIDATE, FOLLOWER, LEADER, MEMBERSHIP, NEVER, NO_OP
-from ringleader.consensus.core import CoreBase, Nobody
 from ringleader.consensus.log import Block, Log
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
 from ringleader.consensus.message import (
@@ -82,6 +80,7 @@ from ringleader.consensus.message import (
     ReadRequest,
     TimeoutNow,
 )
+from ringleader.consensus.nobody import Nobody
 from ringleader.consensus.paxos.ballot import (
     ROUND_MAX,
     check_numbers,
@@ -90,6 +89,7 @@ from ringleader.consensus.paxos.ballot import (
     number_of,
     round_of,
 )
+from ringleader.consensus.paxos.blocks import cut, lead, restamped
 from ringleader.consensus.paxos.config import Config
 from ringleader.consensus.paxos.messages import (
     Accept,
@@ -104,33 +104,17 @@ from ringleader.consensus.paxos.messages import (
     accepted,
 )
 from ringleader.consensus.paxos.progress import Progress
-from ringleader.consensus.paxos.status import PeerStatus, Status
+from ringleader.consensus.paxos.roles import PROBING, ROLES, TRANSITIONS
+from ringleader.consensus.paxos.status import Status
 from ringleader.consensus.progress import CatchUp, CoreProgress
 from ringleader.consensus.quorum import Majority, QuorumSystem, VoteResult
 from ringleader.consensus.ready import HardState, Placed, ReadState, Ready, Received, Snapshot
 from ringleader.consensus.repair import Abstention
+from ringleader.consensus.repairing import RepairingCore
 from ringleader.consensus.survivor import without
 from ringleader.errors import ConfigError, LogError, MembershipError, ProposalRefused
 from ringleader.kernels import hashing
 from ringleader.limits import BLOCK_BYTES_MAX, BLOCK_ENTRIES_MAX, MEMBERS_MAX
-
-PROBING = 1
-ROLES = ("follower", "probing", "candidate", "leader")
-
-#: Every change of role, with its cause; docs/ draws the diagram from it.
-TRANSITIONS: dict[tuple[int, int], str] = {
-    (FOLLOWER, FOLLOWER): "promises a higher ballot, or follows its leader",
-    (FOLLOWER, PROBING): "hears no leader: would a quorum promise?",
-    (FOLLOWER, CANDIDATE): "is told to (transfer), or runs without probes",
-    (PROBING, PROBING): "no answer: asks again",
-    (PROBING, CANDIDATE): "a quorum would promise",
-    (PROBING, FOLLOWER): "a quorum would not, it lacks what is chosen, or there is a leader",
-    (CANDIDATE, PROBING): "no quorum in time: asks again",
-    (CANDIDATE, CANDIDATE): "no quorum in time, without probes: a higher ballot",
-    (CANDIDATE, LEADER): "a phase-1 quorum has promised, and told all that it accepted",
-    (CANDIDATE, FOLLOWER): "a quorum refused, or there is a higher ballot",
-    (LEADER, FOLLOWER): "sees a higher ballot, hears no phase-2 quorum, or left the group",
-}
 
 #: How many rounds a non-member's ballot may exceed this node's promise.
 ROUND_JUMP_MAX = 2**20
@@ -143,7 +127,7 @@ ASIDE_SLACK_BYTES = 2**20
 Value = tuple[int, bool, bytes]
 
 
-class MultiPaxos(CoreBase):
+class MultiPaxos(RepairingCore):
     """One node of one group: proposer, acceptor and learner.
 
     Args:
@@ -195,7 +179,7 @@ class MultiPaxos(CoreBase):
             config = Config()
         elif not isinstance(config, Config):
             raise ConfigError(f"config={config!r} is not a Config of ringleader.consensus.paxos")
-        CoreBase.__init__(
+        RepairingCore.__init__(
             self, id, ROLES, TRANSITIONS, log, config, seed, hard_state, snapshot, partial
         )
         self.number = number_of(id)
@@ -307,18 +291,7 @@ class MultiPaxos(CoreBase):
     def status(self) -> Status:
         """Return an immutable copy of the node's state, for monitoring."""
         peers = tuple(
-            PeerStatus(
-                id=peer.id,
-                match=peer.held(),
-                next=peer.next,
-                beyond=tuple(peer.beyond),
-                lag=self._last - peer.held(),
-                inflight_entries=peer.next - 1 - peer.match,
-                inflight_bytes=self._inflight_bytes(peer),
-                active=peer.active,
-                promised=peer.id in self.promised_by,
-                repairing=peer.repairing,
-            )
+            peer.status(self._last, self._inflight_bytes(peer), peer.id in self.promised_by)
             for peer in self._peers
         )
         return Status(
@@ -344,10 +317,10 @@ class MultiPaxos(CoreBase):
         if self.role_number != LEADER:
             self._fetch_elsewhere()
             self._hand_over()
-        CoreBase._on_deadline(self)
+        RepairingCore._on_deadline(self)
 
     def _on_leader_deadline(self) -> None:
-        CoreBase._on_leader_deadline(self)
+        RepairingCore._on_leader_deadline(self)
         if self.role_number == LEADER:
             self._prepare_newcomers()
 
@@ -604,7 +577,7 @@ class MultiPaxos(CoreBase):
             while last >= kept.first and kept.term(last) >= ballot:
                 last -= 1
             if last >= kept.first and last > after:
-                blocks.append(_cut(kept, max(kept.first, after + 1), last))
+                blocks.append(cut(kept, max(kept.first, after + 1), last))
         return blocks or [None]
 
     def _on_promise(self, message: Promise) -> None:
@@ -851,7 +824,9 @@ class MultiPaxos(CoreBase):
         if round < peer.counts_from:
             self._ignore(peer, round)
             return
-        if round > peer.match_round and self._shows_loss(peer, message):
+        if round > peer.match_round and peer.shows_loss(
+            message.last, message.commit, self.term_start
+        ):
             self._on_loss(peer)
             return
         self._heard(peer, round)
@@ -875,18 +850,6 @@ class MultiPaxos(CoreBase):
             self._advance_commit()
         elif (moved or learned) and message.sender == self.transferee:
             self._try_transfer()
-
-    def _shows_loss(self, peer: Progress, message: Accepted) -> bool:
-        """Whether `message` shows less than `peer` had acknowledged when the Accept was sent.
-
-        A restart may lower an intact member's commit index. But slots after `term_start` are of
-        this ballot in every log. So such a member names them in its answer to a heartbeat, and
-        commits them again at once if it has committed `term_start`.
-        """
-        if self.term_start <= message.commit < peer.known:
-            return True
-        held = peer.held()
-        return held > self.term_start and max(message.last, message.commit) < held
 
     def _send_again(self, peer: Progress) -> None:
         """Resend the slots that were sent before an answered round and did not arrive."""
@@ -960,7 +923,7 @@ class MultiPaxos(CoreBase):
             return True  # already chosen, so the values are the same
         if first <= self.commit:
             first = self.commit + 1
-            block = _cut(block, first, last)
+            block = cut(block, first, last)
         if first > self._last + 1:
             if self._aside_bytes + block.nbytes > self.config.max_aside_bytes:
                 return False
@@ -972,7 +935,7 @@ class MultiPaxos(CoreBase):
             if last <= self._last:
                 return True
             first = self._last + 1
-            block = _cut(block, first, last)
+            block = cut(block, first, last)
         self._write(block)
         return True
 
@@ -1050,8 +1013,8 @@ class MultiPaxos(CoreBase):
             end = best.last
             for block in self.aside:
                 if block is not best and block.last_term > best.term(at):
-                    end = min(end, _lead(best, block, at) - 1)
-            piece = best if best.first == at and best.last == end else _cut(best, at, end)
+                    end = min(end, lead(best, block, at) - 1)
+            piece = best if best.first == at and best.last == end else cut(best, at, end)
             self.log.append_block(piece)
             self._last = piece.last
             self._keep_block(None, 0, 0, False)
@@ -1192,11 +1155,11 @@ class MultiPaxos(CoreBase):
         first, last = block.first, block.last
         if first <= self.commit:
             first = self.commit + 1
-            block = _cut(block, first, last)
+            block = cut(block, first, last)
         # A stamp means "chosen in this ballot or earlier", so raising it is safe.
         floor = self.log.term(self.commit)
         if block.term(first) < floor:
-            block = _restamped(block, floor)
+            block = restamped(block, floor)
         if block.last_term > self.term:
             self._keep_oath()
             self._become_follower(block.last_term, None)
@@ -1210,7 +1173,7 @@ class MultiPaxos(CoreBase):
         ):
             at += 1
         if at <= last:
-            self._write(block if at == first else _cut(block, at, last))
+            self._write(block if at == first else cut(block, at, last))
         self._commit_to(last)
 
     def _commit_to(self, index: int) -> None:
@@ -1423,7 +1386,7 @@ class MultiPaxos(CoreBase):
         return self._window
 
     def _forget_memberships(self, index: int) -> None:
-        CoreBase._forget_memberships(self, index + 1)
+        RepairingCore._forget_memberships(self, index + 1)
 
     def _between_memberships(self) -> bool:
         return len(self._quorums) > 1
@@ -1575,7 +1538,7 @@ class MultiPaxos(CoreBase):
             )
 
     def _has_ready(self) -> bool:
-        return bool(self._aside_new) or CoreBase._has_ready(self)
+        return bool(self._aside_new) or RepairingCore._has_ready(self)
 
     def _hand_over_aside(self, ready: Ready) -> None:
         """Hand over the new aside blocks. Rewrite all of them if most on disk are obsolete and
@@ -1596,38 +1559,3 @@ class MultiPaxos(CoreBase):
         elif self._aside_new:
             ready.aside = self._aside_new
             self._aside_new = []
-
-
-def _scratch(block: Block) -> Log:
-    """A log that holds `block` alone."""
-    before = block.first - 1
-    log = Log(before, block.term(block.first)) if before else Log()
-    log.append_block(block)
-    return log
-
-
-def _cut(block: Block, first: int, last: int) -> Block:
-    """The entries `first` ... `last` of a block."""
-    if first == block.first and last == block.last:
-        return block
-    return _scratch(block).block(first, last + 1, BLOCK_BYTES_MAX)
-
-
-def _lead(block: Block, other: Block, first: int) -> int:
-    """The first slot from `first` where `other` has a higher ballot, else `block.last` + 1."""
-    end = block.last + 1
-    for slot in range(max(first, other.first), min(end, other.last + 1)):
-        if other.term(slot) > block.term(slot):
-            return slot
-    return end
-
-
-def _restamped(block: Block, floor: int) -> Block:
-    """`block`, with no ballot below `floor`."""
-    before = block.first - 1
-    log = Log(before, floor) if before else Log()
-    for index in range(block.first, block.last + 1):
-        log.append(
-            max(block.term(index), floor), [bytes(block[index])], control=block.is_control(index)
-        )
-    return log.block(block.first, block.last + 1, BLOCK_BYTES_MAX)

@@ -6,6 +6,7 @@ Slots may be accepted in any order, so a member holds a prefix plus ranges beyon
 from __future__ import annotations
 
 from ringleader.consensus.membership import NodeId
+from ringleader.consensus.paxos.status import PeerStatus
 from ringleader.consensus.progress import CoreProgress
 
 
@@ -33,6 +34,33 @@ class Progress(CoreProgress):
         self.mark = 0
         self.mark_round = 0
         self.fetched = (0, 0, 0)
+
+    def status(self, last: int, inflight_bytes: int, promised: bool) -> PeerStatus:
+        """This member, for monitoring. The leader's log ends at `last`."""
+        return PeerStatus(
+            id=self.id,
+            match=self.held(),
+            next=self.next,
+            beyond=tuple(self.beyond),
+            lag=last - self.held(),
+            inflight_entries=self.next - 1 - self.match,
+            inflight_bytes=inflight_bytes,
+            active=self.active,
+            promised=promised,
+            repairing=self.repairing,
+        )
+
+    def shows_loss(self, last: int, commit: int, term_start: int) -> bool:
+        """Whether an `Accepted` with these values, for a round after `match_round`, shows less than
+        the member had acknowledged.
+
+        A restart may lower an intact member's commit index. But slots after `term_start` are of
+        this ballot in every log. So such a member names them in its answer to a heartbeat, and
+        commits them again at once if it has committed `term_start`.
+        """
+        if term_start <= commit < self.known:
+            return True
+        return max(last, commit, term_start) < self.held()
 
     def forget(self, commit: int, last: int) -> None:
         self.match = self.floor = commit

@@ -2,7 +2,6 @@
 cimport cython
 from libc.stdint cimport int64_t
 
-from ringleader.consensus.core cimport CoreBase
 from ringleader.consensus.message cimport (
     Message,
     Propose,
@@ -24,6 +23,7 @@ from ringleader.consensus.raft.messages cimport (
     append_entries,
 )
 from ringleader.consensus.raft.progress cimport Progress
+from ringleader.consensus.repairing cimport RepairingCore
 
 # Once compiled, these constants are C variables and not module attributes.
 cdef int FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER
@@ -31,7 +31,7 @@ cdef int PROBE, REPLICATE, SNAPSHOT
 cdef int64_t TERM_JUMP_MAX, STRANGER_TIMEOUTS, NEVER
 
 
-cdef class Raft(CoreBase):
+cdef class Raft(RepairingCore):
     cdef readonly int64_t membership_index
     cdef readonly bint quiesced
     cdef bint _joint
@@ -65,8 +65,6 @@ cdef class Raft(CoreBase):
     cdef bint _outlasts(self, Message message) except -1
     cdef bint _second_leader(self, Message message)
     cdef _objection_to_entries(self, AppendEntries message)
-    @cython.locals(written=int64_t, last=int64_t)
-    cdef bint _repeats(self, object block) except -1
     @cython.locals(matched=int64_t, last=int64_t, written=int64_t)
     cdef _on_append_entries(self, AppendEntries message)
     @cython.locals(peer=Progress)

@@ -66,7 +66,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from ringleader.consensus.constants import CANDIDATE, FOLLOWER, LEADER, MEMBERSHIP, NEVER, NO_OP
-from ringleader.consensus.core import CoreBase, Nobody
 from ringleader.consensus.log import Block, Log
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
 from ringleader.consensus.message import (
@@ -77,8 +76,10 @@ from ringleader.consensus.message import (
     ReadRequest,
     TimeoutNow,
 )
+from ringleader.consensus.nobody import Nobody
 from ringleader.consensus.progress import CatchUp, CoreProgress
 from ringleader.consensus.quorum import Joint, Majority, QuorumSystem
+from ringleader.consensus.raft.blocks import repeats
 from ringleader.consensus.raft.config import Config
 from ringleader.consensus.raft.messages import (
     AppendEntries,
@@ -91,8 +92,9 @@ from ringleader.consensus.raft.messages import (
     accepted,
     append_entries,
 )
-from ringleader.consensus.raft.progress import PROBE, REPLICATE, SNAPSHOT, STATES, Progress
-from ringleader.consensus.raft.status import PeerStatus, Status
+from ringleader.consensus.raft.progress import PROBE, REPLICATE, SNAPSHOT, Progress
+from ringleader.consensus.raft.roles import PRE_CANDIDATE, ROLES, TRANSITIONS
+from ringleader.consensus.raft.status import Status
 from ringleader.consensus.ready import (
     BytesSource,
     HardState,
@@ -102,6 +104,7 @@ from ringleader.consensus.ready import (
     Snapshot,
 )
 from ringleader.consensus.repair import Abstention, LossNotice, RepairReply
+from ringleader.consensus.repairing import RepairingCore
 from ringleader.consensus.survivor import without
 from ringleader.errors import (
     ConfigError,
@@ -113,31 +116,13 @@ from ringleader.errors import (
 )
 from ringleader.limits import MEMBERS_MAX
 
-PRE_CANDIDATE = 1
-ROLES = ("follower", "pre-candidate", "candidate", "leader")
-
-#: Every change of role, with its cause (figure 4 and D§9.6); docs/ draws the diagram from it.
-TRANSITIONS: dict[tuple[int, int], str] = {
-    (FOLLOWER, FOLLOWER): "sees a higher term, or a leader of its own",
-    (FOLLOWER, PRE_CANDIDATE): "hears no leader: would I win?",
-    (FOLLOWER, CANDIDATE): "is told to (transfer), or runs without pre-vote",
-    (PRE_CANDIDATE, PRE_CANDIDATE): "no answer: asks again",
-    (PRE_CANDIDATE, CANDIDATE): "a quorum would vote for it",
-    (PRE_CANDIDATE, FOLLOWER): "a quorum would not, or there is a leader or a higher term",
-    (CANDIDATE, PRE_CANDIDATE): "split vote: asks again",
-    (CANDIDATE, CANDIDATE): "split vote, without pre-vote",
-    (CANDIDATE, LEADER): "a quorum voted for it",
-    (CANDIDATE, FOLLOWER): "a quorum refused, or there is a leader or a higher term",
-    (LEADER, FOLLOWER): "sees a higher term, hears no quorum, or left the group",
-}
-
 #: How far a non-member's term may exceed this node's.
 TERM_JUMP_MAX = 2**32
 #: Most election timeouts for which a leader keeps replicating to a removed node.
 STRANGER_TIMEOUTS = 16
 
 
-class Raft(CoreBase):
+class Raft(RepairingCore):
     """One node of one group.
 
     Args:
@@ -180,7 +165,7 @@ class Raft(CoreBase):
             config = Config()
         elif not isinstance(config, Config):
             raise ConfigError(f"config={config!r} is not a Config")
-        CoreBase.__init__(
+        RepairingCore.__init__(
             self, id, ROLES, TRANSITIONS, log, config, seed, hard_state, snapshot, partial
         )
         given = voters if isinstance(voters, Membership) else Membership(voters)
@@ -219,22 +204,8 @@ class Raft(CoreBase):
     def status(self) -> Status:
         """Return an immutable copy of the node's state, for monitoring."""
         peers = tuple(
-            PeerStatus(
-                id=peer.id,
-                state=STATES[peer.state],
-                match=peer.match,
-                next=peer.next,
-                lag=self._last - peer.match,
-                inflight_entries=peer.next - 1 - peer.match if peer.state == REPLICATE else 0,
-                inflight_bytes=self._inflight_bytes(peer) if peer.state == REPLICATE else 0,
-                active=peer.active,
-                paused=peer.paused,
-                witness=peer.witness,
-                snapshot_bytes_sent=peer.offset,
-                in_step=peer.in_step,
-                repairing=peer.repairing,
-            )
-            for peer in self._peers
+            it.status(self._last, self._inflight_bytes(it) if it.state == REPLICATE else 0)
+            for it in self._peers
         )
         return Status(
             **self._status(),
@@ -261,7 +232,7 @@ class Raft(CoreBase):
         for peer in self._strangers.values():
             peer.late += config.heartbeat_ticks
             self._watch_snapshot(peer)
-        CoreBase._on_leader_deadline(self)
+        RepairingCore._on_leader_deadline(self)
 
     def _watch_snapshot(self, peer: Progress) -> None:
         """On each heartbeat, check for a stalled snapshot transfer."""
@@ -274,7 +245,7 @@ class Raft(CoreBase):
     def _set_election_deadline(self) -> None:
         """§5.2: election timeouts are random, so that few elections split the vote."""
         self.quiesced = False
-        CoreBase._set_election_deadline(self)
+        RepairingCore._set_election_deadline(self)
 
     # --- messages: figure 2, "Rules for All Servers" -----------------------------------------
 
@@ -418,7 +389,7 @@ class Raft(CoreBase):
 
     def _stop_leading(self) -> None:
         self._strangers = {}
-        CoreBase._stop_leading(self)
+        RepairingCore._stop_leading(self)
 
     def _end_election(self) -> None:
         self.ballots = {}
@@ -531,10 +502,9 @@ class Raft(CoreBase):
     def _count_ballots(self) -> None:
         outcome = self.quorum.vote(self.ballots)
         if outcome == "pending" and self._abstentions:
-            pre = self.role_number == PRE_CANDIDATE
-            voters = (*self.membership.voters, *self.membership.outgoing)
+            pre, now = self.role_number == PRE_CANDIDATE, self.membership
             voted = [voter for voter, granted in self.ballots.items() if granted]
-            if self._all_others_abstain(voters, voted, self.term + (1 if pre else 0), pre):
+            if self._all_others_abstain(now.voters + now.outgoing, voted, self.term + pre, pre):
                 outcome = "won"
         if outcome == "won":
             if self.role_number == PRE_CANDIDATE:
@@ -563,16 +533,6 @@ class Raft(CoreBase):
         self.deadline = self.now + self._timeout()
         self.heard = self.now
 
-    def _repeats(self, block: Block) -> bool:
-        """Whether `block` agrees with the log up to the commit index (§5.4.3)."""
-        log = self.log
-        for index in range(max(block.first, log.first), self.commit + 1):
-            if block.term(index) != log.term(index):
-                return False
-            if block.is_control(index) != log.is_control(index):
-                return False
-        return True
-
     def _on_append_entries(self, message: AppendEntries) -> None:
         """Figure 2, "AppendEntries RPC, receiver implementation"."""
         self._hear_leader(message.sender)
@@ -588,7 +548,7 @@ class Raft(CoreBase):
                     AppendReply(self.id, message.sender, self.term, self.commit, message.round)
                 )
                 return
-            if block is not None and not self._repeats(block):
+            if block is not None and not repeats(self.log, block, self.commit):
                 self._reject("block that contradicts what is committed")
                 return
         try:
@@ -651,13 +611,7 @@ class Raft(CoreBase):
         if message.round < peer.counts_from:
             self._ignore(peer, message.round)
             return
-        if (
-            # The hint of an intact member is never below what it has acknowledged.
-            message.refused
-            and message.hint_index < peer.match
-            and message.round > peer.match_round
-            and message.sender in self.progress
-        ):
+        if message.refused and peer.shows_loss(message) and message.sender in self.progress:
             self._on_loss(peer)
             return
         self._heard(peer, message.round)

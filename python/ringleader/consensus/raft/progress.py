@@ -15,8 +15,10 @@ from typing import TYPE_CHECKING
 
 from ringleader.consensus.membership import NodeId
 from ringleader.consensus.progress import CatchUp, CoreProgress
+from ringleader.consensus.raft.status import PeerStatus
 
 if TYPE_CHECKING:
+    from ringleader.consensus.raft.messages import AppendReply
     from ringleader.consensus.ready import Snapshot
 
 PROBE = 0
@@ -99,6 +101,29 @@ class Progress(CoreProgress):
         self.next = snapshot.index + 1
         self.offset = self.sent = self.stalled = 0
         self.offset_round = 0
+
+    def status(self, last: int, inflight_bytes: int) -> PeerStatus:
+        """This member, for monitoring. The leader's log ends at `last`."""
+        return PeerStatus(
+            id=self.id,
+            state=STATES[self.state],
+            match=self.match,
+            next=self.next,
+            lag=last - self.match,
+            inflight_entries=self.next - 1 - self.match if self.state == REPLICATE else 0,
+            inflight_bytes=inflight_bytes,
+            active=self.active,
+            paused=self.paused,
+            witness=self.witness,
+            snapshot_bytes_sent=self.offset,
+            in_step=self.in_step,
+            repairing=self.repairing,
+        )
+
+    def shows_loss(self, refusal: AppendReply) -> bool:
+        """Whether `refusal` shows less than the member had acknowledged when the request was sent.
+        The hint of an intact member is never below that."""
+        return refusal.hint_index < self.match and refusal.round > self.match_round
 
     def forget(self, commit: int, last: int) -> None:
         self.match = 0

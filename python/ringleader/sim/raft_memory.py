@@ -1,0 +1,55 @@
+"""The Raft checker's records of terms and nodes."""
+
+from __future__ import annotations
+
+from ringleader.consensus.membership import Membership, NodeId
+from ringleader.sim.checker import BaseShadow
+
+
+class Run:
+    """The entries of one term, as its leader appended them.
+
+    start       index of the first.
+    before      the term of the entry before it.
+    words       the words of the column of terms, in order.
+    items       (index, payload), in the same order.
+    """
+
+    __slots__ = ("before", "items", "start", "words")
+
+    def __init__(self, start: int, before: int) -> None:
+        self.start = start
+        self.before = before
+        self.words: list[int] = []
+        self.items: list[tuple[int, bytes]] = []
+
+
+class Shadow(BaseShadow):
+    """The checker's record of one node; see `BaseShadow`.
+
+    words       the log as handed to the disk, by index; words[0] = 0. Advanced by `wrote`.
+                Invariant: it equals the ledger up to the node's commit index.
+    durable     the log as confirmed by the disk. Advanced by `synced`.
+    pending     (ready, first, words, index of a snapshot).
+    configs     (index, membership), ascending: the configurations in `words`.
+    bare        the node is or was a witness, so its log has no payloads.
+    offered     (term, index) of the last entry sent to it, which may still be in flight.
+    """
+
+    __slots__ = ("bare", "configs", "durable", "offered", "words")
+
+    def __init__(self, node: NodeId) -> None:
+        self.words: list[int] = [0]
+        self.durable: list[int] = [0]
+        self.configs: list[tuple[int, Membership]] = []
+        self.bare = False
+        self.offered = (0, 0)
+        super().__init__(node)
+
+    def copy(self) -> Shadow:
+        other = super().copy()
+        other.words, other.durable, other.configs = self.words[:], self.durable[:], self.configs[:]
+        return other
+
+    def end(self) -> int:
+        return max(len(self.words), len(self.durable)) - 1
