@@ -164,6 +164,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     # The longest files go first, so that no core idles at the end.
     items.sort(key=lambda item: item.path.parent.name not in ("cluster", "sim", "shards"))
     gc.freeze()  # or each collection in a test walks through 11,000 tests: half a second
+    gc.set_threshold(50_000)  # fewer collections save the simulators a tenth of their time
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

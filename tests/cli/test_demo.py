@@ -56,6 +56,7 @@ def test_the_demo_draws_when_asked(run: Run, refused: Refused) -> None:
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="the node needs Linux")
+@pytest.mark.soak
 def test_the_cluster_loses_a_datacenter_and_no_write(
     run: Run, monkeypatch: pytest.MonkeyPatch, without: Callable[[str], None]
 ) -> None:

@@ -10,9 +10,12 @@ import pytest
 
 EXAMPLES = sorted((Path(__file__).parents[2] / "examples").glob("*.py"))
 NEEDS = {"columns": ["pyarrow", "polars"]}
+MARKS = {"simulated_machine": pytest.mark.soak}
 
 
-@pytest.mark.parametrize("path", EXAMPLES, ids=lambda path: path.stem)
+@pytest.mark.parametrize(
+    "path", [pytest.param(path, id=path.stem, marks=MARKS.get(path.stem, ())) for path in EXAMPLES]
+)
 def test_example(start: Callable[..., subprocess.Popen[bytes]], path: Path) -> None:
     for package in NEEDS.get(path.stem, []):
         pytest.importorskip(package)

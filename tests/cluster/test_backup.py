@@ -51,6 +51,7 @@ def generation(sequencer: str) -> int:
     return int(sequencer[2:].partition("/")[0])
 
 
+@pytest.mark.soak
 def test_a_backup_survives_a_leader_and_opens_elsewhere(
     tmp_path: Path, consensus: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -45,6 +45,7 @@ def write(cluster: Cluster, name: str, keys: list[str]) -> None:
         assert [client.reply() for _ in keys] == [b"OK"] * len(keys)
 
 
+@pytest.mark.soak
 def test_what_two_of_three_acknowledged_survives_a_lost_disk(
     tmp_path: Path, consensus: str
 ) -> None:

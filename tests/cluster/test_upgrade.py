@@ -100,6 +100,7 @@ def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, le
 
 
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
+@pytest.mark.sampled(1)
 def test_directories_of_the_first_release_open_and_grow(tmp_path: Path, consensus: str) -> None:
     expected = unpack(f"first-{consensus}", tmp_path / "c")
     with Cluster(tmp_path / "c", settings={"consensus": consensus, "shards": SHARDS}) as cluster:

@@ -42,6 +42,7 @@ def pair_of_three(consensus):
 
 @pytest.mark.parametrize("victim", "abc")
 @pytest.mark.parametrize("wish", [requests.SetNode("b", weight=0), requests.SetPolicy(replicas=3)])
+@pytest.mark.sampled(4)
 def test_any_disk_may_be_lost_at_any_message(consensus, wish, victim):
     for at in range(9):
         world = pair_of_three(consensus)
