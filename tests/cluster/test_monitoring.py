@@ -28,6 +28,7 @@ ALERTS = [
     ("LocksDown", "ringleader_locks_ready", "0+0x30"),
     ("RefusingWrites", "ringleader_refusing_writes", "1+0x30"),
     ("NotReady", "ringleader_ready", "0+0x30"),
+    ("Unhealthy", "ringleader_healthy", "0+0x30"),
     ("ReplicaFallsBehind", "ringleader_lag_entries", "0+500x30"),
     ("PeerLost", "ringleader_peer_connected", "0+0x30"),
     ("DiskLow", "ringleader_disk_low", "1+0x30"),
@@ -39,6 +40,7 @@ ALERTS = [
 #: A restart under load raises none.
 RESTART = {
     **dict.fromkeys(("up", "ringleader_ready", "ringleader_locks_ready"), "1 1 0 1+0x27"),
+    "ringleader_healthy": "1 1 0 1+0x27",
     "ringleader_peer_connected": "1 1 0 1+0x27",
     "ringleader_shards_leaderless": "0 0 1 0+0x27",
     "ringleader_lag_entries": "3 5 9000 2000 4+0x26",
@@ -91,7 +93,7 @@ def test_each_alert_fires_for_its_cause_alone(well: CellCluster, tmp_path: Path)
     def scrape() -> dict[str, str]:
         """Between elections, which a busy machine has at any time."""
         pages = {name: well.page(name, "/metrics") + "up 1\n" for name in well.nodes}
-        signs = ("shards_leaderless 0.0", "locks_ready 1.0", "ringleader_ready 1.0")
+        signs = ("shards_leaderless 0.0", "locks_ready 1.0", "ringleader_healthy 1.0")
         return pages if all(sign in page for sign in signs for page in pages.values()) else {}
 
     recorded = [
