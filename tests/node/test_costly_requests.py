@@ -186,7 +186,7 @@ def test_a_long_array_is_a_stream_only_from_level_five_on(level: int) -> None:
 
 
 def collected(pieces: list[bytes], count: int) -> Any:
-    borrower = cluster(5)["b"].router.relay
+    borrower = relay.Relay(lambda *_: True, lambda _: True, lambda: 0.0, Work(), None)
     stream = borrower.borrow("a", [], bytes(16) + count.to_bytes(8, "little") + b"a")
     stream.pieces = lambda: iter(pieces)
     return finished(borrower.collected(stream))[1]

@@ -90,7 +90,8 @@ def changed(old: Map, change: Change) -> Map | None:
 
 def _check_disks(old: Map, change: Change) -> None:
     """Refuse a new disk id that is invalid.  One that the map has already may stay."""
-    known = {"", *(it.disk for it in (*old.nodes.values(), *old.invitations.values()))}
+    known = {"", *(it.disk for it in old.nodes.values())}
+    known.update(it.disk for it in old.invitations.values())
     entries: list[tuple[str, Node | Invitation | None]]
     entries = [*change.nodes.items(), *change.invitations.items()]
     for name, each in entries:
