@@ -58,7 +58,8 @@ def sound(chosen: Settings) -> Report:
 def test_the_rules_hold_and_everything_happens() -> None:
     total = Total()
     finders = [settings(seed, faults=MUTANTS[name].faults) for name, seed in recorded().items()]
-    for chosen in dict.fromkeys([*map(settings, seeds(range(1, 5), soak=60)), *finders]):
+    reaper = settings(14)  # few runs have a wall clock that jumps past an empty container's minute
+    for chosen in dict.fromkeys([*map(settings, seeds(range(1, 5), soak=60)), *finders, reaper]):
         total.add(sound(chosen))
     assert [name for name in MUST_HAPPEN if not total.coverage[f"cell: {name}"]] == []
     assert total.coverage["cell: leaders"] > 2 * total.runs
