@@ -29,3 +29,9 @@ def test_rollbacks_among_other_faults(consensus: str, faults: str, seed: int) ->
     profile = ("lan-3", "lan-5", "wan-3dc")[seed % 3]
     settings = runner.Settings(seed, profile, faults, 10 * SECOND, clients=2, consensus=consensus)
     assert runner.run(settings).failure is None, settings.command
+
+
+def test_acknowledgements_from_before_the_loss_may_arrive_after_it() -> None:
+    faults = "network,crash,disk,membership,pieces,rollback"
+    settings = runner.Settings(38, "lan-3", faults, 10 * SECOND, clients=2, consensus="paxos")
+    assert runner.run(settings).failure is None

@@ -129,7 +129,8 @@ class Rollback:
             cluster.crash(node, 0)
         else:
             peer = self.leader.core.progress[node.id]
-            if peer.round > self._round and not peer.repairing:
+            # A late acknowledgement from before the crash makes earlier rounds prove nothing.
+            if peer.round > max(self._round, peer.match_round) and not peer.repairing:
                 cluster.checker.violate_repair(
                     self.leader.id, f"counts an answer in which {node.id} shows its loss"
                 )
