@@ -48,6 +48,15 @@ def test_it_opens_no_other_acl_and_cannot_be_made_up() -> None:
     assert logged_in(lone, "default:*").code(f.get("/b")) == Code.NO_AUTH
 
 
+@pytest.mark.parametrize("by_certificate", [False, True])
+def test_a_creator_with_an_own_identity_keeps_other_clients_out(by_certificate: bool) -> None:
+    lone = Lone(password=b"sesame")
+    ann = lone.connect(who=b"x509:CN=ann" if by_certificate else b"ip:127.0.0.1")
+    ann.do(f.auth("default:sesame"), *[f.auth("ann:secret")] * (not by_certificate))
+    ann.do(f.create("/a", b"hers", acl=f.acl((31, "auth:"))), f.put("/a"), f.get("/a"))
+    assert logged_in(lone).code(f.get("/a")) == Code.NO_AUTH
+
+
 def test_an_acl_that_has_the_digest_itself_still_opens() -> None:
     """Older releases stored these, and so does a cell without a password."""
     lone, own = Lone(), f.acl((31, DIGEST))

@@ -80,6 +80,8 @@ def kept(given: bytes, who: Identities) -> bytes | None:
     """An ACL from `take`, as it is kept; None if it is invalid, or becomes too long."""
     digests, public = split(who)
     own = [each.partition(b":") for each in public if each.startswith((b"digest:", b"x509:"))]
+    if len(own) > 1:  # all clients know the cluster's password, so it would open the znode to all
+        own = [each for each in own if b"".join(each) != DEFAULT]
     entries: list[Entry] = []
     for may, scheme, id in dict.fromkeys(_entries(given)):
         if scheme == b"auth" and own and len(entries) < _ENTRIES_MAX:  # stands for whoever asks
