@@ -25,7 +25,7 @@ from ports import free_ports
 
 import ringleader
 from ringleader.cli.app import app
-from ringleader.cli.cluster import settings
+from ringleader.cli.cluster import readdress, settings
 from ringleader.node.peers import secret, visit
 
 NOT_RUN = {
@@ -37,6 +37,7 @@ NOT_RUN = {
 PAGES_NOT_RUN = {
     "docs/operations.md": "it needs systemd and three machines: test_operations.py runs it",
     "docs/howto/grow.md": "it needs more machines: test_cluster_changes.py has these commands",
+    "docs/howto/addresses.md": "it needs more machines: test_copies.py has these commands",
 }
 #: Long runs are cut short.
 SHORTER = {
@@ -81,7 +82,9 @@ def parse(words, *, is_whole):
     )
     with contextlib.suppress(*allowed):
         given = command.make_context(command.name, words).params
-        if is_whole and "words" in given:
+        if is_whole and command.name == "readdress":
+            readdress._parsed(given["words"])
+        elif is_whole and "words" in given:
             settings.wish_of(given["words"])
 
 
