@@ -115,6 +115,16 @@ def test_a_repair_prefers_nodes_with_room():
     assert unlimited.run()["n2"] > len(held)
 
 
+def test_a_repair_does_not_wait_for_a_full_node_while_another_has_room():
+    cluster = Reporting("abcdef")
+    held = cluster.held("n2")
+    cluster.states["n2"], cluster.down["n1"] = SMALL_DISK, HOUR
+    job = cluster.wish(ask.Remove("n1", is_gone=True)).job
+    assert "n1" not in cluster.run()
+    assert set(cluster.held("n2")) <= set(held)
+    assert cluster.map.jobs[job].note.startswith("n2 had no room and did not get its share")
+
+
 def test_full_nodes_do_not_prevent_a_request_that_moves_nothing():
     cluster = Reporting(state=NodeState(memory_bytes_max=1, disk_free_bytes=0))
     for request in (ask.Pause(), ask.Resume(), ask.Drain("n1"), ask.Rebalance()):

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from ringleader.limits import CELL_GROUP
 from ringleader.node.elastic.balance import Sliced, breath, ordered, placed
 from ringleader.node.elastic.balance import finish as finish
-from ringleader.node.elastic.capacity import Capacity, Load, load_of
+from ringleader.node.elastic.capacity import Capacity, Load, current_load, load_of
 from ringleader.node.elastic.map import MAP_GROUP, Group, Map, Node
 
 #: A node that is gone for this long gets no more replicas, if another can take them.
@@ -177,7 +177,8 @@ def service_goal(map: Map, group: Group, facts: Facts) -> tuple[str, ...]:
 
 def avoiding(map: Map, goals: Goals, facts: Facts) -> Sliced[Goals]:
     """The goals of all groups, with stand-ins for leaving nodes, lost nodes and absent targets,
-    where the policy allows.  Nodes with enough memory and disk come first.  Nothing else moves."""
+    where the policy allows.  Nodes with enough memory and disk come first.  A group that has lost a
+    voter also gets a stand-in for a target without room, if one has room.  Nothing else moves."""
     leaving = map.leaving
     out, absent = leaving | lost(map, facts), facts.absent()
     if not out and not absent:
@@ -185,11 +186,15 @@ def avoiding(map: Map, goals: Goals, facts: Facts) -> Sliced[Goals]:
     load = Counter([name for number in goals if number < MAP_GROUP for name in goals[number]])
     nodes, found = holders(map), dict(goals)
     planned = yield from load_of(facts.capacity, goals.items())
+    held, dead = (yield from current_load(facts.capacity, map)), out.intersection(facts.down)
     for at, (number, names) in enumerate(goals.items()):
         group = map.groups[number]
         by_dc = number < MAP_GROUP and not isinstance(map.policy.replicas, int)
+        is_short = not group.move and not dead.isdisjoint(group.nodes)
         for name in names:
-            if name not in out and (name not in absent or name in group.nodes):
+            is_target = name not in group.nodes
+            must_go = name in out or (is_target and name in absent)
+            if not must_go and not (is_target and is_short and held.obstacle(number, name)):
                 continue
             if name not in leaving and not facts.has_majority(group.nodes):
                 continue  # it cannot move, and can only hope for this node
@@ -200,13 +205,15 @@ def avoiding(map: Map, goals: Goals, facts: Facts) -> Sliced[Goals]:
                 and (name in leaving or node.name not in facts.down)
                 and (not by_dc or node.dc == map.nodes[name].dc)
             ]
-            if room:
+            able = [
+                node
+                for node in room
+                if node.name not in facts.down
+                and not planned.obstacle(number, node.name)
+                and (must_go or not held.obstacle(number, node.name))
+            ]
+            if able or (room and must_go):
                 rest = [map.nodes[other] for other in found[number] if other != name]
-                able = [
-                    node
-                    for node in room
-                    if node.name not in facts.down and not planned.obstacle(number, node.name)
-                ]
                 taker = _stand_in(able or room, rest, group.nodes, load, facts)
                 planned.add(number, taker)
                 found[number] = _after(found[number], name, taker)

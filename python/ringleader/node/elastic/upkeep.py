@@ -68,6 +68,8 @@ def _repaired(map: Map, facts: Facts) -> Sliced[Map]:
             job = jobs.drafted(map, facts, "repair", f"repair {name}", name)
         else:
             note = f"{name} was down and did not get its share: rebalance when it is back"
+            if name not in facts.down:
+                note = f"{name} had no room and did not get its share: rebalance when it has room"
             hit = {group.job for group in groups}
             map = map.with_jobs(*(replace(j, note=note) for j in jobs.running(map) if j.id in hit))
         map = yield from jobs.assigned(map, goals, job, facts)
