@@ -461,6 +461,22 @@ def test_a_node_whose_disk_hangs_is_not_well(tmp_path: Path) -> None:
     assert "the disk has not answered for 7 s: log" in [node["trouble"] for node in seen["nodes"]]
 
 
+def test_status_waits_for_no_full_node_unless_it_also_checks(
+    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Raising memory_bytes_max takes a rolling restart, with `status --wait` after each node.
+    config = replace(local.prepared(tmp_path, local.Options(shards=1)), locks=None)
+    full = {"ready": True, "memory_full": True, "shards": [{"id": 0, "role": "leader"}]}
+
+    async def seen(*_: object, **__: object) -> Any:
+        return merged(config, dict.fromkeys(("eu-1", "us-1", "ap-1"), full))
+
+    monkeypatch.setattr("ringleader.node.monitor.watch.watch", seen)
+    waited = run("status", "--dir", str(tmp_path), "--wait", "1")
+    assert (waited.exit_code, "-OOM" in waited.stdout) == (0, True)
+    assert run("status", "--dir", str(tmp_path), "--check").exit_code == 1
+
+
 def test_the_status_of_the_lock_service(tmp_path: Path) -> None:
     config = local.prepared(tmp_path, local.Options(shards=1))
 

@@ -37,7 +37,8 @@ ASK_AGAIN_S = 0.2
     "wait_s",
     type=click.IntRange(1, 86_400),
     metavar="SECONDS",
-    help="As --check, but give problems this long to end.",
+    help="Give problems this long to end, and then exit with 1.  Writes that are refused with "
+    "-OOM count only with --check.",
 )
 @click.option(
     "--timeout",
@@ -57,14 +58,14 @@ def status(
 ) -> None:
     """Show the nodes and shards of a cluster.
 
-    Nodes that do not answer are also listed.  Exit codes: 0 success; 1 with --check, if there is a
-    problem; 2 no such cluster.
+    Nodes that do not answer are also listed.  Exit codes: 0 success; 1 with --check or --wait, if
+    there is a problem; 2 no such cluster.
     """
     import asyncio
 
     from ringleader.cli.cluster.finding import cluster_of
     from ringleader.node.cluster import local
-    from ringleader.node.monitor.watch import problems, watch
+    from ringleader.node.monitor.watch import is_serving, problems, watch
 
     directory = cluster_directory(directory, file)
     config = cluster_of(directory, file, only_looks=True)
@@ -73,7 +74,8 @@ def status(
     with working("waiting for the cluster", seconds=wait_s or seconds, at_most=True):
         while True:
             seen = asyncio.run(watch(config, pids=pids, seconds=seconds))
-            if not problems(seen) or time.monotonic() >= end_s:
+            is_well = not problems(seen) if check else is_serving(seen)
+            if is_well or time.monotonic() >= end_s:
                 break
             time.sleep(ASK_AGAIN_S)
     if as_json:
@@ -82,7 +84,7 @@ def status(
         from ringleader.cli.tables import console
 
         show(console(), seen)
-    if (check or wait_s) and problems(seen):
+    if (check or wait_s) and not is_well:
         click.get_current_context().exit(EXIT_NOT_YET)
 
 
