@@ -502,6 +502,9 @@ class Node:
         silent_s = self.disk_silent_s
         if silent_s >= max(DISK_SILENT_S, self.config.election_ms / 1000):
             words = f"the disk has not answered for {silent_s:.0f} s: {self.disk.path}"
+            if error := self.observer.space.probe_error:
+                words = f"the disk has failed to write for {silent_s:.0f} s: {self.disk.path}"
+                words += f": {error}"
             if self.disk_warning is None:
                 self.logger.warning(words)
             self.disk_warning = words

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import threading
 from pathlib import Path
@@ -56,3 +57,24 @@ def test_an_idle_disk_is_probed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     finally:
         watched.stop()
         answers.set()
+
+
+@pytest.mark.parametrize(
+    ("number", "is_broken"), [(errno.EIO, True), (errno.EROFS, True), (errno.EMFILE, False)]
+)
+def test_an_idle_disk_that_fails_its_probe_is_found(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int, is_broken: bool
+) -> None:
+    def fail(fd: int) -> None:
+        raise OSError(number, os.strerror(number))
+
+    monkeypatch.setattr(space, "PROBE_PERIOD_S", 0)
+    monkeypatch.setattr(space, "PROBE_S_MAX", 0)
+    watched = space.Space(CapturingLogger())
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "fsync", fail)
+        watched.measure(tmp_path)
+    assert (watched.silent_s > 0) == is_broken
+    assert watched.probe_error == (os.strerror(number) if is_broken else "")
+    watched.measure(tmp_path)
+    assert (watched.silent_s, watched.probe_error) == (0, "")

@@ -86,6 +86,14 @@ def test_a_short_lag_prevents_a_stop_and_a_long_one_is_a_problem() -> None:
     assert [verdict.lagging(name, [lags]) for name in "abc"] == [[], [0], []]
 
 
+def test_no_stop_relies_on_a_replica_that_its_leader_cannot_reach() -> None:
+    # The leader of an idle group does not report its followers as behind.
+    cut = msgspec.structs.replace(leader(), unreachable={"b": "timed out"})
+    assert safe(judged(a=cut)) == "b"
+    unled = NodeState(replicas=ReplicaStates({0: Fault(state.LEADERLESS)}))
+    assert judged(a=cut, b=unled).unsound == {0: {"b": state.LEADERLESS}}
+
+
 def test_without_a_leader_no_stop_is_safe() -> None:
     health = judged(a=NodeState(replicas=ReplicaStates(leads=[0, SHARDS_MAX])))
     assert (health.leaderless, safe(health)) == ([CELL_GROUP], "")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import contextlib
+import errno
 import heapq
 import os
 import shutil
@@ -54,6 +54,9 @@ class Space:
         #: When the probe under way began, and when the log last synced.
         self._probing_s: float | None = None
         self._synced_s = 0.0
+        self._probed_s = time.monotonic()
+        #: Why the last probe failed, if the disk is at fault.  Such a probe counts as unanswered.
+        self.probe_error = ""
 
     def start(self, directory: Path) -> None:
         """Measure in a thread: a disk that hangs must stop neither the loop nor the exit."""
@@ -75,19 +78,29 @@ class Space:
         return waited_s if waited_s >= PROBE_S_MAX else 0.0
 
     def _measure(self, directory: Path) -> None:
-        probed_s = time.monotonic()
         while not self._stopped.is_set():
-            self._probing_s = now_s = time.monotonic()
-            with contextlib.suppress(OSError):  # the log reports a broken disk
-                total, _, free = shutil.disk_usage(directory)
-                self.usage = (free, total) if total else None
-                if now_s - max(probed_s, self._synced_s) >= PROBE_PERIOD_S:
-                    probed_s = now_s
-                    with tempfile.TemporaryFile(buffering=0, dir=directory) as file:
-                        file.write(b"?")
-                        os.fsync(file.fileno())
-            self._probing_s = None
+            self.measure(directory)
             self._stopped.wait(ATTEND_PERIOD_S)
+
+    def measure(self, directory: Path) -> None:
+        """Read the free space, and probe the disk if that is due.  This can block."""
+        now_s = time.monotonic()
+        self._probing_s = self._probing_s or now_s
+        try:
+            total, _, free = shutil.disk_usage(directory)
+            self.usage = (free, total) if total else None
+            is_due = now_s - max(self._probed_s, self._synced_s) >= PROBE_PERIOD_S
+            if is_due or self.probe_error:
+                self._probed_s = now_s
+                with tempfile.TemporaryFile(buffering=0, dir=directory) as file:
+                    file.write(b"?")
+                    os.fsync(file.fileno())
+        except OSError as error:
+            # Other errors, such as a lack of space or of file descriptors, are no broken disk.
+            if error.errno in (errno.EIO, errno.EROFS):
+                self.probe_error = os.strerror(error.errno)
+                return
+        self._probing_s, self.probe_error = None, ""
 
     def judge(self, sizes: Iterable[int]) -> None:
         """Compare the last measurement with what groups of these sizes need, and log a change."""

@@ -267,6 +267,8 @@ def _assess_group(
         voters += leader.replicas.voters.get(number) or [placed]
         for name, seconds in leader.replicas.behind.get(number, {}).items():
             behind[name] = max(seconds, behind.get(name, 0.0))
+        for name in leader.unreachable:  # the leader of an idle group may not notice that
+            behind.setdefault(name, 0.0)
     is_checked = all(leader.replicas.checks_followers for leader in leaders)
     reasons: dict[str, str] = {}
     for name in sorted({*placed}.union(*voters)):
