@@ -539,6 +539,8 @@ CELL_CONTAINER_MS: Final = 60_000
 #: How long it stays once the cell, or a directory above it, has used this share of its room.
 CELL_PRUNE_MS: Final = 1_000
 CELL_PRUNE_SHARE: Final = 0.5
+#: The share for a container with a lock-delay, which is lost with it.
+CELL_PRUNE_DELAY_SHARE: Final = 0.9
 #: Subtrees that a session caches, and paths in one invalidation.
 CELL_CACHES_MAX: Final = 256
 CELL_INVALIDATED_MAX: Final = 64

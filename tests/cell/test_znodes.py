@@ -118,6 +118,21 @@ def test_a_container_stays_while_it_has_data_that_was_written_to_it(
     assert (ann.data("/a"), ann.has("/b")) == (b"a counter", False)
 
 
+def test_a_lock_delay_is_given_up_only_when_the_cell_is_nearly_full() -> None:
+    lone = Lone(bounds=c.Bounds(znodes_max=100))
+    ann = lone.connect()
+    ann.do(*(f.create(f"/{number}") for number in range(70)))
+    ann.do(f.create("/lock", mode=f.CONTAINER))
+    late = c.Prune(b"/lock", ann.stat("/lock").pzxid)
+    ann.do(f.create("/ringleader/delay/lock", b"30000"))
+    lone.propose([late])
+    lone.wait(2)
+    assert ann.data("/ringleader/delay/lock") == b"30000"
+    ann.do(*(f.create(f"/{number}") for number in range(70, 90)))
+    lone.wait(1)
+    assert not ann.has("/lock")
+
+
 def test_a_container_that_was_used_again_is_not_removed_early(lone: Lone, ann: Client) -> None:
     ann.do(f.create("/a", mode=f.CONTAINER), f.create("/b"), f.create("/d", mode=f.CONTAINER))
     late = [c.Prune(path.encode(), ann.stat(path).pzxid) for path in ("/a", "/b", "/d")]

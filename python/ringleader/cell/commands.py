@@ -173,10 +173,11 @@ class Checkpoint(Record, tag=7):
 
 class Prune(Record, tag=8):
     """Removes an empty container before its time, if `zxid` was the last change of its data or its
-    children.  Level 5."""
+    children, and its lock-delay is still `delay_ms`.  Level 5."""
 
     path: bytes
     zxid: Natural
+    delay_ms: Natural = 0
 
 
 Command: TypeAlias = Open | Attach | Write | Lead | Expire | Reap | Checkpoint | Prune

@@ -295,7 +295,7 @@ class Machine:
         node = tree.nodes.get(path)
         if node is None or node.kind != c.CONTAINER or path in tree.children:
             return
-        if max(node.pzxid, node.mzxid) == command.zxid:
+        if max(node.pzxid, node.mzxid) == command.zxid and node.delay_ms == command.delay_ms:
             tree.zxid += 1
             tree.remove(path)
             self._report()

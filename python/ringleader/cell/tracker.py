@@ -13,6 +13,7 @@ from ringleader.cell.machine import Machine
 from ringleader.limits import (
     CELL_CHECKPOINT_LEVEL,
     CELL_LISTING_BYTES_MAX,
+    CELL_PRUNE_DELAY_SHARE,
     CELL_PRUNE_MS,
     CELL_PRUNE_SHARE,
     CELL_REMOVALS_MAX,
@@ -140,7 +141,8 @@ class Tracker:
             if is_over and len(due) < CELL_REMOVALS_MAX:
                 due.append(c.Reap(path, czxid))
         unswept = self._unswept = self._unswept or list(tree.timed)
-        crowded = self._short_of_room() if unswept and self._has_level else ()
+        crowded = self._short_of_room(CELL_PRUNE_SHARE) if unswept and self._has_level else ()
+        nearly_full = crowded and self._short_of_room(CELL_PRUNE_DELAY_SHARE)
         for _ in range(min(len(unswept), CELL_SWEEP_ZNODES)):
             if len(due) >= CELL_REMOVALS_MAX:
                 break
@@ -150,7 +152,8 @@ class Tracker:
                 due.append(c.Reap(path, tree.nodes[path].czxid))
             elif path.startswith(crowded) and self._is_left_empty(path, time_ms):
                 node = tree.nodes[path]
-                due.append(c.Prune(path, max(node.pzxid, node.mzxid)))
+                if not node.delay_ms or path.startswith(nearly_full):
+                    due.append(c.Prune(path, max(node.pzxid, node.mzxid), node.delay_ms))
         return due
 
     def _has_written_data(self, path: bytes) -> bool:
@@ -161,9 +164,9 @@ class Tracker:
         node = self.machine.tree.nodes.get(path)
         return node is not None and node.kind == c.CONTAINER and bool(node.version and node.data)
 
-    def _short_of_room(self) -> tuple[bytes, ...]:
-        """The beginnings of the paths below which empty containers go early."""
-        tree, bounds, share = self.machine.tree, self.machine.writes.bounds, CELL_PRUNE_SHARE
+    def _short_of_room(self, share: float) -> tuple[bytes, ...]:
+        """The beginnings of the paths below which more than this share of the room is used."""
+        tree, bounds = self.machine.tree, self.machine.writes.bounds
         if len(tree.nodes) > bounds.znodes_max * share or tree.size > bounds.bytes_max * share:
             return (b"/",)
         sizes, most = tree.listing_bytes, CELL_LISTING_BYTES_MAX * share

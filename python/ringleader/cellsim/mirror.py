@@ -155,9 +155,10 @@ class Mirror:
                 if not self.is_due(path):
                     return
                 self._remove(path)
-            case c.Prune(path, changed):
+            case c.Prune(path, changed, delay_ms):
                 node = self.state.get(path, Node())
-                if max(node.pzxid, node.mzxid) != changed or self.state.children(path):
+                is_same = (max(node.pzxid, node.mzxid), node.delay_ms) == (changed, delay_ms)
+                if not is_same or self.state.children(path):
                     return
                 self._remove(path)
             case c.Lead(term):

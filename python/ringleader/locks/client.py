@@ -145,7 +145,8 @@ class Cell(BaseCell):
             timeout: raise `LockTimeout` after so many seconds; 0: try once.  A server that does
                 not answer gets at least 1 s, and withdrawing the claim up to 0.25 s more.
             delay: after a holder's session *expires*, the lock stays taken for so many seconds, at
-                most 60.  The lock keeps this setting for all holders, until one gives another.
+                most 60.  The lock keeps this setting for all holders, until one gives another,
+                or a nearly full cell removes the unused lock.
             like: whose locks must respect this one: kazoo's, Curator's `InterProcessMutex`, or
                 ("curator-rw") its `InterProcessReadWriteLock`.  This one respects them all.
         """
