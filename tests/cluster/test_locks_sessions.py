@@ -88,12 +88,16 @@ def test_a_released_lock_is_free_for_another_session(hosts, cell, path):
 
 def test_an_election_outlives_a_partition(relay, cell, path):
     states = Queue()
-    with locks.Election(relay.host, path, data=b"a", timeout=SHORT_S) as election:
+    with (
+        ThreadPoolExecutor() as pool,
+        locks.Election(relay.host, path, data=b"a", timeout=SHORT_S) as election,
+    ):
         first, session = next(election), election.cell()
+        told = pool.submit(first.lost.wait)
         session.on_state(states.put)
         relay.is_silent = True
         with cell.lock(path, timeout=LONG_S):
-            assert threading.Event.is_set(first.lost), "its waiters were woken in time"
+            assert told.done()
         relay.is_silent = False
         second = election.campaign(LONG_S)
         assert election.leader()[1:] == (second.sequencer, election.cell().session, b"a")

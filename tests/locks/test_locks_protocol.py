@@ -224,12 +224,23 @@ def test_a_lost_lock_of_a_surviving_session_is_freed_after_its_delay(world, dela
     claim = world.lock(session)
     session.transport.is_silent = True
     world.wait(5.25)
+    assert claim.check_lost()
     session.transport.is_silent = False
     world.wait(0.75 + (delay or 0))
     assert (session.state, claim.remaining_s, claim.is_lost) == ("safe", 0, True)
     assert len(world.names()) == 1
     world.wait(0.75)
     assert world.names() == []
+
+
+def test_a_holder_that_was_not_told_of_a_loss_keeps_its_lock_while_the_session_lives(world):
+    session = world.connect()
+    claim = world.lock(session)
+    session.transport.is_silent = True
+    world.wait(5.25)
+    session.transport.is_silent = False
+    world.wait(3)
+    assert (len(world.names()), claim.remaining_s > 0, claim.check_lost()) == (1, True, False)
 
 
 def test_a_process_that_was_stopped_sees_the_loss_before_its_session_runs(world):

@@ -144,6 +144,21 @@ def test_jeopardy_grace_and_loss(server: Server, cell: locks.Cell) -> None:
     wait_until(lambda: changes == [("unknown", "/a")] * 3, "the watch hears of the end")
 
 
+def test_only_a_lock_that_was_seen_as_lost_stays_lost(server: Server, cell: locks.Cell) -> None:
+    busy, awaited, asked = cell.lock("/a"), cell.lock("/b"), cell.lock("/c")
+    assert not busy.lost.wait(0)
+    (waiter := threading.Thread(target=awaited.lost.wait, daemon=True)).start()
+    server.cut()
+    wait_until(lambda: not cell._session.is_attached, "it has noticed")
+    server.now_s += 600
+    wait_until(lambda: not waiter.is_alive(), "the waiter is woken")
+    assert asked.lost.is_set()
+    server.is_down = False
+    wait_until(lambda: cell.state == "safe", "the session has survived")
+    assert [bool(each) for each in (busy, awaited, asked)] == [True, False, False]
+    assert [each.lost.is_set() for each in (busy, awaited, asked)] == [False, True, True]
+
+
 def test_a_cache_is_empty_once_trust_has_lapsed(server: Server, cell: locks.Cell) -> None:
     config = cell.cache("/a")
     assert config["/k"] == config["/j"] == b"1"

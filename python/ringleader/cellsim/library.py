@@ -268,8 +268,10 @@ class LibraryClient:
         truth.coverage["cell: library locks taken"] += 1
         self._held = claim
         if self._may_misbehave():
-            yield claim.lost, 2 * session.timeout_s
+            # Every other holder works on without a look at `lost`.
+            yield claim.lost if self.answered % 2 else Signal(), 2 * session.timeout_s
             yield from self._pause(10)
+        claim.check_lost()
         yield from self._pause(self.random.choice((2, 2, 20)), claim.lost)
         truth.coverage["cell: library locks lost"] += claim.is_lost
         self._held = None
@@ -279,11 +281,11 @@ class LibraryClient:
             truth.violate("release", f"{claim.path!r} is still there after its release")
 
     def _check_told(self, expired: int) -> None:
-        """A holder that hangs cannot be woken, but must see the loss as soon as it looks."""
+        """A holder that waits is woken.  Any other must see the loss as soon as it looks."""
         claim = self._held
         if claim is not None and claim.session.id == expired:
             hangs = self.truth.clock.now_us <= self._hangs_until_us
-            if not (claim.is_lost if hangs else claim.lost.is_set):
+            if not claim.is_lost or (claim.lost.waiters and not hangs):
                 self.truth.violate("lost", f"{claim.path!r} expires, and its holder was not told")
 
     def _check_gone(self, session: Session) -> Steps[None]:

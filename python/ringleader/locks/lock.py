@@ -41,24 +41,28 @@ class BaseHeld:
 
 
 class _Lost(threading.Event):
-    """It also looks at the clock, so it is right at once in a process that was stopped."""
+    """It asks the claim, which so knows whether its holder has been told of the loss."""
 
     def __init__(self, claim: Claim) -> None:
         super().__init__()
         self._claim = claim
-        with claim.session.transport.mutex:
-            claim.lost.waiters.append(self.set)
-            if claim.lost.is_set:
-                self.set()
 
     def is_set(self) -> bool:
         if not super().is_set() and self._claim.is_lost:
             with self._claim.session.transport.mutex:
-                self._claim.session.check_clock()
+                if self._claim.check_lost():
+                    self.set()
         return super().is_set()
 
     def wait(self, timeout: float | None = None) -> bool:
-        return super().wait(timeout) or self.is_set()
+        claim, wake = self._claim, self.set
+        try:
+            with claim.session.transport.mutex:
+                claim.lost.waiters.append(wake)
+            return self.is_set() or super().wait(timeout) or self.is_set()
+        finally:
+            with claim.session.transport.mutex:
+                claim.lost.forget(wake)
 
 
 class Held(BaseHeld):
@@ -70,7 +74,8 @@ class Held(BaseHeld):
     Attributes:
         lost: an event that is set before the cell can give the lock to anybody else: after five
             sixths of the timeout without contact, or when the session ends.  It is also set, a
-            little late, if somebody deletes the claim.  A lost lock never comes back.
+            little late, if somebody deletes the claim.  Once you have seen it set, the lock never
+            comes back.  Otherwise the lock stays yours for as long as the session lives.
     """
 
     def __init__(self, claim: Claim) -> None:

@@ -7,7 +7,7 @@ import math
 import ssl
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from contextlib import AbstractAsyncContextManager
-from typing import Any, Generic, Self, TypeVar, overload
+from typing import Any, Generic, Literal, Self, TypeVar, overload
 
 from ringleader.errors import SessionLost, ZnodeNotFound
 from ringleader.locks import options
@@ -68,16 +68,23 @@ def _exit_timeout(kind: type[BaseException] | None) -> float | None:
 
 
 class _Lost(asyncio.Event):
-    """It also looks at the clock, so it is right at once after the loop was blocked."""
+    """It asks the claim, which so knows whether its holder has been told of the loss."""
 
     def __init__(self, claim: Claim) -> None:
         super().__init__()
         self._claim = claim
-        claim.lost.waiters.append(self.set)
 
     def is_set(self) -> bool:
-        self._claim.session.check_clock()
+        if self._claim.check_lost():
+            self.set()
         return super().is_set()
+
+    async def wait(self) -> Literal[True]:
+        self._claim.lost.waiters.append(self.set)
+        try:
+            return self.is_set() or await super().wait()
+        finally:
+            self._claim.lost.forget(self.set)
 
 
 class Held(BaseHeld):

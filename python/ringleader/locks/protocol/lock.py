@@ -70,7 +70,7 @@ class Claim:
     """One attempt to hold a lock, from its place in the queue to its release.
 
     path   the claim's znode, once that is known.
-    lost   set if it stops holding before it is withdrawn.
+    lost   set if it stops holding before it is withdrawn.  Call `check_lost` before each wait.
     """
 
     def __init__(self, session: Session, wanted: Request) -> None:
@@ -99,10 +99,16 @@ class Claim:
 
     @property
     def is_lost(self) -> bool:
-        """Also true if the time has come, but the session has had no turn to notice it."""
+        """Also true while the session has been out of contact for too long.  Needs no mutex."""
         session = self.session
         is_overdue = session.now() >= session.lost_at and self.path in session.claims
         return is_overdue or self.lost.is_set
+
+    def check_lost(self) -> bool:
+        """The answer for the holder.  Once it has been true, it stays true."""
+        if self.is_lost and self.path in self.session.claims:
+            self.session.lose(self.path)
+        return self.lost.is_set
 
     # --- acquiring ------------------------------------------------------------------------------
 
@@ -132,7 +138,7 @@ class Claim:
         while True:
             ahead = self._ahead(_names(listing))
             if ahead is None and session.state == "safe":
-                session.claims[self.path] = self._on_lost
+                session.claims[self.path] = self
                 return True
             if session.now() < until_s:
                 # Not for ever: the cell may have refused the watch.
@@ -241,7 +247,7 @@ class Claim:
             log.warning("%s: the release was refused with error %d", text(self._lock), call.code)
         self._answered.set()
 
-    def _on_lost(self) -> None:
+    def on_lost(self) -> None:
         """If the session survives, the claim is still there, and its owner may never release it.
 
         It is then withdrawn, but no sooner than an expiry and the lock-delay would have freed it.

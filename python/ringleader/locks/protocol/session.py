@@ -6,10 +6,11 @@ prove nothing, because a node gives them without asking the leader.
 
     up to 2/3 of the timeout   The session is *safe*.
     after that                 It is in *jeopardy*, until a server says whether it still lives.
-    at 5/6 of the timeout      Its locks are lost, even if the session turns out to have survived.
+    from 5/6 of the timeout    A holder that waits for `lost`, or asks, is told that it is lost.
 
 The last sixth is left for clocks that drift, so a holder hears of the loss before the cell can
-give its lock to anybody else.
+give its lock to anybody else.  That answer is final, even if the session turns out to have
+survived.  A holder that was never told may still be at work, so it keeps its lock in that case.
 """
 
 from __future__ import annotations
@@ -76,6 +77,14 @@ class Transport(Protocol):
         """Later, and without the mutex, run the user's callbacks until `take` returns None."""
 
 
+class Holder(Protocol):
+    """A claim that holds its lock."""
+
+    lost: Signal
+
+    def on_lost(self) -> None: ...
+
+
 class Subscriber:
     """A watch, a cache or a listener.  `ping_s` is how often it needs a ping."""
 
@@ -93,11 +102,11 @@ class Session:
     """See the module docstring.  All times are by the clock `now`.
 
     safe_until   the end of the safe time.
-    lost_at      when its locks are lost, unless another ping is answered.
+    lost_at      from when its locks are reported as lost, unless another ping is answered.
     ended        the error that calls raise from now on.
     is_ours      false on a ZooKeeper.
     is_ready     `open` has succeeded.
-    claims       those that hold: path -> what to call when it is lost.
+    claims       those that hold, by their paths.
     learned      the servers that the cell has moved to.
     next_pong    set when the next ping is answered.
     trouble      why the last connection failed.
@@ -111,7 +120,7 @@ class Session:
         self.ended: tuple[type[CellError], str] | None = None
         self.is_ours = True
         self.is_ready = self.is_closing = False
-        self.claims: dict[bytes, Callable[[], None]] = {}
+        self.claims: dict[bytes, Holder] = {}
         self.subscribers: list[Subscriber] = []
         self.learned: list[Host] = []
         self.next_pong = Signal()
@@ -282,20 +291,21 @@ class Session:
     def check_clock(self) -> None:
         """Report what the passing of time has changed."""
         if self.claims and self.now() >= self.lost_at:
-            self._lose_all()
+            for path in [path for path, claim in self.claims.items() if claim.lost.waiters]:
+                self.lose(path)
         if (state := self.state) != self._reported:
             self._reported = state
             for subscriber in self.subscribers:
                 subscriber.on_state(state)
 
+    def lose(self, claim: bytes) -> None:
+        self.claims[claim].on_lost()  # first, so that a reader without the mutex sees no gap
+        del self.claims[claim]
+
     def _lose_all(self) -> None:
         self.safe_until = self.lost_at = 0.0
         while self.claims:
-            self._lose(next(iter(self.claims)))
-
-    def _lose(self, claim: bytes) -> None:
-        self.claims[claim]()  # first, so that a reader without the mutex sees no gap
-        del self.claims[claim]
+            self.lose(next(iter(self.claims)))
 
     def _unavailable(self) -> CellError:
         self.require_alive()
@@ -417,7 +427,7 @@ class Session:
             self._on_pong()
 
     def _on_pong(self) -> None:
-        self.check_clock()  # a process that was stopped must not revive locks that it saw as lost
+        self.check_clock()  # a process that was stopped reports the gap before it is safe again
         self._answer_by, self._heard_s = math.inf, self.now()
         if not self.is_closing:
             for subscriber in self.subscribers:
@@ -489,6 +499,6 @@ class Session:
 
     def _fire(self, kind: int, path: bytes) -> None:
         if kind == jute.Event.DELETED and path in self.claims:
-            self._lose(path)
+            self.lose(path)
         if path in self._watched:
             self._watched.pop(path).set()
