@@ -45,7 +45,10 @@ def in_thread(work: Callable[[], _T]) -> Future[_T]:
         except Exception as error:
             future.set_exception(error)
 
-    Thread(target=run, name="ringleader.locks dialing", daemon=True).start()
+    try:
+        Thread(target=run, name="ringleader.locks dialing", daemon=True).start()
+    except RuntimeError as error:  # too many threads: this attempt fails, and the session goes on
+        future.set_exception(OSError(error))
     return future
 
 
@@ -86,14 +89,12 @@ class Servers:
         count = sum(len(self._addresses.get(host, [host])) for host in hosts)
         rounds = self._failures // count
         pause_s = min(0.02 * rounds, timeout_s * PING / count)
-        wait_s = max(ANSWER_S_MIN, timeout_s * PING) * min(1 + rounds, 3)
-        return Attempt(hosts[self._turn], pause_s, wait_s)
+        return Attempt(hosts[self._turn], pause_s, _first_wait_s(timeout_s) * min(1 + rounds, 3))
 
     def look_up(self, attempt: Attempt) -> tuple[Future[None], float] | None:
         """Start to look up a name.  Returns what to wait for, and for how long at most."""
         host = attempt.host
-        with suppress(ValueError):
-            ipaddress.ip_address(host[0])
+        if _is_address(host):
             self._addresses[host] = [host]
             return None
         if host not in self._lookups or self._lookups[host].done():
@@ -118,6 +119,21 @@ class Servers:
 
     def _shuffled(self, hosts: list[Host]) -> list[Host]:
         return self._random.sample(hosts, len(hosts))
+
+
+def round_s(hosts: list[Host], timeout_s: float) -> float:
+    """How long it takes to try each host once if all are silent.  A name counts as three."""
+    return _first_wait_s(timeout_s) * sum(1 if _is_address(host) else 3 for host in hosts)
+
+
+def _first_wait_s(timeout_s: float) -> float:
+    return max(ANSWER_S_MIN, timeout_s * PING)
+
+
+def _is_address(host: Host) -> bool:
+    with suppress(ValueError):
+        return bool(ipaddress.ip_address(host[0]))
+    return False
 
 
 def _numeric(address: tuple[Any, ...]) -> Host:

@@ -15,7 +15,8 @@ from ringleader import locks
 from ringleader.cli.cluster.options import cluster_directory, config_option, dir_option
 from ringleader.cli.extras import needed
 from ringleader.errors import ClusterFileError, SettingError
-from ringleader.locks.protocol.session import ANSWER_S_MIN
+from ringleader.locks.options import parse_hosts
+from ringleader.locks.wire import round_s
 
 _UNITS = {"ms": 0.001, "s": 1, "": 1, "m": 60, "h": 3600}
 
@@ -29,12 +30,15 @@ class Connect(NamedTuple):
     tls: ssl.SSLContext | None
 
     def __call__(self, *, chroot: bool = True, wait: float | None = None) -> locks.Cell:
+        """A short `wait` ends the attempts early, but not before each server has had one."""
+        if wait is not None:
+            wait = min(self.timeout, max(wait, round_s(parse_hosts(self.hosts)[0], self.timeout)))
         return locks.connect(
             self.hosts if chroot else self.hosts.partition("/")[0],
             timeout=self.timeout,
             password=self.password,
             tls=self.tls,
-            connect_timeout=None if wait is None else min(self.timeout, max(wait, ANSWER_S_MIN)),
+            connect_timeout=wait,
         )
 
 
