@@ -6,6 +6,7 @@ import math
 import socket
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from random import Random
 from typing import Any
@@ -14,6 +15,7 @@ import pytest
 from cluster.processes import wait_until
 
 from ringleader import errors, locks
+from ringleader.cli.locks.options import Connect
 from ringleader.locks import jute, options, wire
 from ringleader.locks.jute import INT, Op, Reader, Xid
 from ringleader.locks.protocol import session, watch
@@ -157,6 +159,50 @@ def test_only_a_lock_that_was_seen_as_lost_stays_lost(server: Server, cell: lock
     wait_until(lambda: cell.state == "safe", "the session has survived")
     assert [bool(each) for each in (busy, awaited, asked)] == [True, False, False]
     assert [each.lost.is_set() for each in (busy, awaited, asked)] == [False, True, True]
+
+
+def test_a_finalizer_that_interrupts_the_session_does_not_wait_for_its_release(
+    server: Server, cell: locks.Cell
+) -> None:
+    held = cell.lock("/a")
+
+    def finalize() -> None:
+        with cell._session.transport.mutex:
+            held.release()
+
+    (thread := threading.Thread(target=finalize, daemon=True)).start()
+    try:
+        wait_until(lambda: not thread.is_alive(), "the release returns")
+    finally:
+        server.now_s += 60 * thread.is_alive()
+    assert held.release()
+
+
+def test_a_session_outlives_a_shortage_of_threads(
+    server: Server, cell: locks.Cell, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(thread: threading.Thread) -> None:
+        monkeypatch.setattr(threading.Thread, "start", start)
+        raise RuntimeError("can't start new thread")
+
+    held, start = cell.lock("/a"), threading.Thread.start
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    server.peer.shutdown(socket.SHUT_RDWR)
+    cell.exists("/")
+    assert (bool(held), threading.Thread.start) == (True, start)
+
+
+def test_a_command_that_may_not_wait_gets_past_a_silent_server(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(wire.Servers, "_shuffled", lambda self, hosts: hosts)
+    with socket.create_server(("127.0.0.1", 0)) as silent, ThreadPoolExecutor() as pool:
+        hosts = f"127.0.0.1:{silent.getsockname()[1]},{server.host}"
+        connecting = pool.submit(Connect(hosts, 60, None, None), wait=0)
+        with silent.accept()[0] as peer:
+            peer.recv(1)
+            server.now_s += 10.5
+            connecting.result().close()
 
 
 def test_a_cache_is_empty_once_trust_has_lapsed(server: Server, cell: locks.Cell) -> None:

@@ -7,7 +7,7 @@ from typing import Self
 
 from ringleader.errors import SettingError, SettingTypeError
 from ringleader.locks.protocol.lock import NAMES, Claim, Contender
-from ringleader.locks.session import run
+from ringleader.locks.session import interrupts, run
 
 __all__ = ["NAMES", "BaseHeld", "Contender", "Held"]
 
@@ -97,7 +97,8 @@ class Held(BaseHeld):
         """
         session = self._claim.session
         try:
-            return run(session.transport.mutex, self._claim.release(session.deadline(timeout)))
+            until_s = session.deadline(0 if interrupts(session) else timeout)
+            return run(session.transport.mutex, self._claim.release(until_s))
         except (SettingError, SettingTypeError):
             raise
         except BaseException:  # a KeyboardInterrupt may have come before the request was sent

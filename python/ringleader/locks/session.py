@@ -18,8 +18,8 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import AbstractContextManager, closing, suppress
 from functools import partial
-from threading import Lock, RLock, Thread
-from typing import Any, TypeVar
+from threading import Lock, RLock, Thread, current_thread
+from typing import Any, TypeVar, cast
 
 from ringleader.errors import SessionLost
 from ringleader.locks import wire
@@ -76,6 +76,16 @@ def finish(session: Session, until_s: float = math.inf) -> None:
     assert isinstance(connector, _Connector)
     run(connector.mutex, session.close(until_s))
     connector.thread.join(ANSWER_S_MIN)
+
+
+def interrupts(session: Session) -> bool:
+    """Whether the caller keeps the session's thread from running, so that no reply can come.
+
+    The garbage collector runs finalizers in any thread and at any point.
+    """
+    connector = session.transport
+    assert isinstance(connector, _Connector)
+    return connector.thread is current_thread() or cast("Any", connector.mutex)._is_owned()
 
 
 class _Connector:
