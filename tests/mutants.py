@@ -17,8 +17,11 @@ from ringleader.consensus.raft.config import Config
 
 FOLDER = Path(consensus.__file__).parent
 #: The modules that Raft is made of; a class of plain Python derives from none that is compiled.
-BASE = "ringleader.consensus.core"
-SOURCES = {BASE: "core.py", "ringleader.consensus.raft.core": "raft/core.py"}
+SOURCES = {
+    "ringleader.consensus.core": "core.py",
+    "ringleader.consensus.repairing": "repairing.py",
+    "ringleader.consensus.raft.core": "raft/core.py",
+}
 
 
 class _Loader(SourceFileLoader):
@@ -38,18 +41,17 @@ def load(*changes: tuple[str, str]) -> ModuleType:
     for old, _ in changes:
         count = sum((FOLDER / file).read_text("utf-8").count(old) for file in SOURCES.values())
         assert count == 1, f"{count} times in {list(SOURCES.values())}: {old}"
-    base = importlib.import_module(BASE)
+    own = {name: importlib.import_module(name) for name in SOURCES}
     try:
         for name, file in SOURCES.items():
             loader = _Loader(name, str(FOLDER / file), changes)
             spec = importlib.util.spec_from_loader(name, loader)
             assert spec is not None
             module = importlib.util.module_from_spec(spec)
-            if name == BASE:
-                sys.modules[name] = module
+            sys.modules[name] = module
             loader.exec_module(module)
     finally:
-        sys.modules[BASE] = base
+        sys.modules.update(own)
     return module
 
 
