@@ -323,6 +323,22 @@ def test_no_connection_ends_when_the_level_rises(run: Any, level: int) -> None:
     run(test)
 
 
+@pytest.mark.parametrize("passwords", [("a",), ()], ids=["password", "only the key"])
+@on_uvloop
+def test_a_node_that_missed_the_rise_of_the_level_can_call_its_peers_back(
+    run: Any, passwords: tuple[str, ...]
+) -> None:
+    async def test() -> None:
+        async with cluster("eu-1", "us-1") as made:
+            late = await made.start("eu-1", **settings(*passwords, key=b"k", level=4))
+            late.calls_back = True
+            (await made.start("us-1", **settings("a", key=b"k"))).calls_back = True
+            await made.connected()
+            assert late.level.in_force == auth.LEVEL
+
+    run(test)
+
+
 @on_uvloop
 def test_a_peer_without_the_password_is_named_and_then_shut_out_by_the_level(run: Any) -> None:
     async def test() -> None:

@@ -54,6 +54,8 @@ class Authenticator:
         self._challenges: deque[tuple[Link[Peer], c.Challenge]] = deque()
         #: Peers whose address was last answered by a release that cannot authenticate.
         self._older: set[str] = set()
+        #: Peers that have refused this node for want of a proof.
+        self._insisting: set[str] = set()
 
     @property
     def needs_proof(self) -> bool:
@@ -75,11 +77,14 @@ class Authenticator:
         heard = [peer.about for peer in self._peers() if peer.incarnation >= 0]
         return not any(it.old or (it.made_at < auth.LEVEL and not it.refetched) for it in heard)
 
-    @property
-    def _begins_with_challenge(self) -> bool:
-        """A node without a password proves its key too, because its peer may have a password."""
-        can_prove = self._level.in_force >= auth.LEVEL and bool(self.credentials.generators)
-        return can_prove or self.needs_proof
+    def _begins_with_challenge(self, name: str) -> bool:
+        """A node without a password proves its key too, because its peer may have a password.
+
+        A node that has missed the rise of the level learns of it only on a connection that it has
+        dialled, because it calls every caller back.  So it also proves itself on demand.
+        """
+        is_expected = self._level.in_force >= auth.LEVEL or name in self._insisting
+        return (is_expected and bool(self.credentials.generators)) or self.needs_proof
 
     def trusts(self, link: Link[Peer]) -> bool:
         """Return whether the other end may be told and believed anything."""
@@ -87,7 +92,8 @@ class Authenticator:
 
     def peer_check(self, name: str) -> PeerCheck:
         """Return the check with which a visit to this peer begins."""
-        handshake = auth.Handshake(self.credentials, name) if self._begins_with_challenge else None
+        challenges = self._begins_with_challenge(name)
+        handshake = auth.Handshake(self.credentials, name) if challenges else None
         return PeerCheck(name, handshake, self.needs_proof)
 
     def missing(self, level: int) -> list[str]:
@@ -102,7 +108,7 @@ class Authenticator:
 
     def on_dialled(self, peer: Peer, link: Link[Peer]) -> None:
         """Send the first frame of a connection that this node has dialled."""
-        if self._begins_with_challenge:
+        if self._begins_with_challenge(peer.name):
             self._challenge(peer, link)
         else:
             self._say_hello(peer, link)
@@ -114,9 +120,12 @@ class Authenticator:
             self._challenge(peer, link)
 
     def on_bye(self, link: Link[Peer], bye: c.Bye) -> c.Bye:
-        """Note the answer of an older release.  Returns the BYE to report in its place."""
+        """Note whether a peer needs a challenge, or knows none.  Returns the BYE to report."""
+        if bye.reason == "password" and link.peer is not None:
+            self._insisting.add(link.peer.name)
         if bye != _OF_OLDER_RELEASE or link.peer is None:
             return bye
+        self._insisting.discard(link.peer.name)
         self._older.add(link.peer.name)
         return c.Bye("password", auth.OLDER_RELEASE)
 
