@@ -93,7 +93,9 @@ class Load:
         operation_seconds_max: float = OPERATION_SECONDS_MAX,
         clients_of: Sequence[str] | None = None,
         ballast_bytes: int = 0,
+        password: str = "",
     ) -> None:
+        self.password = password
         self.cluster = cluster
         self.seed = seed
         self.client_count = clients
@@ -201,10 +203,16 @@ class Load:
             async with asyncio.timeout(CONNECT_SECONDS_MAX):
                 await loop.sock_connect(sock, (node.host, node.port))
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            link = _Link(sock)
+            if self.password:
+                async with asyncio.timeout(self.operation_seconds_max):
+                    await link.send([("AUTH", self.password)])
+                    if await link.reply() != b"OK":  # a node that is stopping
+                        raise ConnectionError("AUTH was refused")
         except OSError:  # TimeoutError too
             sock.close()
             return None
-        return _Link(sock)
+        return link
 
     def _choose(self, rng: random.Random, unique: str) -> _Call:
         if self.ballast_bytes and rng.random() < BALLAST_SHARE:

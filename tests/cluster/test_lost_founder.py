@@ -37,7 +37,8 @@ def wipe(cluster: Cluster, *, whole_volume: bool) -> None:
 def stays_out(cluster: Cluster, words: str) -> None:
     cluster.launch(FOUNDER)
     wait_until(lambda: words in (status(cluster, FOUNDER)["waiting"] or ""), "it says why", 20)
-    with cluster.connect(FOUNDER) as client:
+    # The HTTP port opens before the client port.
+    with wait_until(lambda: cluster.connect(FOUNDER), "its client port is open", 20) as client:
         reply = client.call("GET", KEYS[0])
     assert reply == VALUES[0] or "CLUSTERDOWN" in str(reply)
     assert status(cluster, FOUNDER)["shards"] == []
