@@ -57,6 +57,30 @@ def test_a_copy_of_the_founders_waits_and_is_forked_with_its_locks(tmp_path: Pat
         assert len(production.healthy("eu-3")["nodes"]) == 3
 
 
+def test_a_copy_with_only_new_addresses_forgets_those_of_its_original(tmp_path: Path) -> None:
+    with (
+        Cluster(tmp_path / "production", settings={"shards": 1}) as production,
+        Cluster(tmp_path / "staging", settings={"shards": 1}) as staging,
+    ):
+        production.start()
+        for name in production.nodes:
+            wait_until(lambda it=name: last_map(production.nodes[it].directory), "it has the map")
+        production.healthy("eu-1")
+        production.stop()
+        for name in ("eu-1", "eu-2"):  # eu-3 never runs here
+            shutil.copytree(production.nodes[name].directory, staging.nodes[name].directory)
+        directory = staging.nodes["eu-1"].directory
+        staging.launch("eu-1")
+        says(staging, "eu-1", '"serving"')
+        refused(run("cluster", "upgrade", "--dir", directory), "give --config")
+        staging.start("eu-2")
+        ports = [node.peer_port for node in staging.nodes.values()]
+        wait_until(
+            lambda: [node.peer_port for node in last_map(directory).nodes.values()] == ports,
+            "the map has only the addresses of the copy",
+        )
+
+
 def test_all_nodes_of_a_grown_cluster_take_each_other_s_addresses(tmp_path: Path) -> None:
     with Cluster(tmp_path / "c", dcs={"eu": 1}, settings={"shards": 1}) as cluster:
         cluster.start()

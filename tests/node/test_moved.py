@@ -179,16 +179,47 @@ def test_commands_do_not_follow_a_copy_to_its_original(grown: Grown) -> None:
     addresses.check_in_place(grown.directory)
 
 
-@pytest.mark.parametrize("is_connected", [True, False])
-def test_a_visitor_s_map_does_not_move_a_connected_peer(grown: Grown, is_connected: bool) -> None:
-    peers, agent = Mock(connected=lambda name: is_connected, disks=None), Mock()
-    peers.name = "n2"
+def test_commands_do_not_follow_the_old_map_of_a_copy_with_only_new_addresses(
+    grown: Grown,
+) -> None:
+    _, directory = grown.copy()
+    used = {"n1": ("staging", 1), "n2": ("staging", 2)}
+    addresses.note(directory, inode=directory.stat().st_ino, used=used)
+    identity.note(directory, {identity.MAPPED: True})
+    refused(run("cluster", "upgrade", "--finish", "--dir", directory), "give --config")
+    assert not grown.was_dialled
+
+
+@pytest.mark.parametrize(
+    ("visitor", "moves_n1", "connected", "coordinator", "is_taken"),
+    [
+        ("n3", True, "", None, True),
+        ("n3", False, "n1", None, True),
+        ("n3", False, "", "n1", True),  # its reports arrive, but it cannot be asked
+        ("n3", True, "n1", None, False),
+        ("n1", False, "n1", None, False),  # a copy that has kept its host name
+        ("n3", False, "n1", "n1", False),  # a node that has joined such a copy
+        ("n3", False, "", "n2", False),
+    ],
+)
+def test_a_visitor_s_map_is_not_taken_while_the_cluster_is_in_reach(
+    grown: Grown,
+    visitor: str,
+    moves_n1: bool,
+    connected: str,
+    coordinator: str | None,
+    is_taken: bool,
+) -> None:
+    peers, agent = Mock(connected=lambda name: name in connected.split(), disks=None), Mock()
+    peers.name, agent.census.coordinator = "n2", lambda: coordinator
     door = Door(peers, agent, None, bytes, Mock())
     door.use(grown.map, effective(grown.config, grown.map))
-    offered = replace(grown.map.with_nodes(replace(grown.map.nodes["n1"], peer_port=1)), epoch=2)
-    request = msgspec.msgpack.encode({"epoch": 2, "map": maps.encode(offered), "name": "n1"})
+    offered = replace(grown.map, epoch=2)
+    if moves_n1:
+        offered = offered.with_nodes(replace(offered.nodes["n1"], peer_port=1))
+    request = msgspec.msgpack.encode({"epoch": 2, "map": maps.encode(offered), "name": visitor})
     peers.offices["map"].serve(Mock(names=None), request)
-    assert agent.adopt.called != is_connected
+    assert agent.adopt.called == is_taken
 
 
 # --- readdress ----------------------------------------------------------------------------------
@@ -293,18 +324,20 @@ def test_an_address_that_was_set_while_a_node_was_down_takes_one_start(
     assert served == ([new] if is_taken else [old, new])
 
 
-def test_a_node_that_cannot_listen_names_both_commands(
+def test_a_copy_that_cannot_listen_names_both_commands_and_stays_a_copy(
     grown: Grown, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(serve, "_signals", lambda: (asyncio.Event(), asyncio.Event()))
     monkeypatch.setattr(serve, "gc", Mock())
     monkeypatch.setattr(serve.logs, "configure", Mock())
     grown.n2.close()
+    _, directory = grown.copy()
     with (
         socket.create_server(("127.0.0.1", grown.config.node("n1").peer_port)),
         pytest.raises(OSError, match=r"cannot listen.*readdress --dir .*ringleader fork"),
     ):
-        serve.run(grown.config, "n1")
+        serve.run(grown.config, "n1", directory)
+    refused(run("cluster", "remove", "n2", "--dir", directory), "could reach the original cluster")
 
 
 # --- fork ---------------------------------------------------------------------------------------

@@ -131,8 +131,8 @@ def explained(
         "it may be a copy.  If it is a copy, stop it, and run "
         f"`{shlex.join(copy)}`.  If it has moved, run `{shlex.join(move)}`, with every other "
         "node that has moved added, and repeat that with the directory of each node.  It also "
-        "starts when a node at an old address dials it, such as one that was restarted with the "
-        "edited cluster file"
+        "starts when a node at an old address dials it: restart one with the edited cluster file, "
+        "or give the running nodes the new address with `ringleader cluster set`"
     )
 
 
@@ -146,7 +146,7 @@ def advice(node: Node) -> str:
 
 
 def record(node: Node) -> None:
-    """Record the place where a node is starting."""
+    """Record the place where a node has started.  A copy that cannot listen must not get here."""
     used = relocation.addresses_of(node.config.nodes)
     try:
         inode = node.directory.stat().st_ino

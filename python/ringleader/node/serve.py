@@ -119,7 +119,6 @@ async def _run_node(
         gc.set_threshold(GC_THRESHOLD, 20, 20)
         on_step("opening the ports")
         try:
-            moved.record(node)
             has_started = await _start(node)
         except BaseException:
             await node.stop()
@@ -127,6 +126,7 @@ async def _run_node(
     if not has_started:
         await node.stop()
         return None
+    moved.record(node)
     logger.info(
         "serving",
         host=node.own.host,

@@ -82,6 +82,8 @@ class Steward:
         self._overrides = addresses.read(part.directory).overrides
         found = kept.read(part.directory)
         part.is_enrolled = found is not None
+        #: If all nodes have new addresses at this start: those that the map had for them.
+        self._former = relocation.all_former(groups.config.nodes, found.map if found else None)
         election_s = groups.config.election_ms / 1000
         own = groups.config.node(self.name)
         address = {key: getattr(own, key) for key in ADDRESS}
@@ -240,13 +242,37 @@ class Steward:
         differs = (
             edits or moved or cell is not None or (node.disk, node.knows) != (disk, level.NEWEST)
         )
-        if differs and self.now_s() >= self._describe_due_s:
+        absent = self._absent_at_former_addresses(map)
+        if (differs or absent) and self.now_s() >= self._describe_due_s:
             self._describe_due_s = self.now_s() + AGAIN_S
+            for each in absent:
+                self.agent.wish(each, self._described)
             count = part.written.locks.replicas if part.written.locks else 0
             wish = Describe(self.name, disk, level.NEWEST, edits, cell, count)
             self.agent.wish(wish, self._described)
             if moved:
                 self.agent.wish(SetNode(self.name, **moved), self._described)
+
+    def _absent_at_former_addresses(self, map: Map) -> list[Describe]:
+        """Describe the nodes that have moved with all others, but are not there to say so.
+
+        This may be a copy of a cluster, and then its map must not keep an address of the original.
+        """
+        self._former = {
+            name: address
+            for name, address in self._former.items()
+            if (it := map.nodes.get(name)) and (it.host, it.peer_port) == address
+        }
+        census, wishes = self.agent.census, list[Describe]()
+        report = census.reports.get(census.coordinator() or "") if self._former else None
+        if report is None or report.epoch > map.epoch:
+            return wishes  # an older map may have other disk ids
+        for name in sorted(self._former.keys() - {self.name}):
+            node, now = map.nodes[name], self._groups.config.node(name)
+            edits = {k: getattr(now, k) for k in node.filed if getattr(now, k) != getattr(node, k)}
+            if edits and name not in self._overrides and not self._peers.connected(name):
+                wishes.append(Describe(name, node.disk, node.knows, edits))
+        return wishes
 
     def _described(self, reply: Reply) -> None:
         if reply.outcome == "refused":

@@ -86,7 +86,7 @@ def test_the_key_changes_only_after_the_upgrade_and_then_for_earlier_removals() 
 
 def opened(map: maps.Map, name: str = "n1", disk: str = "01") -> tuple[Any, Any]:
     """Return the peers and the agent of a node that uses these maps in turn."""
-    peers, agent = Mock(), Mock()
+    peers, agent = Mock(connected=lambda name: False), Mock()
     peers.name, peers.disks.id = name, bytes.fromhex(disk)
     door = Door(peers, agent, None, bytes, Mock())
     door.use(BEFORE, CONFIG)

@@ -56,7 +56,7 @@ def damaged(data: bytes) -> Iterator[bytes]:
 def test_a_request_is_refused_or_gives_a_map_that_nodes_can_use(
     purpose: str, whole: object
 ) -> None:
-    peers, agent, found = Mock(), Mock(), []
+    peers, agent, found = Mock(connected=lambda name: False), Mock(), []
     peers.name, peers.disks = "n1", None
     agent.adopt = found.append
     agent.wish = lambda wish, done: found.append(granted(MAP, wish))

@@ -32,11 +32,27 @@ def cluster_of(
             )
         if not only_looks:
             addresses.check_in_place(folder)
-        return home.load(folder, secrets=secrets)[0]
+        config, name = home.load(folder, secrets=secrets)
+        if not only_looks:
+            _check_map_has_followed(config, name, folder)
+        return config
     config = local.found(folder)
     files = () if only_looks else Path(config.data_dir).glob(f"*/{addresses.FILE_NAME}")
     addresses.check_in_place(*sorted(file.parent for file in files))
     return as_it_is(load_config(config.path) if secrets else config)
+
+
+def _check_map_has_followed(config: ClusterConfig, name: str, directory: Path) -> None:
+    """Refuse a node that last ran with only new addresses, if its map still has the old ones."""
+    map, used = last_map(directory), addresses.read(directory).used
+    follows_file = map is not None and {"host", "peer_port"} <= set(map.nodes[name].filed)
+    now = relocation.addresses_of(config.nodes)
+    if used and follows_file and used.items().isdisjoint(now.items()):
+        raise RefusedError(
+            f"the cluster map in {directory} has none of the addresses with which {name} last ran, "
+            "so this command could reach another cluster: give --config instead, or start a "
+            "majority of the nodes"
+        )
 
 
 def is_of_node(directory: Path) -> bool:

@@ -207,12 +207,19 @@ class Door:
             request = encode(_Swap(other.epoch))
         elif other.name and visit.names is not None and other.name not in visit.names:
             raise FormatError(f"its certificate is not for {other.name!r}")
-        elif other.map and self._may_be_of_a_copy(maps.decode(other.map)):
+        elif other.map and self._may_be_of_a_copy(other.name, maps.decode(other.map)):
             request = encode(replace(other, map=b""))
         visit.reply(encode(self._answer(request)))
 
-    def _may_be_of_a_copy(self, offered: maps.Map) -> bool:
+    def _may_be_of_a_copy(self, visitor: str, offered: maps.Map) -> bool:
+        """A visitor is not called back, so its map counts only for a node that has no other source.
+
+        The coordinator has the newest map, and a connected peer sends its own over the connection.
+        """
         now, is_up = relocation.addresses_of(self._config.nodes), self._peers.connected
+        coordinator = self._agent.census.coordinator() or ""
+        if coordinator == self._peers.name or is_up(coordinator) or is_up(visitor):
+            return True
         return bool(relocation.displaced(offered, self._map, now, is_up))
 
     def _answer(self, data: bytes) -> _Swap:

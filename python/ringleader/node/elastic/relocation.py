@@ -42,6 +42,12 @@ def awaited(name: str, now: Mapping[str, Address], record: Record, map: Map | No
     return [] if name in stayed else stayed
 
 
+def all_former(nodes: Iterable[NodeConfig], map: Map | None) -> dict[str, Address]:
+    """Return the addresses in the map if none of these nodes has kept its own; otherwise {}."""
+    mapped = addresses_of(map.nodes.values() if map else ())
+    return mapped if mapped.items().isdisjoint(addresses_of(nodes).items()) else {}
+
+
 def displaced(
     offered: Map, own: Map, now: Mapping[str, Address], is_connected: Callable[[str], bool]
 ) -> list[str]:
