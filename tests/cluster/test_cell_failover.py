@@ -261,7 +261,9 @@ def test_clients_leave_a_node_whose_disk_failed(cell: CellCluster) -> None:
     holder.retry(holder.set, "/disk", LARGE)
     wait_until(lambda: "CONNECTED" in holder.states, "it goes on elsewhere")
     assert holder.holds(sequencer)
-    assert "the lock service failed" in cell.page(names[0], "/health")
+    health = cell.page(names[0], "/health")  # the whole node has failed, and says so once
+    assert "failed: " in health
+    assert health.count("File too large") == 1
     assert "ringleader_locks_ready 0" in cell.page(names[0], "/metrics")
     code, said = cell.run("status", "--check")
     assert code == 1
