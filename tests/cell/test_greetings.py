@@ -10,6 +10,7 @@ from cell.lone import Client, Lone
 
 from ringleader.cell import commands as c
 from ringleader.cell import rights
+from ringleader.cell.reads import SET_WATCHES
 from ringleader.locks import jute
 from ringleader.locks.jute import Code, Op
 
@@ -94,6 +95,7 @@ def test_without_the_password_there_is_no_data(read_only: bool) -> None:
     ops = {*range(-12, 110), Op.CACHE, Op.UNCACHE} - {Op.PING, Op.AUTH, Op.CLOSE}
     requests = [f.pack(op, "/a", 1) for op in ops]
     requests += [f.random_request(random, ["/a"]) for _ in range(100)]
+    requests = [each for each in requests if int.from_bytes(each[:4]) not in SET_WATCHES]
     stranger.send(*requests)
     assert stranger.received == jute.reply(1, stranger.zxid, Code.NO_AUTH) * len(requests)
     stranger.received.clear()
@@ -127,6 +129,8 @@ def test_each_connection_shows_the_password_again() -> None:
     second = lone.connect(first.session, first.password)
     assert second.code(f.get("/")) == Code.NO_AUTH
     assert second.code(f.put("/", bytes(100_000))) is None
+    third = lone.connect(first.session, first.password)
+    assert third.code(f.set_watches(0, ["/"], [], [])) is None  # it would ignore NoAuth
 
 
 @pytest.mark.parametrize(

@@ -15,8 +15,10 @@ from ringleader.locks.jute import Code, Op
 MIB = 2**20
 
 
-def refused(client: Client, request: bytes, code: int | None = Code.BAD_ARGUMENTS) -> None:
-    """None: the connection is closed."""
+def refused(
+    client: Client, request: bytes, code: int | None = Code.BAD_ARGUMENTS, counts: int = 1
+) -> None:
+    """None: the connection is closed.  `counts` is how many counters grow."""
     lone, floor = client.lone, client.lone.cell.floor
     other = lone.connect()
     before = lone.contents(), lone.cell.watches.count
@@ -24,7 +26,7 @@ def refused(client: Client, request: bytes, code: int | None = Code.BAD_ARGUMENT
     assert client.code(request) == code
     assert client.is_closed == (code is None)
     assert (lone.contents(), lone.cell.watches.count) == before
-    assert (floor.refused + floor.closed).total() == counted + 1
+    assert (floor.refused + floor.closed).total() == counted + counts
     other.do(f.put("/"), f.get("/"))
 
 
@@ -71,8 +73,9 @@ def test_a_java_client_can_list_the_fullest_directory(ann: Client) -> None:
 
 def test_paths(ann: Client) -> None:
     ann.do(f.create(longest := "/" + "a" * 4095))
-    for request in (f.create, f.put, f.delete, lambda path: f.set_watches(0, [], [path], [])):
+    for request in (f.create, f.put, f.delete):
         refused(ann, request(longest + "a"))
+    refused(ann.lone.connect(), f.set_watches(0, [], [longest + "a"], []), None, 2)
     refused(ann, f.create(longest[:-9], mode=f.SEQUENTIAL))
     assert ann.code(f.get(longest + "a")) == Code.BAD_ARGUMENTS
 
@@ -128,16 +131,14 @@ def test_replies(ann: Client) -> None:
 
 def test_watches() -> None:
     ann = Lone(watches_max=2).connect()
-    refused(ann, f.set_watches(0, ["/a"], ["/b"], ["/c"]))
+    refused(ann.lone.connect(), f.set_watches(0, ["/a"], ["/b"], ["/c"]), None, 2)
     ann.do(f.set_watches(0, [], ["/a", "/b"], []))
-    for request in (
-        f.get("/", True),
-        f.pack(Op.ADD_WATCH, "/", 1),
-        f.set_watches(0, [], ["/c"], []),
-    ):
+    for request in (f.get("/", True), f.pack(Op.ADD_WATCH, "/", 1)):
         refused(ann, request)
     assert not ann.events()
     ann.do(f.create("/a"), f.get("/", True), f.ls("/", True))
+    assert ann.code(f.set_watches(0, [], ["/c"], [])) is None
+    assert ann.lone.cell.watches.memory_bytes == 0
 
 
 def test_caches(ann: Client) -> None:

@@ -1,4 +1,4 @@
-"""Watches count against `limits.clients_bytes_max`."""
+"""Watches and cached subtrees count against `limits.clients_bytes_max`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import tracemalloc
 from types import SimpleNamespace
 
 from cell import frames as f
-from cell.lone import Lone
+from cell.lone import Lone, restored
 
 from ringleader.locks import jute
 from ringleader.locks.jute import Code, Op
@@ -24,7 +24,7 @@ def test_watches_stay_within_the_memory_for_clients() -> None:
     codes = [it.code(f.set_watches(0, [], names(n, 700), [])) for n, it in enumerate(clients)]
     used, _ = tracemalloc.get_traced_memory()
     tracemalloc.stop()
-    assert codes == [Code.OK] * 4 + [Code.BAD_ARGUMENTS] * 4
+    assert codes == [Code.OK] * 4 + [None] * 4  # clients ignore an error, so these are closed
     assert used / 2 < lone.cell.watches.memory_bytes / 1.5 < used < 2**21
     assert lone.cell.floor.refused == {"limits.clients_bytes_max": 4}
     for client in clients:
@@ -63,3 +63,16 @@ def test_above_the_limit_the_client_with_most_watches_is_closed() -> None:
     for _ in range(2):
         port.bound_memory()
     assert (few.is_closed, many.is_closed) == (False, True)
+
+
+def test_cached_subtrees_stay_within_the_memory_for_clients() -> None:
+    lone = Lone(clients_bytes_max=2**18)
+    ann, bob = lone.connect(), lone.connect()
+    codes = [ann.code(f.pack(Op.CACHE, f"/{number:04000}")) for number in range(20)]
+    assert codes == [Code.OK] * 16 + [Code.BAD_ARGUMENTS] * 4
+    assert bob.code(f.pack(Op.CACHE, "/b")) == Code.BAD_ARGUMENTS
+    assert restored(lone.machine.snapshot()).cached_bytes == lone.machine.cached_bytes
+    ann.do(f.pack(Op.CACHE, f"/{0:04000}"))  # as after it reconnects
+    lone.expire(ann)
+    assert lone.machine.cached_bytes == 0
+    bob.do(f.pack(Op.CACHE, "/b"))

@@ -21,11 +21,15 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from ringleader.cell import paths, rights
-from ringleader.cell.commands import Dropped
+from ringleader.cell.commands import Dropped, Refused
 from ringleader.cell.group import Group, Settings
 from ringleader.cell.machine import Machine
 from ringleader.cell.tree import Change
 from ringleader.limits import CELL_INVALIDATED_MAX
+from ringleader.locks.jute import Code
+
+#: The share of `clients_bytes_max` for the subtrees that all sessions cache.  Watches get the rest.
+_MEMORY_SHARE = 1 / 4
 
 
 @dataclass(slots=True)
@@ -50,6 +54,13 @@ class Caches:
         self._untold: dict[int, int] = {}
         #: Whom to call when a hold is over.
         self.waiting: dict[Callable[[], None], Hold] = {}
+
+    def check_memory(self, session: int, path: bytes) -> None:
+        """Refuse a new subtree before it enters the log, from where every replica must keep it."""
+        machine = self.machine
+        is_new = session not in machine.cached.get(path, ())
+        if is_new and machine.cached_bytes > self.settings.clients_bytes_max * _MEMORY_SHARE:
+            raise Refused(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
 
     def concerned(self, changes: list[Change]) -> dict[int, list[Change]]:
         """The sessions that may have cached what changed, each with its changes.  Too many for one

@@ -24,6 +24,8 @@ from ringleader.locks.jute import INT, Code
 
 #: A session's id is this plus the zxid that opened it.
 SESSION_BASE: Final = 2**56
+#: The memory of one subtree that one session caches, besides its path.
+_CACHE_BYTES = 320
 
 
 class Session(Record):
@@ -95,7 +97,7 @@ class Machine:
     term        of the newest leader whose `Lead` has run.
     sessions    by id.
     attached    the same by attachment.
-    cached      subtree -> the sessions that cache it, by id.
+    cached      subtree -> the sessions that cache it, by id.  `cached_bytes` estimates its memory.
     """
 
     def __init__(self) -> None:
@@ -108,6 +110,7 @@ class Machine:
         self.attached: dict[int, Session] = {}
         self._by_secret: dict[bytes, Session] = {}
         self.cached: dict[bytes, dict[int, Session]] = {}
+        self.cached_bytes = 0
 
     # --- the log --------------------------------------------------------------------------------
 
@@ -182,6 +185,7 @@ class Machine:
         self.recorded = new.recorded
         self.sessions, self.attached = new.sessions, new.attached
         self._by_secret, self.cached = new._by_secret, new.cached
+        self.cached_bytes = new.cached_bytes
         self.observer.on_restore()
         tables = old.children, old.listing_bytes, old.ephemerals, old.timed, old.nodes
         yield from pieces.emptying(sessions_before, *tables)
@@ -195,7 +199,7 @@ class Machine:
             raise FormatError(f"the session {id:#x} is invalid")
         self.sessions[id] = self.attached[attachment] = self._by_secret[secret] = session
         for path in session.caches:
-            self.cached.setdefault(path, {})[id] = session
+            self._index_cache(session, path)
 
     # --- commands -------------------------------------------------------------------------------
 
@@ -316,13 +320,18 @@ class Machine:
             if len(session.caches) >= CELL_CACHES_MAX:
                 raise self.writes.beyond("caches of a session")
             session.caches += (op.path,)
-            self.cached.setdefault(op.path, {})[session.id] = session
+            self._index_cache(session, op.path)
         elif not op.begins and op.path in session.caches:
             session.caches = tuple(path for path in session.caches if path != op.path)
             self._uncache(session, op.path)
         return INT.pack(session.cache_ms)
 
+    def _index_cache(self, session: Session, path: bytes) -> None:
+        self.cached_bytes += len(path) + _CACHE_BYTES
+        self.cached.setdefault(path, {})[session.id] = session
+
     def _uncache(self, session: Session, path: bytes) -> None:
+        self.cached_bytes -= len(path) + _CACHE_BYTES
         del self.cached[path][session.id]
         if not self.cached[path]:
             del self.cached[path]
