@@ -52,8 +52,10 @@ def has_password(who: Identities) -> bool:
 def for_log(who: Identities, operation: c.Operation, tree: Tree) -> Identities:
     """The identities that a write carries.  The digest of the cluster's password is left out,
     unless an ACL on its way names it: one from an older release, or from before the password."""
+    if rights.DEFAULT not in who:
+        return who
     digests, public = rights.split(who)
-    if not digests or type(operation) in (c.Close, c.Fail):
+    if type(operation) in (c.Close, c.Fail):
         return public
     for part in operation.parts if type(operation) is c.Multi else [operation]:
         path = getattr(part, "path", b"/")
@@ -64,7 +66,8 @@ def for_log(who: Identities, operation: c.Operation, tree: Tree) -> Identities:
             concerned = list(paths.upwards(path))
         else:
             concerned = [path.removeprefix(claims.DELAY), paths.split(path)[0]]
-        for node in map(tree.nodes.get, concerned):
+        for each in concerned:
+            node = tree.nodes.get(each)
             if node and node.acl and any(digest in node.acl for digest in digests):
                 return who
     return public

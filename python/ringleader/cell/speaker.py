@@ -17,6 +17,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from ringleader import limits
@@ -76,8 +77,7 @@ class Floor:
         self.traffic = Traffic(self.group.now_s())
 
 
-@dataclass(slots=True)
-class _Request:
+class _Request(Struct, gc=False):
     """`round` is the first one after it arrived, `pings` counts those before it, and `code` refuses
     it."""
 

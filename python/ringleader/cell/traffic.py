@@ -24,7 +24,8 @@ class Traffic:
     def add_reply(self, took_s: float) -> None:
         if took_s < self.least_s or not self.replies:
             self.least_s = took_s
-        self.most_s = max(self.most_s, took_s)
+        if took_s > self.most_s:
+            self.most_s = took_s
         self.total_s += took_s
         self.replies += 1
         self.outstanding -= 1
