@@ -133,6 +133,22 @@ def test_a_lock_delay_is_given_up_only_when_the_cell_is_nearly_full() -> None:
     assert not ann.has("/lock")
 
 
+def test_a_container_stays_if_data_arrives_while_its_removal_is_under_way(
+    lone: Lone, ann: Client
+) -> None:
+    ann.do(f.create("/a", mode=f.CONTAINER), f.create("/a/c"), f.delete("/a/c"))
+    lone.wait(59)
+    under_way: list[c.Command] = []
+    lone.propose = under_way.extend
+    lone.wait(2)
+    del lone.propose
+    ann.do(f.put("/a", b"a counter"))
+    assert under_way
+    lone.propose(under_way)
+    lone.settle()
+    assert ann.has("/a")
+
+
 def test_a_container_that_was_used_again_is_not_removed_early(lone: Lone, ann: Client) -> None:
     ann.do(f.create("/a", mode=f.CONTAINER), f.create("/b"), f.create("/d", mode=f.CONTAINER))
     late = [c.Prune(path.encode(), ann.stat(path).pzxid) for path in ("/a", "/b", "/d")]

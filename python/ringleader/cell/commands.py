@@ -172,8 +172,8 @@ class Checkpoint(Record, tag=7):
 
 
 class Prune(Record, tag=8):
-    """Removes an empty container before its time, if `zxid` was the last change of its data or its
-    children, and its lock-delay is still `delay_ms`.  Level 5."""
+    """Removes an empty container, also before its time, if `zxid` was the last change of its data
+    or its children, and its lock-delay is still `delay_ms`.  Level 5."""
 
     path: bytes
     zxid: Natural

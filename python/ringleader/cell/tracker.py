@@ -149,12 +149,19 @@ class Tracker:
             if self._has_written_data(path := unswept.pop()):
                 continue
             if tree.is_due(path, time_ms):
-                due.append(c.Reap(path, tree.nodes[path].czxid))
+                due.append(self._removal(path))
             elif path.startswith(crowded) and self._is_left_empty(path, time_ms):
-                node = tree.nodes[path]
-                if not node.delay_ms or path.startswith(nearly_full):
-                    due.append(c.Prune(path, max(node.pzxid, node.mzxid), node.delay_ms))
+                has_delay = tree.nodes[path].delay_ms > 0
+                if not has_delay or path.startswith(nearly_full):
+                    due.append(self._removal(path))
         return due
+
+    def _removal(self, path: bytes) -> c.Reap | c.Prune:
+        """Only `Prune` spares a container that gets data while the command is under way."""
+        node = self.machine.tree.nodes[path]
+        if node.kind == c.CONTAINER and self._has_level:
+            return c.Prune(path, max(node.pzxid, node.mzxid), node.delay_ms)
+        return c.Reap(path, node.czxid)
 
     def _has_written_data(self, path: bytes) -> bool:
         """Whether this is a container that stays, because somebody has written data to it.
