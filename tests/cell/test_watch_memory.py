@@ -9,7 +9,7 @@ from cell import frames as f
 from cell.lone import Lone, restored
 
 from ringleader.locks import jute
-from ringleader.locks.jute import Code, Op
+from ringleader.locks.jute import Code, Event, Op
 from ringleader.node.locks.port import Port
 
 
@@ -21,10 +21,13 @@ def test_watches_stay_within_the_memory_for_clients() -> None:
     lone = Lone(clients_bytes_max=2**21)
     clients = [lone.connect() for _ in range(8)]
     tracemalloc.start()
-    codes = [it.code(f.set_watches(0, [], names(n, 700), [])) for n, it in enumerate(clients)]
+    codes = []
+    for number, client in enumerate(clients):
+        codes.append(client.code(f.set_watches(0, [], names(number, 700), [])))
+        assert len(client.events()) == (700 if codes[-1] else 0)
     used, _ = tracemalloc.get_traced_memory()
     tracemalloc.stop()
-    assert codes == [Code.OK] * 4 + [None] * 4  # clients ignore an error, so these are closed
+    assert codes == [Code.OK] * 4 + [Code.BAD_ARGUMENTS] * 4
     assert used / 2 < lone.cell.watches.memory_bytes / 1.5 < used < 2**21
     assert lone.cell.floor.refused == {"limits.clients_bytes_max": 4}
     for client in clients:
@@ -41,6 +44,18 @@ def test_a_full_node_still_serves_locks_and_clients_that_reconnect() -> None:
     assert greedy.code(f.pack(Op.ADD_WATCH, "/", 1)) == Code.BAD_ARGUMENTS
     lone.connect().do(f.get("/", True), f.ls("/zookeeper", True))
     lone.connect().do(f.set_watches(0, [], names("b", 100), []))
+
+
+def test_watches_that_do_not_fit_after_a_reconnect_are_never_lost_silently() -> None:
+    """Clients ignore the reply to `setWatches`."""
+    lone = Lone(clients_bytes_max=2**18)
+    ann, missing = lone.connect(), names("a", 2500)
+    request = f.set_watches(0, ["/gone"], missing, ["/"])
+    assert ann.code(request) == Code.BAD_ARGUMENTS
+    changed = [(Event.CHANGED, path) for path in missing]
+    assert ann.events() == [(Event.DELETED, "/gone"), *changed, (Event.CHILDREN, "/")]
+    assert ann.code(f.set_watches(0, [], missing, [], ["/persistent"], [])) is None
+    assert lone.cell.watches.memory_bytes == 0
 
 
 def test_requests_that_are_under_way_together_share_the_room() -> None:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
+from itertools import chain
 
 from msgspec.structs import replace
 
@@ -29,10 +30,16 @@ _TYPES = {
 _MODES = {0: watches.PERSISTENT, 1: watches.RECURSIVE}
 #: The lists of `setWatches2`, in order; `setWatches` has three.  The second is of missing znodes.
 _LISTS = (watches.DATA, watches.DATA, watches.CHILDREN, watches.PERSISTENT, watches.RECURSIVE)
+#: The event that ends a one-time watch, and claims neither a creation nor a deletion.
+_WAKES = {watches.DATA: Event.CHANGED, watches.CHILDREN: Event.CHILDREN}
 _BELOW_OWN = claims.OWN + b"/"
 #: These go through `Reads.set_watches` before they are answered, so many paths at a time.
 SET_WATCHES = (Op.SET_WATCHES, Op.SET_WATCHES2)
 _SLICE = 1_000
+
+
+class WatchesFired(Refused):
+    """A `setWatches` is refused, and its client has an event for each of the watches."""
 
 
 def needs_sync(op: int, frame: bytes) -> bool:
@@ -206,8 +213,15 @@ class Reads:
     def set_watches(self, op: int, reader: Reader, client: Watcher) -> Iterator[bool]:
         """A client has reconnected.  Its watches fire at once if it missed their change.
 
-        There can be very many, so this yields True wherever others may have a turn.  It raises as
-        `answer` does, and then has set no watch.
+        There can be very many, so this yields True wherever others may have a turn.  If it raises,
+        it has set no watch.
+
+        Raises:
+            WatchesFired: there is no memory for them, so all have fired.  The client reads again,
+                and gets an error for each watch that still does not fit.
+            Refused: they can be neither set nor fired.  Clients ignore the reply to this request,
+                so the connection must be closed, or they would wait for events that never come.
+            FormatError: the bytes are no request.
         """
         try:
             yield from self._set_watches(op, reader, client)
@@ -215,35 +229,61 @@ class Reads:
             self.watches.release(client)
 
     def _set_watches(self, op: int, reader: Reader, client: Watcher) -> Iterator[bool]:
-        seen, most = reader.int64(), self.watches.watches_max
+        seen, unread = reader.int64(), self._slices(op, reader)
         slices: deque[tuple[int, list[bytes]]] = deque()
         wanted: set[bytes] = set()
-        for place in range(3 if op == Op.SET_WATCHES else len(_LISTS)):
-            count = reader.int32()
-            for left in range(count, 0, -_SLICE):
-                # As in ZooKeeper, an invalid path is no error.  Its watch never fires.
-                listed = [reader.string() for _ in range(min(left, _SLICE))]
-                wanted.update(listed)
-                if max(count, len(wanted)) > most:
-                    raise Refused(Code.BAD_ARGUMENTS, "locks.watches_max")
-                if max(map(len, listed)) > CELL_PATH_BYTES_MAX:
-                    raise Refused(Code.BAD_ARGUMENTS, "length of a path")
-                self.watches.reserve(client, listed)
-                slices.append((place, listed))
-                yield True
+        for place, listed in unread:
+            wanted.update(listed)
+            if len(wanted) > self.watches.watches_max:
+                raise Refused(Code.BAD_ARGUMENTS, "locks.watches_max")
+            slices.append((place, listed))
+            if not self.watches.reserve(client, listed):
+                self.watches.release(client)
+                yield from self._fire_all(chain(slices, unread), seen, client)
+                raise WatchesFired(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
+            yield True
         self.watches.check_room(client, wanted)
         while slices:
             yield True
             place, listed = slices.popleft()
-            kind, nodes, unchanged = _LISTS[place], self.machine.tree.nodes, []
-            for path in listed:
-                since = -1 if self.config and path == CONFIG else seen  # it changes without a zxid
-                if missed := _missed(nodes.get(path), kind, since, existed=place != 1):
-                    client.tell(jute.event(missed, path))
-                else:
-                    unchanged.append(path)
+            unchanged = self._fire_missed(place, listed, seen, client)
             self.watches.release(client, listed)
-            self.watches.add(client, unchanged, kind)
+            self.watches.add(client, unchanged, _LISTS[place])
+
+    def _slices(self, op: int, reader: Reader) -> Iterator[tuple[int, list[bytes]]]:
+        """The paths of a `setWatches`, some at a time, each with the place of their list."""
+        for place in range(3 if op == Op.SET_WATCHES else len(_LISTS)):
+            if (count := reader.int32()) > self.watches.watches_max:
+                raise Refused(Code.BAD_ARGUMENTS, "locks.watches_max")
+            for left in range(count, 0, -_SLICE):
+                # As in ZooKeeper, an invalid path is no error.  Its watch never fires.
+                listed = [reader.string() for _ in range(min(left, _SLICE))]
+                if max(map(len, listed)) > CELL_PATH_BYTES_MAX:
+                    raise Refused(Code.BAD_ARGUMENTS, "length of a path")
+                yield place, listed
+
+    def _fire_missed(
+        self, place: int, listed: list[bytes], seen: int, client: Watcher
+    ) -> list[bytes]:
+        """Send the events since the zxid `seen`.  Returns the paths that had none."""
+        kind, nodes, unchanged = _LISTS[place], self.machine.tree.nodes, []
+        for path in listed:
+            since = -1 if self.config and path == CONFIG else seen  # it changes without a zxid
+            if missed := _missed(nodes.get(path), kind, since, existed=place != 1):
+                client.tell(jute.event(missed, path))
+            else:
+                unchanged.append(path)
+        return unchanged
+
+    def _fire_all(
+        self, slices: Iterable[tuple[int, list[bytes]]], seen: int, client: Watcher
+    ) -> Iterator[bool]:
+        for place, listed in slices:
+            if (event := _WAKES.get(_LISTS[place])) is None:
+                raise Refused(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
+            unchanged = self._fire_missed(place, listed, seen, client)
+            client.tell(b"".join([jute.event(event, path) for path in unchanged]))
+            yield True
 
 
 def _listing(names: Collection[bytes]) -> bytes:

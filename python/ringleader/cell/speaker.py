@@ -359,7 +359,7 @@ class Speaker:
             if request.pings > self.pings.confirmed:
                 return
             if not self._is_admitted and op not in (Op.AUTH, Op.CLOSE):
-                if op in reads.SET_WATCHES:  # see `_set_watches`
+                if op in reads.SET_WATCHES:  # clients would ignore NoAuth, and lose their watches
                     self.close("not authenticated")
                     return
                 code = Code.NO_AUTH
@@ -370,8 +370,9 @@ class Speaker:
                 if started:
                     return  # earlier reads must not get its rights
             elif op in reads.SET_WATCHES:
-                if started or not self._set_watches(op, frame):
+                if started or (outcome := self._set_watches(op, frame)) is None:
                     return
+                code = outcome
             elif len(started) - (self._written - self._applied) >= limits.CELL_STARTED_READS_MAX:
                 return
             elif started and floor.reads.is_long(op, frame):
@@ -391,25 +392,22 @@ class Speaker:
                 self.wake()
                 return
 
-    def _set_watches(self, op: int, frame: bytes) -> bool:
-        """Do this request, or one step of a long one.  Returns whether it is done.
-
-        Clients ignore its reply.  So a refusal closes the connection, or they would wait for events
-        that never come.  They then bring their watches to another node.
-        """
-        reader = Reader(frame, jute.REQUEST.size)
+    def _set_watches(self, op: int, frame: bytes) -> int | None:
+        """Do this request, or one step of a long one.  Returns its code when it is done."""
+        reader, code = Reader(frame, jute.REQUEST.size), Code.OK
         self._watching = self._watching or self.floor.reads.set_watches(op, reader, self)
         try:
             for _ in self._watching:
                 if len(frame) > limits.CELL_TURN_WATCH_BYTES:
                     self.wake()
-                    return False
+                    return None
         except Refused as refusal:
-            self._counted(refusal)
-            self.close("watches cannot be set again")
-            return False
+            code = self._counted(refusal)
+            if not isinstance(refusal, reads.WatchesFired):
+                self.close("watches cannot be set again")
+                return None
         self._watching = None
-        return True
+        return code
 
     def _send(self, op: int, frame: bytes) -> int:
         """Send a write to the log.  Returns 0, or the code that refuses it."""

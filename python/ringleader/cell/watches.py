@@ -100,14 +100,13 @@ class Watches:
         if is_limited and self.memory_bytes > self.memory_bytes_max * _NEW_SHARE:
             raise Refused(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
 
-    def reserve(self, watcher: Watcher, wanted: list[bytes]) -> None:
-        """Count the memory for watches that will be added in a later turn, or refuse them."""
+    def reserve(self, watcher: Watcher, wanted: list[bytes]) -> bool:
+        """Count the memory for watches that a later turn adds.  Returns whether they fit."""
         more = _cost(wanted)
         self._reserved[watcher] = self._reserved.get(watcher, 0) + more
         self._all_reserved += more
         is_limited = self.held_bytes(watcher) > _GUARANTEED_BYTES
-        if is_limited and self.memory_bytes > self.memory_bytes_max * _RECONNECT_SHARE:
-            raise Refused(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
+        return not is_limited or self.memory_bytes <= self.memory_bytes_max * _RECONNECT_SHARE
 
     def release(self, watcher: Watcher, wanted: list[bytes] | None = None) -> None:
         """Undo `reserve` for these paths, or for all."""
