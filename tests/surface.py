@@ -1,6 +1,7 @@
 """Prints the public methods, arguments and flags of the ringleader on the path, one a line."""
 
 import importlib
+import importlib.util
 import inspect
 import json
 from pathlib import Path
@@ -30,12 +31,26 @@ def flags(name, command):
             flags(f"{name} {each}", command.get_command(context, each))
 
 
+#: The API reference lists only these members. The constructors take the private session, and only
+#: that session calls the other methods.
+LISTED = {
+    "ringleader.locks.Cache": ["get", "children", "on_change", "close"],
+    "ringleader.locks.Watch": ["close"],
+}
+#: Only `Cell.lock` makes this class, from the private session.
+PRIVATE = {"ringleader.locks.Held.__init__"}
+
 released = json.loads((Path(__file__).parent / "vectors" / "released.json").read_text("utf-8"))
-for module, names in released["names"].items():
-    for name in names:
+later = [f"ringleader.{name}" for name in ("locks", "live")]
+for module in [*released["names"], *filter(importlib.util.find_spec, later)]:
+    exported = getattr(importlib.import_module(module), "__all__", [])
+    for name in {*released["names"].get(module, []), *exported}:
         thing = getattr(importlib.import_module(module), name)
         arguments(f"{module}.{name}", thing)
-        for member in dir(thing) if inspect.isclass(thing) else ():
-            if member == "__init__" or not member.startswith("_"):
-                arguments(f"{module}.{name}.{member}", getattr(thing, member, None))
+        members = LISTED.get(f"{module}.{name}", dir(thing) if inspect.isclass(thing) else ())
+        for member in members:
+            path = f"{module}.{name}.{member}"
+            is_public = member == "__init__" or not member.startswith("_")
+            if is_public and path not in PRIVATE and member in dir(thing):
+                arguments(path, getattr(thing, member, None))
 flags("ringleader", next(each for each in vars(app).values() if isinstance(each, click.Group)))

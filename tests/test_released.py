@@ -1,6 +1,6 @@
-"""Programs and pickles of the first release, commit 7056923, keep working.
+"""Programs of the releases 7056923 and dddec4b keep working, and pickles open.
 
-vectors/make_released.py wrote down its public names, and what its locators answered.
+vectors/make_released.py wrote down the first one's public names, and what its locators answered.
 """
 
 from __future__ import annotations
@@ -13,11 +13,12 @@ import pickle
 import re
 import subprocess
 import sys
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster.releases import FIRST, release
+from cluster.releases import FIRST, FOURTH, release
 
 RELEASED: dict[str, Any] = json.loads(
     (Path(__file__).parent / "vectors" / "released.json").read_text("utf-8")
@@ -43,14 +44,18 @@ def test_pickles_open(name: str) -> None:
         assert owners == then["owners"]
 
 
-def test_methods_arguments_and_flags_stay(tmp_path: Path) -> None:
-    tests = Path(__file__).parent
+@cache
+def surface(source: Path) -> set[str]:
+    environment = os.environ | {"PYTHONPATH": str(source), "RINGLEADER_PURE": "1"}
+    command = [sys.executable, "-P", str(Path(__file__).with_name("surface.py"))]
+    return set(subprocess.check_output(command, env=environment, encoding="utf-8").splitlines())
 
-    def surface(source: Path) -> set[str]:
-        environment = os.environ | {"PYTHONPATH": str(source), "RINGLEADER_PURE": "1"}
-        command = [sys.executable, "-P", str(tests / "surface.py")]
-        return set(subprocess.check_output(command, env=environment, encoding="utf-8").splitlines())
 
-    released = surface(release(FIRST, tmp_path))
-    assert {"ringleader.HashRing.lookup(threads=)", "ringleader serve --refetch"} <= released
-    assert not released - surface(tests.parent / "python")
+@pytest.mark.parametrize(
+    ("commit", "sample"),
+    [(FIRST, "ringleader serve --refetch"), (FOURTH, "ringleader.locks.Cell.lock(timeout=)")],
+)
+def test_methods_arguments_and_flags_stay(tmp_path: Path, commit: str, sample: str) -> None:
+    released = surface(release(commit, tmp_path))
+    assert {"ringleader.HashRing.lookup(threads=)", sample} <= released
+    assert not released - surface(Path(__file__).parents[1] / "python")

@@ -1,7 +1,8 @@
-"""Nodes of the first release and of today in one cluster, under kills and stops."""
+"""Nodes of a release and of today in one cluster, under kills, stops, moves and splits."""
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 import time
 from pathlib import Path
@@ -9,8 +10,9 @@ from pathlib import Path
 import pytest
 from cluster.history import Load
 from cluster.nemesis import Nemesis
-from cluster.processes import Cluster
-from cluster.releases import FIRST, release
+from cluster.processes import Cluster, wait_until
+from cluster.releases import FIRST, FOURTH, release
+from cluster.test_lost_disk import status as node_status
 from scale import SEED, scaled
 
 #: Snapshots go from one version to the other.  And logs stay short: an uncompiled log is slow.
@@ -79,3 +81,35 @@ def test_versions_are_mixed(tmp_path: Path, consensus: str) -> None:
             nemesis.run(scaled(15, 40))
         load.verify()
         print(*nemesis.story, sep="\n")
+
+
+@pytest.mark.soak
+def test_a_mixed_cluster_joins_moves_splits_and_refetches(tmp_path: Path, consensus: str) -> None:
+    old = with_fast_crc(release(FOURTH, tmp_path / "fourth"))
+    settings = {"consensus": consensus, "shards": 2, "timing": {"election_ms": 600}}
+    with Cluster(tmp_path / "c", settings=settings) as cluster:
+        cluster.nodes["eu-2"].release = cluster.nodes["eu-3"].release = old
+        cluster.start()
+        with Load(cluster, SEED, clients=2, think_seconds=0.1) as load:
+            load.wait_for_progress()
+            cluster.join("eu-4", "eu-2")
+            cluster.wait_ready("eu-4")
+            cluster.admin("eu-1", "split", "--shards=4")
+            cluster.admin("eu-4", "rebalance")
+            for name in ("eu-1", "eu-3"):
+                cluster.healthy("eu-4")
+                cluster.kill(name)
+                shutil.rmtree(cluster.nodes[name].directory / "log")
+                cluster.launch(name, options=["--refetch"])
+                cluster.wait_ready(name)
+                marker = cluster.nodes[name].directory / "refetch.json"
+                wait_until(
+                    lambda marker=marker: '"shards": []' in marker.read_text("utf-8"),
+                    f"all shards of {name} are back",
+                )
+                load.wait_for_progress()
+        load.verify()
+        status = cluster.healthy("eu-1")
+        assert status["level"] == 4
+        assert node_status(cluster, "eu-4")["shards"]
+        assert len(cluster.call("eu-2", "CLUSTER", "SLOTS")) == 4

@@ -136,6 +136,12 @@ def test_the_stored_file_opens(tmp_path: Path) -> None:
     assert kept.read(tmp_path) == Kept(founded(file()), HELD)
 
 
+def test_the_stored_file_of_level_5_opens(tmp_path: Path) -> None:
+    shutil.copy(STORED.with_name("map-1-level-5.json"), tmp_path / kept.FILE_NAME)
+    head = kept.read(tmp_path).map.head
+    assert (head.level, head.admin_key, head.rotated_key, head.rotations) == (5, b"key", b"new", 2)
+
+
 def test_all_damage_is_noticed(tmp_path: Path) -> None:
     chance, whole = random.Random(1), STORED.read_bytes().strip()
     for _ in range(300):
