@@ -22,6 +22,7 @@ from ringleader.node.store.store import Store, encode_batch
 KEYS = [b"key:%d" % at for at in range(20_000)]
 PAIRS = [item for key in KEYS for item in (key, b"value")]
 NAMES = b"MSET msetnx DEL UNLINK HSET HMSET hdel WATCH MGET SET PEXPIRE PEXPIRE EXEC".split()
+NAMES += b"incr GET HGET APPEND GETSET SETNX EXISTS Ttl".split()
 
 
 def in_steps(store: Store, payload: bytes) -> Any:
@@ -51,6 +52,7 @@ def test_the_same_state_and_replies(seed: int, monkeypatch: pytest.MonkeyPatch) 
         monkeypatch.setattr(module, "STORE_STEP_ITEMS", 6)
         monkeypatch.setattr(module, "STORE_STEP_BYTES", 64)
     monkeypatch.setattr(slices, "_FEW_ARGS", 3)
+    monkeypatch.setattr("ringleader.node.store.store.STORE_STEP_BYTES", 200)
     monkeypatch.setattr("ringleader.node.store.store.EXPIRED_KEYS_MAX", seed % 2)
     random, whole, sliced = Random(seed), Store(), Store()
     for now in range(1000):

@@ -24,6 +24,8 @@ from ringleader.node.store.keys import Keys
 from ringleader.node.store.strings import wrong_arity
 
 Run: TypeAlias = Callable[[Keys, list[bytes]], Reply]
+#: The errors that a bug in a command raises.
+MISTAKES: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 
 
 @final

@@ -97,6 +97,10 @@ class Keys(ABC):
     def run_all(self, commands: list[list[bytes]]) -> list[Reply]:
         """Run the commands of a transaction.  Only `Store` knows the table of commands."""
 
+    @abstractmethod
+    def mistake(self, error: Exception) -> Reply:
+        """Answer a command that hit a bug."""
+
     # --- all keys --------------------------------------------------------------------------------
 
     @property

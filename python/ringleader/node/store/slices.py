@@ -7,7 +7,7 @@ nobody may look at the store.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from typing import Final, TypeAlias, final
 
 from ringleader.limits import (
@@ -18,22 +18,58 @@ from ringleader.limits import (
     STORE_STEP_ITEMS,
     STORE_UNPACKED_ITEMS_MAX,
 )
-from ringleader.node.replies import NULL_ARRAY, OK, Reply
+from ringleader.node.replies import NULL_ARRAY, OK, CommandError, Reply
 from ringleader.node.store.batches import BAD_BATCH, decoding
-from ringleader.node.store.commands import find
-from ringleader.node.store.internal import decode_watches, is_unchanged
+from ringleader.node.store.commands import KNOWN, MISTAKES, find, has_arity
+from ringleader.node.store.commands import Run as Function
+from ringleader.node.store.internal import RUN_ALL_ONLY, decode_watches, is_unchanged
 from ringleader.node.store.keys import HIDE_NONE, Keys
+from ringleader.node.store.strings import set_plain
 from ringleader.node.streams import Packed, held_bytes, too_large
 
 #: Runs one command at once.  It also gets the invalid ones, and words their errors.
 Run: TypeAlias = Callable[[list[bytes]], Reply]
 Steps: TypeAlias = Generator[None, None, Reply]
+#: By name and number of arguments: a command's function, and whether it is in `_QUICK`.
+Direct: TypeAlias = Mapping[tuple[bytes, int], tuple[Function, bool]]
 #: With more arguments, the commands below have passed the check of their arity.
 _FEW_ARGS: Final = 16
 _LISTS: Final = frozenset((list, dict))
 #: The commands whose short request can return many strings, without and with a cursor.
 _LISTINGS: Final = frozenset((b"HGETALL", b"HKEYS", b"HVALS", b"KEYS", b"SLOT.KEYS"))
 _SCANS: Final = frozenset((b"HSCAN", b"SCAN"))
+#: These commands copy no stored value, unless they fail or return it.  So after a reply that is
+#: neither an error nor a string of `_SHORT` bytes or more, nobody needs to look at the clock.
+_QUICK: Final = frozenset(
+    b"DECR DECRBY INCR INCRBY INCRBY.EXISTING GET GETSET PSETEX SETEX SETNX EXISTS TYPE "
+    b"HGET HINCRBY HLEN HMSET HSET EXPIRE EXPIREAT PEXPIRE PEXPIREAT PERSIST PTTL TTL".split()
+)
+_SHORT: Final = 2**10
+#: The estimated cost of a command in `Direct`.
+_DIRECT_ITEMS: Final = 2 * STORE_COMMAND_ITEMS
+
+
+def _skip(store: Keys, args: list[bytes]) -> None:
+    """Stands for a read whose reply nobody wants."""
+
+
+def _direct(*, skips_reads: bool) -> Direct:
+    """Return the short commands that give no list."""
+    others = RUN_ALL_ONLY | _LISTINGS | _SCANS | {b"MGET", b"HMGET"}
+    table: dict[tuple[bytes, int], tuple[Function, bool]] = {}
+    for name, command in KNOWN.items():
+        is_skipped = skips_reads and not command.is_write
+        found = (_skip, True) if is_skipped else (command.run, command.name in _QUICK)
+        for count in range(1, _FEW_ARGS + 1):
+            if command.name not in others and has_arity(command, [name] * count):
+                table[name, count] = found
+    table[b"SET", 3] = table[b"set", 3] = set_plain, True
+    return table
+
+
+#: For a replica that answers, and for one that does not.
+DIRECT: Final = _direct(skips_reads=False)
+DIRECT_WRITES: Final = _direct(skips_reads=True)
 
 
 @final
@@ -41,45 +77,75 @@ class Runner:
     """Runs the commands of one entry.
 
     Args:
-        run: runs a command of the batch.
+        direct: the commands that need none of the store's checks.
         has_time: tells whether the current turn of the event loop may run another command.
         reply_bytes_max: the limit of a transaction's reply; 0: there is none.
     """
 
-    __slots__ = ("_has_time", "_listed", "_reply_bytes_max", "_run", "_store", "_work")
+    __slots__ = ("_direct", "_has_time", "_listed", "_reply_bytes_max", "_store")
 
     def __init__(
-        self, store: Keys, run: Run, has_time: Callable[[], bool], reply_bytes_max: int
+        self, store: Keys, direct: Direct, has_time: Callable[[], bool], reply_bytes_max: int
     ) -> None:
         self._store = store
-        self._run = run
+        self._direct = direct
         self._has_time = has_time
         self._reply_bytes_max = reply_bytes_max
-        #: The estimated cost of the current step, in items.
-        self._work = 0
         #: The strings in all listings that this entry has returned.
         self._listed = 0
 
-    def batch(self, commands: Iterable[list[bytes]]) -> Steps:
-        """Run a batch, and return the list of its replies."""
+    def all(self, commands: Iterable[list[bytes]], run: Run, is_transaction: bool = False) -> Steps:
+        """Run a batch or the commands of a transaction, and return the list of their replies.
+
+        Once the reply of a transaction is too large, only its writes are still executed.
+        """
+        store, direct, has_time = self._store, self._direct, self._has_time
         replies: list[Reply] = []
-        run, has_time = self._run, self._has_time
+        work = size = 0
+        is_too_large = False
         for args in commands:
+            if work >= STORE_STEP_ITEMS:
+                work = 0
+                yield
+            if found := direct.get((args[0], len(args))):
+                work += _DIRECT_ITEMS
+                function, is_quick = found
+                try:
+                    reply = function(store, args)
+                except CommandError as error:
+                    reply, is_quick = error.reply, False
+                except MISTAKES as error:
+                    reply = store.mistake(error)
+                if is_quick and (type(reply) is not bytes or len(reply) < _SHORT):
+                    replies.append(reply)
+                    continue
+            else:
+                count, listed = len(args), self._listed
+                if is_too_large and (command := find(args[0])) and not command.is_write:
+                    reply = None
+                elif count > _FEW_ARGS:
+                    reply = yield from self._long(args, run)
+                elif count == 3 and args[0] == b"EXEC" and not is_transaction:
+                    reply = yield from self._transaction(args, run)
+                elif type(reply := run(args)) in _LISTS:
+                    reply = self._kept(args, reply)
+                work += STORE_COMMAND_ITEMS + count + self._listed - listed
             # The arguments give only a lower bound of the cost.  The rest depends on the data, such
             # as the keys that a SCAN visits or the value that APPEND copies, and shows in the time.
-            if replies and (self._work >= STORE_STEP_ITEMS or not has_time()):
-                self._work = 0
-                yield
-            count = len(args)
-            self._work += STORE_COMMAND_ITEMS + count
-            if count > _FEW_ARGS:
-                reply = yield from self._long(args, run)
-            elif count == 3 and args[0] == b"EXEC":
-                reply = yield from self._transaction(args)
-            elif (reply := run(args)).__class__ in _LISTS:
-                reply = self._kept(args, reply)
-            replies.append(reply)
-        return replies
+            if not has_time():
+                work = STORE_STEP_ITEMS
+            if not is_too_large:
+                replies.append(reply)
+                if is_transaction and type(reply) is not int:
+                    size += held_bytes(reply)
+                    if 0 < self._reply_bytes_max < size - CLIENT_OUTPUT_PAUSE_BYTES:
+                        is_too_large, direct = True, {}
+        if not is_too_large:
+            return replies
+        while replies:
+            del replies[-STORE_STEP_ITEMS // 8 :]
+            yield
+        return too_large(size, self._reply_bytes_max)
 
     def _long(self, args: list[bytes], run: Run) -> Steps:
         """Run a command with many arguments.  Empty it too, because freeing them takes time."""
@@ -91,39 +157,16 @@ class Runner:
             yield
         return reply
 
-    def _transaction(self, args: list[bytes]) -> Steps:
-        """Run an EXEC.  Once its reply is too large, only its writes are still executed."""
+    def _transaction(self, args: list[bytes], run: Run) -> Steps:
+        """Run an EXEC."""
         try:
             watches = decode_watches(args[1])
             commands = yield from decoding(args[2])
         except BAD_BATCH:
-            return self._run(args)
+            return run(args)
         if not is_unchanged(self._store, watches):
             return NULL_ARRAY
-        replies: list[Reply] = []
-        size, most = 0, self._reply_bytes_max
-        is_too_large = False
-        for inside in commands:
-            if replies and (self._work >= STORE_STEP_ITEMS or not self._has_time()):
-                self._work = 0
-                yield
-            self._work += STORE_COMMAND_ITEMS + len(inside)
-            if is_too_large and (command := find(inside[0])) and not command.is_write:
-                continue
-            if len(inside) > _FEW_ARGS:
-                reply = yield from self._long(inside, self._run_inside)
-            else:
-                reply = self._kept(inside, self._run_inside(inside))
-            if not is_too_large:
-                replies.append(reply)
-                size += held_bytes(reply)
-                is_too_large = 0 < most < size - CLIENT_OUTPUT_PAUSE_BYTES
-        if not is_too_large:
-            return replies
-        while replies:
-            del replies[-STORE_STEP_ITEMS // 8 :]
-            yield
-        return too_large(size, most)
+        return (yield from self.all(commands, self._run_inside, is_transaction=True))
 
     def _run_inside(self, args: list[bytes]) -> Reply:
         return self._store.run_all([args])[0]
@@ -138,7 +181,6 @@ class Runner:
         return self._packed(reply) if name in _LISTINGS else reply
 
     def _packed(self, strings: list[bytes] | dict[bytes, bytes]) -> Reply:
-        self._work += len(strings)
         self._listed += len(strings)
         is_long = self._listed > STORE_UNPACKED_ITEMS_MAX and len(strings) > STORE_PACKED_ITEMS_MIN
         return Packed(strings) if is_long else strings

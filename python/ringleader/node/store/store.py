@@ -26,6 +26,7 @@ from ringleader.limits import (
     CLIENT_OUTPUT_PAUSE_BYTES,
     CLOCK_MS_MAX,
     EXPIRED_KEYS_MAX,
+    STORE_STEP_BYTES,
     STORE_STEP_ITEMS,
 )
 from ringleader.node.replies import INT64_MAX, OK, CommandError, Reply, ReplyError
@@ -38,7 +39,7 @@ from ringleader.node.store.batches import (
     encode_batch,
     opened,
 )
-from ringleader.node.store.commands import KNOWN, Command, find, keys_of
+from ringleader.node.store.commands import KNOWN, MISTAKES, Command, find, keys_of
 from ringleader.node.store.division import Division
 from ringleader.node.store.internal import RUN_ALL_ONLY
 from ringleader.node.store.keys import HIDE_NONE, WRONG_TYPE, Expiries, Keys, sweeping
@@ -50,7 +51,7 @@ from ringleader.node.store.snapshots import (
     reading,
     writing,
 )
-from ringleader.node.store.strings import wrong_arity
+from ringleader.node.store.strings import set_plain, wrong_arity
 from ringleader.node.streams import Listing
 
 if TYPE_CHECKING:
@@ -69,8 +70,6 @@ _MAY_BE_LONG: Final = {
 #: MGET copies so many values between two looks at their size.
 _VALUES_TOGETHER: Final = 32
 _known = KNOWN.get
-#: The errors that a bug in a command raises.
-_MISTAKES: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 
 
 @final
@@ -159,7 +158,7 @@ class Store(Keys):
             return self._bad_batch()
         self._begin_batch(now)
         replies = [
-            self._set(args) if len(args) == 3 and args[0] in _SET else self._run(args)
+            set_plain(self, args) if len(args) == 3 and args[0] in _SET else self._run(args)
             for args in commands
         ]
         self.hide_ms = HIDE_NONE
@@ -175,15 +174,22 @@ class Store(Keys):
             payload = cast("bytes", memoryview(payload)[halves.HEAD_BYTES :])
         replies = None if self.armed else self._set_batch(payload)
         if replies is None:
+            commands: Iterable[list[bytes]]
             try:
-                now, packed = opened(payload)
-                commands = yield from decoding(packed)
+                if is_short := len(payload) <= STORE_STEP_BYTES:
+                    now, commands = decoded(payload)
+                else:
+                    now, packed = opened(payload)
+                    commands = yield from decoding(packed)
             except BAD_BATCH:
                 return self._bad_batch()
             try:
                 self._begin_batch(now)
-                runner = slices.Runner(self, self._one, self.has_time, self.reply_bytes_max)
-                replies = yield from runner.batch(commands)
+                direct = slices.DIRECT if self.answering else slices.DIRECT_WRITES
+                if not is_short or self.hide_ms != HIDE_NONE:
+                    direct = {}  # arguments may be long, or keys may be due
+                runner = slices.Runner(self, direct, self.has_time, self.reply_bytes_max)
+                replies = yield from runner.all(commands, self._one)
             finally:
                 self.hide_ms = HIDE_NONE
         return replies if self.answering else None
@@ -231,13 +237,8 @@ class Store(Keys):
             self.now = now
         self.clock = self.now
 
-    def _set(self, args: list[bytes]) -> Reply:
-        """The most common command: SET key value."""
-        self.set(args[1], args[2])
-        return OK
-
     def _one(self, args: list[bytes]) -> Reply:
-        return self._set(args) if len(args) == 3 and args[0] in _SET else self._run(args)
+        return set_plain(self, args) if len(args) == 3 and args[0] in _SET else self._run(args)
 
     def _run(self, args: list[bytes]) -> Reply:
         command = _known(args[0]) or find(args[0])
@@ -258,8 +259,8 @@ class Store(Keys):
             return command.run(self, args)
         except CommandError as error:
             return error.reply
-        except _MISTAKES as error:
-            return self._mistake(error)
+        except MISTAKES as error:
+            return self.mistake(error)
 
     def run_all(self, commands: list[list[bytes]]) -> list[Reply]:
         """Run the commands of a transaction; transactions cannot be nested."""
@@ -309,8 +310,8 @@ class Store(Keys):
             return command.run(self, args)
         except CommandError as error:
             return error.reply
-        except _MISTAKES as error:
-            return self._mistake(error)
+        except MISTAKES as error:
+            return self.mistake(error)
 
     def _values(self, command: Command, args: list[bytes], first: int) -> Reply:
         """MGET or HMGET.  A short command can ask for gigabytes, so stop copying at the limit."""
@@ -337,7 +338,7 @@ class Store(Keys):
         stream.args = args
         return stream
 
-    def _mistake(self, error: Exception) -> ReplyError:
+    def mistake(self, error: Exception) -> ReplyError:
         """Answer a command that hit a bug.  Raising would stop every replica at this entry."""
         self.faults += 1
         return ReplyError(f"ERR internal error: {type(error).__name__}")

@@ -66,6 +66,14 @@ def expiry(store: Keys, args: list[bytes], text: bytes, absolute: bool, unit_ms:
     raise CommandError(f"ERR invalid expire time in '{name}' command")
 
 
+def set_plain(store: Keys, args: list[bytes]) -> Reply:
+    """The most common command: SET key value.  It does what `Keys.set` does, without the call."""
+    store.data.put(args[1], args[2], False)
+    if store.armed:
+        store.touched(args[1])
+    return OK
+
+
 def set_(store: Keys, args: list[bytes]) -> Reply:
     """SET key value [NX | XX | IFEQ match] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]"""
     key, value = args[1], args[2]
