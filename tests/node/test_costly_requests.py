@@ -37,6 +37,11 @@ COSTLY = [
     [b"SETRANGE", b"large", b"9", b"x"],
     [b"INCRBYFLOAT", b"float", b"1e4000"],
     [b"DEL", b"large"],
+    [b"GET", b"large"],
+    [b"INCR", b"large"],
+    [b"HSET", b"large", b"field", b"x"],
+    [b"SET", b"large", b"x", b"NX"],
+    [b"SETEX", b"new", b"9", bytes(2**15)],
 ]
 
 
@@ -90,6 +95,17 @@ def test_a_step_ends_when_the_time_is_used_up(command: list[bytes], is_transacti
     assert sliced.snapshot() == whole.snapshot()
 
 
+@pytest.mark.parametrize("is_transaction", [False, True])
+def test_quick_commands_are_counted_and_not_timed(is_transaction: bool) -> None:
+    quick = [[b"INCR", b"n"], [b"HSET", b"h", b"field", b"x"], [b"GET", b"n"]] * 500
+    payload = encode_batch(2, [exec_args([], quick)] if is_transaction else quick)
+    looks = count()
+    steps, got = finished(filled(has_time=lambda: next(looks) >= 0).applying(2, payload))
+    assert [got] == filled().apply([(2, payload)])
+    assert next(looks) <= 1
+    assert steps >= 10
+
+
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_a_small_transaction_takes_many_turns_and_no_read_sees_half_of_it(
     consensus: str, monkeypatch: pytest.MonkeyPatch
@@ -134,6 +150,30 @@ def test_costly_stale_reads_wait_for_later_turns(monkeypatch: pytest.MonkeyPatch
     for turn in range(1, 6):
         shard.flush()
         assert [answer.got for answer in answers] == [[first]] * turn + [[]] * (5 - turn)
+
+
+@pytest.mark.parametrize("read", [["EXISTS", "k"], ["EXISTS", "k", "k"], ["DBSIZE"]], ids=" ".join)
+def test_a_readonly_read_that_waits_for_time_sees_no_later_write_of_its_connection(
+    read: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    paced = Paced(monkeypatch)
+    group, node = paced.group, paced.group["b"]
+    client = Client(group, "b")
+    client.ask(["SET", "k", "1"], ["READONLY"])
+    (before,) = client.ask(read)
+    # Only the reads of b lack time.  It answers one in each turn, and the write is faster.
+    monkeypatch.setattr(node.shards[0]._budget, "_has_time", lambda: False)
+    assert client.ask(*[read] * 50, ["DEL", "k"]) == [before] * 50 + [1]
+
+
+def test_packed_replies_leave_room_for_the_streams_of_long_reads(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(relay, "STREAMS_LENT_MAX", 8)
+    lender = cluster(5)["a"].router.relay
+    for _ in range(8):
+        lender.lend(streams.Packed(PAIRS))
+    assert isinstance(lender.lend(streams.Joined([PAIRS])), replies.Handle)
 
 
 def test_a_transaction_with_too_large_a_reply_still_writes_but_stops_reading() -> None:

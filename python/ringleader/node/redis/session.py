@@ -485,7 +485,7 @@ class Session:
                         spare = _new(Waiter)  # faster than a call of `__init__`
                         spare.session, spare.reply = self, PENDING
                         if not command.is_write:
-                            self._reads_left -= 1
+                            self._reads_left = 0 if origin.is_paused else self._reads_left - 1
                             if self._reads_left <= 0:
                                 break
                         continue
@@ -505,7 +505,7 @@ class Session:
             if reply is PENDING:
                 pending.append(spare)
                 spare = Waiter(self)
-                self._reads_left -= 1
+                self._reads_left = 0 if origin.is_paused else self._reads_left - 1
             elif reply is BLOCKED:
                 self._is_blocked = True
                 if not pending:  # nothing would ever end its wait
@@ -568,6 +568,9 @@ class Session:
         """Adjust the limit of reads in flight, after `answered` replies of `size` bytes."""
         if not size and self._reads_left == CLIENT_READS_MAX:
             return  # the limit is at its highest, and stays there
+        if self.origin.is_paused and self._pending:
+            return
+        self.origin.is_paused = False
         aim = CLIENT_READS_BYTES_AIM * answered // (size + 1)
         widest = min(self._reads_max + answered, aim, CLIENT_READS_MAX)
         self._reads_max = max(widest, CLIENT_READS_MIN)

@@ -11,6 +11,7 @@ execute them after it, and so do commands that touch no data, like CLIENT.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable
 from functools import partial
 from itertools import islice
@@ -190,7 +191,7 @@ class Transaction:
         if shard_count == 1:
             shard = 0
         commands, data = [], iter(self._data)
-        plans: list[Plan | ReplyError | None] = []
+        plans: deque[Plan | ReplyError | None] = deque()
         for queued in self._order:
             plans.append(plan := self._plan(*queued) if queued else None)
             if queued is None:
@@ -208,8 +209,8 @@ class Transaction:
                 return replies
         merged, left = [], iter(replies)
         size, most = 0, session.service.output_bytes_max
-        for queued, plan in zip(self._order, plans, strict=True):
-            later = Later()
+        for queued in self._order:
+            plan, later = plans.popleft(), Later()  # freeing all plans at once would take long
             if isinstance(plan, Plan):
                 own = next(left) if shard in plan.shards else None
                 reply = plan.run(session, later, (shard, own), shard_count)
@@ -221,7 +222,7 @@ class Transaction:
             if size <= most + CLIENT_OUTPUT_PAUSE_BYTES:
                 merged.append(reply)
                 size += held_bytes(reply)
-        return merged if len(merged) == len(plans) else too_large(size, most)
+        return merged if len(merged) == len(self._order) else too_large(size, most)
 
     def _plan(self, local: Local, args: list[bytes]) -> Plan | ReplyError | None:
         try:

@@ -245,7 +245,9 @@ class Relay:
 
     @property
     def _has_room(self) -> bool:
-        return len(self.loans) < STREAMS_LENT_MAX and self._lent_bytes < STREAM_VALUES_BYTES_MAX
+        """Whether a reply that could also be sent whole may be lent.  The others need room too."""
+        has_slot = len(self.loans) < STREAMS_LENT_MAX // 2
+        return has_slot and self._lent_bytes < STREAM_VALUES_BYTES_MAX
 
     def _end(self, id: bytes) -> None:
         if loan := self.loans.pop(id, None):

@@ -376,7 +376,10 @@ class Router:
                         origin.pending[number] = shard.frontier
                     return reply
             if origin.readonly and not command.is_write and self._is_readable(shard):
-                return shard.read_stale(args, waiter, origin.lag_max_s)
+                reply = shard.read_stale(args, waiter, origin.lag_max_s)
+                if reply is PENDING and self.clock.now_s() - shard.fresh_s <= origin.lag_max_s:
+                    origin.is_paused = True
+                return reply
         if self._parked_count >= ERRANDS_MAX:
             return BUSY
         errand = _Errand(self, origin, command, args, number, waiter, self.clock.now_s())

@@ -43,15 +43,18 @@ class Origin:
     Attributes:
         readonly: its reads may be answered by any replica that is no older than `lag_max_s`.
         is_closed: nobody waits for replies any more.
+        is_paused: one of its READONLY reads waits for its turn on a replica that is recent enough.
+            No further command may begin until it is answered, or it could see a later write.
         pending, remote: the router's state, by shard.  The sequence number of the last command in
             the local queue; and (count, node, epoch) of the commands on another node.
     """
 
-    __slots__ = ("is_closed", "lag_max_s", "pending", "readonly", "remote")
+    __slots__ = ("is_closed", "is_paused", "lag_max_s", "pending", "readonly", "remote")
 
     def __init__(self, lag_max_s: float) -> None:
         self.readonly = False
         self.is_closed = False
+        self.is_paused = False
         self.lag_max_s = lag_max_s
         self.pending: dict[int, int] = {}
         self.remote: dict[int, tuple[int, str, int]] = {}
