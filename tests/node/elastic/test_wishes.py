@@ -360,3 +360,10 @@ def test_leaders_can_be_set_again_after_a_cancel():
     cluster.wish(ask.Cancel(cluster.wish(ask.SetPolicy({"us": 1}, ("us",))).job))
     cluster.wish(ask.SetPolicy(leaders=("us",)))
     assert {shard.nodes[0] for shard in cluster.map.shards} == {"n4"}
+
+
+def test_a_shard_that_shrinks_drops_its_dead_replica_first_even_if_zones_suffer():
+    cluster = Cluster(zones="aab", shards=1)
+    map = cluster.map.with_groups(replace(cluster.map.groups[0], goal=("n1",)))
+    assert goal.next_moves(map, Facts(1)) == [(0, "n2", "")]
+    assert goal.next_moves(map, Facts(1, {"n3": HOUR})) == [(0, "n3", "")]

@@ -260,14 +260,21 @@ def crowding(map: Map, names: Iterable[str]) -> int:
     return sum(zones.count(zone) - 1 for zone in zones) // 2
 
 
-def _choices(map: Map, nodes: Sequence[str], goal: Sequence[str]) -> list[tuple[str, str]]:
-    """The (source, target) that may come next: those that keep the group spread best."""
+def _choices(
+    map: Map, nodes: Sequence[str], goal: Sequence[str], facts: Facts | None = None
+) -> list[tuple[str, str]]:
+    """The (source, target) that may come next: those that keep the group spread best.
+
+    With `facts`, a group that only shrinks chooses among the moves that leave it a majority.
+    """
     sources = [name for name in nodes if name not in goal] or [""]
     targets = [name for name in goal if name not in nodes] or [""]
     if len(nodes) == 2 and (gone := [name for name in sources if name and map.nodes[name].is_gone]):
         sources = gone  # with it, no other pair would have a majority
         targets += [""] * (len(goal) < 2 and all(targets))
     pairs = [(source, target) for source in sources for target in targets if source or target]
+    if facts and not any(targets):
+        pairs = [pair for pair in pairs if facts.has_majority(_after(nodes, *pair))]
     if len(pairs) < 2:
         return pairs
 
@@ -329,7 +336,7 @@ def next_moves(map: Map, facts: Facts, load: Load | None = None) -> list[tuple[i
             continue
         pairs = [
             (source, target)
-            for source, target in _choices(map, nodes, group.goal)
+            for source, target in _choices(map, nodes, group.goal, facts)
             if source not in no_source
             and target not in no_target
             and all(debt.node != target for debt in group.debts)
