@@ -95,6 +95,7 @@ class Computer:
 
     kept, keeping   the agent's durable state, and the one being written.
     orders          all that were sent to it, with their senders.
+    rollback        the fault that has put its disk back, until the node knows of that.
     lost            it never starts again.
     fuse            steps of turns until it crashes; -1: never.
     """
@@ -115,6 +116,7 @@ class Computer:
         self.port = site.network.add(name, dc)
         self.orders: dict[bytes, str] = {}
         self.process: Any = None
+        self.rollback: Any = None
         self.ticker: Ticker | None = None
         self.up = self.lost = self._is_busy = False
         self.power = True
@@ -154,9 +156,13 @@ class Computer:
             return
         site.truth.note(self.id, "starts")
         self.up = True
-        self.ticker = Ticker(self.clock, TICK_US, partial(self.run, process.tick))
-        site.network.attach(self.id, partial(self.run, process.receive))
+        self.connect()
         self.run(process.start)
+
+    def connect(self) -> None:
+        """Give the process its ticks and its frames."""
+        self.ticker = Ticker(self.clock, TICK_US, partial(self.run, self.process.tick))
+        self.site.network.attach(self.id, partial(self.run, self.process.receive))
 
     def crash(self, down_us: int) -> None:
         if not self.up:
@@ -170,6 +176,8 @@ class Computer:
         site.network.detach(self.id)
         self.disk.crash(self.power)
         self.kept = self.keeping = self.random.choice((self.kept, self.keeping))
+        if self.rollback is not None:
+            self.rollback.undo()
         site.clock.after(down_us + 1, self.start, self.life)
 
     def wipe(self) -> None:

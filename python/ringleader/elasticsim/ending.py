@@ -58,6 +58,8 @@ def _unequal(site: Site, group: Group) -> Iterator[str]:
         core = facts.cores[each.member]
         if core.last_applied != facts.commit or core.leader is None:
             yield f"{each.member} of {name} is at {core.last_applied} of {facts.commit}, or unled"
+        if core.repairing:
+            yield f"{each.member} of {name} still abstains"
     drained = [node for node in group.nodes if truth.map.nodes[node].drained_until_ms]
     if truth.leader(group.number) in drained and len(drained) < len(group.nodes):
         yield f"a drained node leads {name}"

@@ -13,6 +13,7 @@ from ringleader.consensus.driver import Driver
 from ringleader.elasticsim.clients import Clients
 from ringleader.elasticsim.computer import Computer, Site
 from ringleader.elasticsim.operator import Operator
+from ringleader.elasticsim.rollback import Rollback
 from ringleader.elasticsim.wire import Frame
 from ringleader.errors import MembershipError, NotLeader, ProposalRefused
 from ringleader.node.cluster.lives import node_of
@@ -59,6 +60,10 @@ def fail_replica(site: Site, random: Random, until_us: int) -> None:
 
 def _group_of(order: bytes) -> int:
     return msgspec.msgpack.decode(order, type=Order).group
+
+
+def _is_in_repair(core: Any) -> bool:
+    return bool(core.repairing or any(peer.repairing for peer in core.progress.values()))
 
 
 class _AsGroup:
@@ -162,7 +167,7 @@ class ClusterNemesis(Nemesis):
             return False
         for name, listed in map.nodes.items():
             if listed.is_gone or (
-                (it := site.nodes.get(name)) and (it.is_broken or it.disk.flipped)
+                (it := site.nodes.get(name)) and (it.is_broken or it.disk.flipped or it.rollback)
             ):
                 return False
         if any(getattr(wish, "is_gone", False) for wish in self.operator.open.values()):
@@ -170,6 +175,12 @@ class ClusterNemesis(Nemesis):
         for number, group in map.groups.items():
             facts = site.truth.groups[number]
             if group.nodes == (node.id,) or (facts.alone and node_of(facts.alone) == node.id):
+                return False
+            if any(
+                _is_in_repair(facts.cores[id])
+                for id in facts.membership.members
+                if id in facts.cores
+            ):
                 return False
             for each in placed(group):
                 if (disk := facts.disks.get(each.member)) is None:
@@ -208,7 +219,9 @@ class ClusterNemesis(Nemesis):
             node.disk.flip_synced()
 
     def _rollback(self, decision: Decision, random: Random) -> None:
-        """This fault is left out: an image holds many groups, and not every leader can notice."""
+        nodes = [node for node in self.site.running() if self._is_spare(node)]
+        if nodes:
+            Rollback(random.choice(nodes), decision.lasts_us, random, self._is_spare)
 
     def _lose(self, decision: Decision, random: Random) -> None:
         if random.randrange(2):

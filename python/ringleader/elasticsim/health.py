@@ -89,6 +89,8 @@ class HealthCheck:
             return "is missing", node.life
         if driver.failed is not None:
             return "has failed", node.life
+        if driver.core.repairing:
+            return "is being repaired", node.life
         hangs = node.disk.hangs and driver.core.disk_silent_ticks and not driver.restoring
         return "has a disk that hangs" if hangs else "", node.life
 

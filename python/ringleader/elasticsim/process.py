@@ -337,6 +337,7 @@ class Process:
         born = self._born.pop(group, None)
         recovered = born.recovered if born else storage.load()
         core = site.family.core(id, Membership(founders), recovered, site.config, seed)
+        core.announces_loss = True
         self.truth.started(group, core, self.computer.disk_id)
         state = self._watched(machine) if machine else born.store if born else self._store()
         driver = self.drivers[group] = _Driver(

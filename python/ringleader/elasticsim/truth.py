@@ -32,6 +32,7 @@ INVARIANTS: Final = {
     8: "the status is healthy only if every replica works and is up to date, and calls a stop safe "
     "only if every group keeps a majority of such replicas",
     9: "the admin key in force was in no map that a removed node belonged to",
+    10: "a replica is taken to have lost entries only if its disk was put back",
     12: "after healing, the goal is reached, nothing is left over, and every client is answered",
     13: "the history is linearizable, and a connection's commands take effect in order",
     14: "nothing raises",
@@ -55,6 +56,7 @@ class Facts:
     since       the last entry that the present voters have from the former ones.
     alone       the member that a leader has proposed as the only voter, in this move.
     disks       on which each life last began.
+    rolled_back the members that lost entries when their disk was put back.
     heard_us    (member, node) -> when the member last got a message from there.
     """
 
@@ -70,6 +72,7 @@ class Facts:
     heard_us: dict[tuple[NodeId, NodeId], int] = field(default_factory=dict)
     lives: set[int] = field(default_factory=set)
     written_off: set[NodeId] = field(default_factory=set)
+    rolled_back: set[NodeId] = field(default_factory=set)
     confirmed_out: set[NodeId] = field(default_factory=set)
     steps: set[Step] = field(default_factory=set)
 
@@ -202,6 +205,7 @@ class Truth:
         facts, members = self.groups[group.number], [each.member for each in group.replicas]
         held = {id: core.log.last for id, core in facts.cores.items()}
         lacking = [id for id in members if held.get(id, 0) < facts.since]
+        lacking = [id for id in lacking if id not in facts.rolled_back]
         if len(members) == 2:
             lacking = [id for id in lacking if id not in facts.written_off]
         if 2 * len(lacking) >= len(members):
@@ -260,6 +264,10 @@ class Truth:
             self.note(core.id, "leads", title(number))
             self.coverage["elections"] += 1
             self.on_leader(number, node_of(core.id))
+        if core.losses and (intact := core.losses.keys() - facts.rolled_back):
+            self.violate(
+                10, f"{core.id} finds that {sorted(intact)} lost entries of {title(number)}"
+            )
         if core.config.quorum is not Majority:
             facts.written_off |= written_off(core.config)
             if core.commit > facts.commit and is_makeshift(core.quorum):
@@ -296,7 +304,7 @@ class Truth:
             self.violate(1, f"{said}: only {sorted(live)} are live")
         for id in change.voters:
             held, due = facts.cores[id].log.last, facts.entered.get(id, facts.commit)
-            if not held or held + BEHIND_MAX < due:
+            if (not held or held + BEHIND_MAX < due) and id not in facts.rolled_back:
                 self.violate(1, f"{said}: {id} has {held} of {due} entries")
         self.reach(number, Step.SWAP)
 
