@@ -461,8 +461,15 @@ class Raft(RepairingCore):
         self._count_ballots()
 
     def _on_request_vote(self, message: RequestVote) -> None:
-        if self.repairing and (message.term > self.term or not message.pre):
-            self._reply(Abstention(self.id, message.sender, message.term, message.pre))
+        if self.repairing:
+            # What is left of its log still rules out a candidate that lacks a committed entry.
+            lacks = message.last_index < self.commit or message.last_term < self.log.term(
+                self.commit
+            )
+            if lacks or (message.pre and message.term == self.term):
+                self._reply(VoteReply(self.id, message.sender, self.term, False, message.pre))
+            else:
+                self._reply(Abstention(self.id, message.sender, message.term, message.pre))
             return
         # §5.2: one vote per term, and none against a known leader. A pre-vote binds nobody, so one
         # for a later term is always available.
