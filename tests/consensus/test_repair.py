@@ -47,8 +47,10 @@ class Machine:
 class Group:
     """Nodes with real logs on disks in memory. "a" leads, and has committed `b"old"`."""
 
-    def __init__(self, family: Any, names: str = "abc", **settings: Any) -> None:
-        self.family, self.names = family, names
+    def __init__(
+        self, family: Any, names: str = "abc", announces: bool = True, **settings: Any
+    ) -> None:
+        self.family, self.names, self.announces = family, names, announces
         self.config = family.Config(election_ticks=ELECTION, heartbeat_ticks=1, **settings)
         if family is paxos:
             self.config = replace(self.config, window=16)
@@ -76,6 +78,8 @@ class Group:
             state["aside"] = found.aside
         make = raft.Raft if self.family is raft else paxos.MultiPaxos
         core = make(name, [*self.names], config=self.config, seed=self.starts, **state)
+        if self.announces:
+            core.announces_loss = True
         transport: Any = SimpleNamespace(send=self.send)
         self.drivers[name] = Driver(core, storage, transport, Machine(), keep_entries=0)
 
@@ -280,6 +284,24 @@ def test_a_group_of_two_elects_the_intact_member(family: Any, pre_vote: bool) ->
     assert group.commands("c") == [b"old", b"new", b"next"]
 
 
+def test_it_refuses_a_candidate_that_lacks_what_it_knows_to_be_committed(family: Any) -> None:
+    group = Group(family, "ac")
+    image = group.image("a")
+    for command in (b"kept", b"second", b"third"):
+        group.write("a", command)
+    group.drivers["c"].take_snapshot()
+    group.lose_last_write()
+    group.drops = is_reply
+    group.run(4)
+    assert group["c"].repairing
+    group.put_back("a", image)
+    committed = group["c"].commit
+    assert committed > group["a"].log.last
+    for _ in range(6 * ELECTION):
+        group.run(1)
+        assert not group.leaders() or group["a"].commit >= committed
+
+
 def test_delayed_answers_are_not_taken_for_a_loss(family: Any) -> None:
     group = Group(family)
     group.cuts = {"c"}
@@ -313,9 +335,8 @@ def test_delayed_messages_of_a_repair_neither_begin_nor_end_another(family: Any)
     assert group["c"].log.last < group["a"].log.last
 
 
-def test_without_announcements_it_is_repaired_with_the_first_release_messages(family: Any) -> None:
-    group = Group(family)
-    group["a"].announces_loss = False
+def test_by_default_it_is_repaired_with_the_messages_of_the_first_release(family: Any) -> None:
+    group = Group(family, announces=False)
     group.lose_last_write()
     group.run(5)
     assert group["a"].losses == {"c": 1}

@@ -78,6 +78,7 @@ class World:
             core = make(
                 name, [*self.names], log=found.log, hard_state=found.hard_state, seed=boot + group
             )
+            core.announces_loss = True
             transport: Any = SimpleNamespace(send=partial(send_all, group))
             self.drivers[name, group] = Driver(core, self.disks[name, group], transport, None)
             self.rests[name].add(group, self.drivers[name, group])

@@ -20,6 +20,9 @@ Meanwhile the member answers candidates with an `Abstention`. A candidate also w
 has either voted for it or abstained, because then it has all that the intact voters have. Without
 this rule, a group of two could never elect the leader that repairs it.
 
+A leader sends a `LossNotice` only if its `announces_loss` is set. Without one, none of these
+messages is ever sent.
+
 docs/design/repair.md lists the losses that cannot be noticed.
 """
 
@@ -33,7 +36,7 @@ from ringleader.limits import INDEX_MAX
 
 __all__ = ["ABSTAINS", "Abstention", "LossNotice", "RepairReply", "RepairRequest"]
 
-#: The vote of a member under repair. Any storage keeps it, because it has the form of a node's id.
+#: The vote of a member under repair. It has the form of a text id, so logs need no new record.
 ABSTAINS: Final = "(abstains)"
 
 

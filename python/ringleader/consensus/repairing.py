@@ -34,15 +34,16 @@ class RepairingCore(CoreBase):
     repairing       this node has lost entries that it acknowledged, and does not vote until it has
                     them back. Invariant: meanwhile `vote` is `ABSTAINS`.
     losses          how often this node has learned of such a loss, by member, itself included.
-    announces_loss  whether a leader tells a member of its loss. Clear it while some members run a
-                    version without `LossNotice`. They are then repaired, but go on voting.
+    announces_loss  whether a leader tells a member of its loss. Set it once every member, the
+                    transport and the storage can handle what `consensus.repair` defines. Until
+                    then, a member is repaired with the other messages alone, and goes on voting.
     """
 
     def __init__(self, *arguments: Any) -> None:
         CoreBase.__init__(self, *arguments)
         self.repairing = self.vote == ABSTAINS
         self.losses: dict[NodeId, int] = {self.id: 1} if self.repairing else {}
-        self.announces_loss = True
+        self.announces_loss = False
         # The repair of this node: the nonce of its requests, and the leader's reply.
         self._nonce = self._draw() if self.repairing else 0
         self._repair: RepairReply | None = None

@@ -78,7 +78,6 @@ def driver_of(
     else:
         paxos = PaxosConfig(**settings, window=PAXOS_WINDOW)
         core = MultiPaxos(name, members, config=paxos, aside=recovered.aside, **state)
-    core.announces_loss = False  # until `repair.Repairs` finds that the level allows it
     return Driver(
         core,
         storage,
