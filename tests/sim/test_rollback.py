@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from scale import seeds
 
+from ringleader.cellsim.scenario import Cells
 from ringleader.shardsim.scenario import Shards
 from ringleader.sim import runner
 from ringleader.sim.profiles import SECOND
@@ -13,8 +14,10 @@ both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
 
 @both
-@pytest.mark.parametrize("scenario", [None, Shards()], ids=["map", "store"])
-def test_rolled_back_followers_are_repaired(consensus: str, scenario: Shards | None) -> None:
+@pytest.mark.parametrize("scenario", [None, Shards(), Cells()], ids=["map", "store", "cell"])
+def test_rolled_back_followers_are_repaired(
+    consensus: str, scenario: Shards | Cells | None
+) -> None:
     settings = runner.Settings(1, "lan-3", "rollback", 3 * SECOND, clients=2, consensus=consensus)
     report = runner.run(settings, scenario=scenario)
     assert report.failure is None

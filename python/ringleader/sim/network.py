@@ -197,6 +197,10 @@ class Network:
         """Mark the node up, and pass its messages to `receive`."""
         self._receivers[node] = receive
 
+    def receiver(self, node: NodeId) -> Receive:
+        """What gets the messages of a node that is up."""
+        return self._receivers[node]
+
     def detach(self, node: NodeId) -> None:
         """Drop messages to the node until `attach`. Messages from it stay in flight."""
         self._receivers.pop(node, None)

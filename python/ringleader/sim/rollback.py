@@ -107,13 +107,14 @@ class Rollback:
         node.ticker.cancel()
         node.ticker = None
         self._life, self._round = node.life, self.leader.core.round
+        self._usual_receiver = cluster.network.receiver(node.id)
         cluster.network.attach(node.id, self._receive)
         cluster.network.mend([node.id], [self.leader.id])
         cluster.network.mend([self.leader.id], [node.id])
         self._watch(cluster.clock.now_us + 20 * cluster.election_us)
 
     def _receive(self, message: Any) -> None:
-        if (message.sender, message.term) != (self.leader.id, self.term):
+        if (message.sender, getattr(message, "term", None)) != (self.leader.id, self.term):
             return
         is_heartbeat = getattr(message, "block", True) is None and hasattr(message, "round")
         if isinstance(message, LossNotice) or (is_heartbeat and message.round > self._round):
@@ -143,7 +144,7 @@ class Rollback:
         cluster.checker.forgot(self._real.shadow)
         cluster.checker.coverage["disks rolled back"] += 1
         self._real = node.rollback = None
-        cluster.network.attach(node.id, node.receive)
+        cluster.network.attach(node.id, self._usual_receiver)
         node.ticker = Ticker(node.clock, cluster.profile.tick_us, node.tick)
         if self.variant == "leader crashes" and not cluster.nemesis.is_healed:
             cluster.crash(self.leader, 5 * cluster.election_us)
