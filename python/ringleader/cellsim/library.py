@@ -285,7 +285,8 @@ class LibraryClient:
         claim = self._held
         if claim is not None and claim.session.id == expired:
             hangs = self.truth.clock.now_us <= self._hangs_until_us
-            if not claim.is_lost or (claim.lost.waiters and not hangs):
+            still_waits = claim.lost.waiters and not claim.lost.is_set
+            if not claim.is_lost or (still_waits and not hangs):
                 self.truth.violate("lost", f"{claim.path!r} expires, and its holder was not told")
 
     def _check_gone(self, session: Session) -> Steps[None]:
