@@ -43,8 +43,8 @@ COLOUR = re.compile(r"\x1b\[(?:\d+;)*(?:[349]\d|10\d)[;m]")
 WITHOUT_TABLE = {
     "cell rm", "cell set", "completion", "join", "lock", "plot", "ring plot", "serve",
 }  # fmt: skip
-#: `serve` logs its steps instead.
-WITHOUT_BAR = {"completion", "serve"}
+#: `serve` logs its steps instead, and the others wait for nothing.
+WITHOUT_BAR = {"completion", "readdress", "serve"}
 RING = (
     '[[node]]\nname = "alpha"\ndc = "europe"\n[[node]]\nname = "beta"\ndc = "europe"\nweight = 0\n'
 )
@@ -108,7 +108,8 @@ def test_every_command_has_a_bar_at_hand() -> None:
     def has_bar(command: click.Command) -> bool:
         assert command.callback is not None
         file = Path(inspect.getfile(inspect.unwrap(command.callback)))
-        file = file.with_name("wishing.py") if file.name == "cluster.py" else file
+        shared = {"cluster.py": "wishing.py", "fork.py": "backup.py"}
+        file = file.with_name(shared.get(file.name, file.name))
         names = ast.walk(ast.parse(file.read_text("utf-8")))
         return any(isinstance(name, ast.Name) and name.id == "working" for name in names)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import random
 import shlex
 import shutil
@@ -231,7 +232,11 @@ def test_readdress_counts_until_the_map_has_another_value(grown: Grown) -> None:
 
     where = ("readdress", "--dir", grown.directory)
     assert run(*where, "n1", "host=127.0.0.9", "n2", "host=127.0.0.2").exit_code == 0
-    assert run(*where, "n1", "host=localhost").exit_code == 0
+    nodes = json.loads(run(*where, "n1", "host=localhost", "--json").output)["nodes"]
+    assert [(it["host"], it["given"]) for it in nodes] == [
+        ("localhost", True),
+        ("127.0.0.2", False),
+    ]
     assert hosts() == ["localhost", "127.0.0.2"]
     assert last_map(grown.directory) == grown.map
     later = grown.map.with_nodes(replace(grown.map.nodes["n2"], host="127.0.0.3"))
@@ -370,6 +375,12 @@ def test_a_fork_has_the_data_a_new_identity_and_no_key_of_its_original(staging: 
     (mark,) = {identity.restored(path) for path in found}
     assert mark
     assert not any(secret in data for data in contents(Path(config.data_dir)).values())
+
+
+def test_a_fork_can_report_in_json(staging: Any) -> None:
+    config, count = staging
+    said = json.loads(run("fork", "--config", config.path, "--same-addresses", "--json").output)
+    assert (said["keys"], [*said["directories"]]) == (count, ["eu-1", "stage-2"])
 
 
 def test_a_refused_fork_changes_nothing(staging: Any, tmp_path: Path) -> None:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.cluster import backup
 from ringleader.errors import OutputExists, SettingError
 from ringleader.limits import CELL_GROUP
@@ -42,7 +43,10 @@ if TYPE_CHECKING:
     help="Allow addresses that the copies have: the original is in another network, or the copies "
     "have already run at their new addresses.",
 )
-def fork(file: str, directories: Sequence[Path], allow_empty: bool, same_addresses: bool) -> None:
+@json_option
+def fork(
+    file: str, directories: Sequence[Path], allow_empty: bool, same_addresses: bool, as_json: bool
+) -> None:
     """Make a new cluster from copies of node directories, as for staging.
 
     Put the copies into the data_dir of FILE, on one machine.  Together they must hold one replica
@@ -79,6 +83,11 @@ def fork(file: str, directories: Sequence[Path], allow_empty: bool, same_address
         count = sum(part.count for part in saved.manifest.parts if part.group != CELL_GROUP)
         doubtful = saved.manifest.doubtful
         _install(config, replaced, work)
+    if as_json:
+        made = {node.name: str(config.directory(node.name)) for node in config.nodes}
+        result = {"cluster": config.name, "keys": count, "directories": made}
+        print_json(result | {"may_lack_writes": bool(doubtful), "kept": [*map(str, kept)]})
+        return
     names = listed([node.name for node in config.nodes])
     click.echo(f"{config.name} is a new cluster with {count:,} keys.  {home} has {names}.")
     if doubtful:

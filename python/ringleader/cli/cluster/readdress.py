@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from ringleader.cli.as_json import json_option, print_json
 from ringleader.errors import IdentityError, SettingError
 
 if TYPE_CHECKING:
@@ -32,7 +33,8 @@ _Given = dict[str, dict[str, Any]]
     metavar="DIR",
     help="Data directory of a node that is stopped, or that waits at a new address.",
 )
-def readdress(words: Sequence[str], directory: Path) -> None:
+@json_option
+def readdress(words: Sequence[str], directory: Path, as_json: bool) -> None:
     """Give a stopped node the new addresses of its cluster.
 
     Use this when nodes have moved, and too few are left at their old addresses for `ringleader
@@ -83,6 +85,13 @@ def readdress(words: Sequence[str], directory: Path) -> None:
             }
         used = record.used | {node: now[node] for node in given}
         addresses.note(directory, used=used, overrides=overrides)
+    if as_json:
+        nodes = [
+            {"name": node, "host": host, "peer_port": port, "given": node in given}
+            for node, (host, port) in now.items()
+        ]
+        print_json({"node": name, "has_map": map is not None, "nodes": nodes})
+        return
     width = max(len(node) for node in now)
     for node, (host, port) in now.items():
         click.echo(
