@@ -67,7 +67,6 @@ def test_every_question_is_answered(found: Comparison) -> None:
     assert all(row.raft > 0 and row.paxos > 0 for row in found.lines)
 
 
-@pytest.mark.soak
 def test_the_figures_are_as_json_says(figures: Path) -> None:
     data = json.loads(figures.read_text("utf-8"))
     assert sorted(data) == [

@@ -114,6 +114,7 @@ def test_directories_of_the_first_release_open_and_grow(tmp_path: Path, consensu
         assert contents(cluster, "eu-4") == expected
 
 
+@pytest.mark.soak
 def test_a_new_cluster_begins_at_the_newest_level(tmp_path: Path) -> None:
     with Cluster(tmp_path / "c", settings={"shards": 2}) as cluster:
         cluster.start("eu-1", "eu-2")

@@ -46,6 +46,7 @@ def sound(chosen: Settings, scenario: Subject = Elastic) -> Report:
     return report
 
 
+@pytest.mark.soak
 def test_the_invariants_hold_and_everything_happens() -> None:
     total = Total()
     for seed in seeds(range(1, 13), soak=24):
