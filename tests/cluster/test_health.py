@@ -28,6 +28,9 @@ def test_a_damaged_snapshot_is_reported_and_replaced(tmp_path: Path, consensus: 
     with Cluster(tmp_path, settings=SETTINGS | {"consensus": consensus}) as cluster:
         cluster.start()
         log = cluster.nodes["eu-2"].directory / "log"
+        # The large write must be the last entry, or the snapshot is replaced before anybody asks.
+        wait_until(lambda: writes(cluster, "eu-1", "first"), "a write")
+        cluster.healthy("eu-1")
         wait_until(lambda: cluster.call("eu-1", "SET", "k", "v" * 5_000_000) == b"OK", "a write")
         (file,) = wait_until(lambda: list(log.glob("*.snapshot")), "there is a snapshot")
         cluster.healthy("eu-1")
@@ -37,7 +40,8 @@ def test_a_damaged_snapshot_is_reported_and_replaced(tmp_path: Path, consensus: 
         sees(cluster, "eu-2: its snapshot of shard 0 is damaged")
         assert codes(cluster, "/health") == [200, 503, 200]
         assert codes(cluster, "/ready") == [200, 200, 200]
-        assert '"snapshot damaged"' in cluster.nodes["eu-2"].log.read_text("utf-8")
+        said = cluster.nodes["eu-2"].log
+        wait_until(lambda: '"snapshot damaged"' in said.read_text("utf-8"), "the log says so")
         wait_until(lambda: writes(cluster, "eu-1", "next"), "a write")
         cluster.healthy("eu-1")
         cluster.stop("eu-2")
