@@ -55,6 +55,11 @@ def test_the_invariants_hold_and_everything_happens() -> None:
     assert total.coverage["operations checked"] > 100 * total.runs
 
 
+def test_the_no_ops_of_a_change_of_members_do_not_hold_up_a_busy_node() -> None:
+    """They were applied one in each slice, so the moves of this seed did not end in time."""
+    sound(Settings(29305, "wan-3dc", "all,rollback,pieces", consensus="paxos"))
+
+
 def test_no_command_is_refused_for_a_move() -> None:
     sound(settings(recorded()["paxos-refuses-writes-during-a-change"], faults="membership"))
 

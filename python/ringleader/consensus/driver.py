@@ -638,17 +638,19 @@ class Driver:
         log = self.core.log
         if self._steps is None:
             machine: Any = self.machine
+            end = min(first + APPLY_SLICE_ENTRIES, self._owed + 1)
             if not getattr(machine, "has_costly_entries", False) and not (
                 hasattr(machine, "applying")
                 and log.payload_size(first, first + 1) > APPLY_SLICE_BYTES
             ):
-                end = min(first + APPLY_SLICE_ENTRIES, self._owed + 1)
                 self._apply(log.entries(first, end, APPLY_SLICE_BYTES))
                 return
             for index, payload in log.entries(first, first + 1):
                 self._steps = machine.applying(index, payload)
-            if self._steps is None:  # a control entry
-                self._apply(log.entries(first, first + 1))
+            if self._steps is None:
+                # Control entries go together: a change of members in Multi-Paxos has a thousand.
+                end = next(iter(log.entries(first, end, APPLY_SLICE_BYTES)), (end,))[0]
+                self._apply(log.entries(first, end, APPLY_SLICE_BYTES))
                 return
         try:
             next(self._steps)
