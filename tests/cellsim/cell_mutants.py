@@ -270,7 +270,8 @@ MUTANTS = {
     "restore-keeps-clients": Mutant(
         "S6", Cell.on_restore, 'self.close_all("replica was behind")', "pass"),
     "sync-without-lease": Mutant("S7", *_UNCERTAIN, "none", cut_off_the_leader),
-    "sync-by-old-round": Mutant("S7", Speaker._start, "round > self._synced", "self._synced < 0"),
+    "sync-by-old-round": Mutant(
+        "S7", Speaker._start, "request.round > self._synced", "self._synced < 0"),
     "sync-does-nothing": Mutant(HISTORY, reads.needs_sync, "op == Op.SYNC or ", "", "network"),
     "write-waits-for-ever": Mutant(
         "S8", Courier.attend, "> self.settings.patience_s", "> 1e9", "none", hang_the_disk),

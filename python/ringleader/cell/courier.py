@@ -58,8 +58,9 @@ class Courier:
         self.group = group
         self._outbox: list[c.Open | c.Attach | c.Write] = []
         self._parcels: dict[Client, _Parcel] = {}
-        #: The next round.  Random, so that no answer from before a restart matches.
-        self._round = int.from_bytes(settings.random(7))
+        #: The first round that begins after now.  Random, so that no answer from before a restart
+        #: matches.
+        self.next_round = int.from_bytes(settings.random(7))
         self._rounds: dict[int, _Round] = {}
         #: Confirmed rounds that wait for this replica.
         self._confirmed: list[c.Confirmed] = []
@@ -99,7 +100,7 @@ class Courier:
             del self._parcels[client]
 
     def hear(self, client: Client) -> None:
-        self._heard[client] = self._round
+        self._heard[client] = self.next_round
 
     def hurry(self, client: Client) -> None:
         """Send the client's news in this turn."""
@@ -110,11 +111,6 @@ class Courier:
     def has_news(self, client: Client) -> bool:
         """Whether the client has sent something that is not confirmed yet."""
         return client in self._heard
-
-    @property
-    def next_round(self) -> int:
-        """The first round that begins after now."""
-        return self._round
 
     def sync(self, client: Client, number: int, done: Callable[[int], None]) -> None:
         """Call `done` with the number of a complete round, which is at least `number`."""
@@ -165,9 +161,9 @@ class Courier:
         self._begin_round(self._heard)
 
     def _begin_round(self, clients: Iterable[Client]) -> None:
-        number, pings = self._round, {each: each.pings.received for each in clients}
+        number, pings = self.next_round, {each: each.pings.received for each in clients}
         self._urgent = {}
-        self._round += 1
+        self.next_round += 1
         self._wants_round = False
         self._rounds[number] = _Round(self.group.now_s(), pings)
         heard, closed, self._closed = [each.attachment for each in pings], self._closed, []

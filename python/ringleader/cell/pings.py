@@ -10,6 +10,7 @@ from ringleader.limits import CELL_NEWS_S, CELL_PENDING_MAX
 _UNCONFIRMED, _SILENT = 2 / 3, 9 / 10
 #: The share for which news may wait for its confirmation, and a ping for earlier replies.
 _WAIT = 1 / 6
+_URGENT_S = 4 * CELL_NEWS_S
 
 
 class Pings:
@@ -41,14 +42,13 @@ class Pings:
         silent_s = self.timeout_s * _SILENT - 2 * CELL_NEWS_S  # a node looks only so often
         self.until_s = self.alive_s + max(silent_s, self.timeout_s * _UNCONFIRMED)
 
-    def expect(self, now_s: float) -> None:
-        """The client has sent something that is not confirmed yet."""
-        early_s = max(self.alive_s + self.timeout_s * _UNCONFIRMED, now_s + self.wait_s)
-        self.until_s = min(self.until_s, early_s)
-
-    def is_urgent(self, now_s: float) -> bool:
-        """Whether the connection's time is too short to wait for the node's regular news."""
-        return self.until_s - now_s < 4 * CELL_NEWS_S
+    def expect(self, now_s: float) -> bool:
+        """The client has sent something that is not confirmed yet.  Returns whether the
+        connection's time is too short to wait for the node's regular news."""
+        early_s = self.alive_s + self.timeout_s * _UNCONFIRMED
+        if early_s < self.until_s:  # usually only the first time after a confirmation
+            self.until_s = min(self.until_s, max(early_s, now_s + self.wait_s))
+        return self.until_s - now_s < _URGENT_S
 
     def take(self, most: int) -> int:
         """How many answers to send now, if only the first `most` pings may have one."""

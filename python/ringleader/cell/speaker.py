@@ -166,11 +166,12 @@ class Speaker:
         floor, stream = self.floor, self.stream
         for _ in range(limits.CELL_TURN_REQUESTS):
             if (
-                len(self._waiting) + len(self._started) >= limits.CELL_PENDING_MAX
+                not stream.received
+                or len(self._waiting) + len(self._started) >= limits.CELL_PENDING_MAX
                 or self._request_bytes >= limits.CELL_PENDING_BYTES_MAX
             ):
                 break
-            frame = stream.take(is_trusted=self._is_admitted) if stream.received else None
+            frame = stream.take(is_trusted=self._is_admitted)
             if frame is None:
                 stream.pause(False)
                 return
@@ -321,22 +322,22 @@ class Speaker:
     # --- pings ----------------------------------------------------------------------------------
 
     def _on_news(self, now_s: float) -> None:
-        courier, pings, waiting = self.floor.courier, self.pings, self._waiting
+        pings = self.pings
         if self.state != ATTACHED:
             self.on_confirmed(now_s, pings.received)
             return
-        courier.hear(self)
-        pings.expect(now_s)
-        is_awaited = waiting and waiting[-1].pings > max(pings.confirmed, self._hurried)
-        if is_awaited or pings.is_urgent(now_s):
+        self.floor.courier.hear(self)
+        awaited = self._waiting[-1].pings if self._waiting else 0
+        if pings.expect(now_s) or (awaited > pings.confirmed and awaited > self._hurried):
             self._hurried = pings.received
-            courier.hurry(self)
+            self.floor.courier.hurry(self)
 
     def on_confirmed(self, sent_s: float, pings: int) -> None:
         self.pings.confirm(sent_s, pings)
         if self.floor.courier.has_news(self):
             self.pings.expect(self.floor.group.now_s())
-        self.answer_pings()
+        if self.pings.answered < self.pings.confirmed:
+            self.answer_pings()
         if self._waiting:
             self.wake()
 
@@ -355,7 +356,7 @@ class Speaker:
         floor, waiting, started = self.floor, self._waiting, self._started
         while waiting and self.state < ENDING and self.stream.backlog < limits.CELL_BACKLOG_BYTES:
             request = waiting[0]
-            op, frame, round, code = request.op, request.frame, request.round, Code.OK
+            op, frame, code = request.op, request.frame, Code.OK
             if request.pings > self.pings.confirmed:
                 return
             if not self._is_admitted and op not in (Op.AUTH, Op.CLOSE):
@@ -377,9 +378,9 @@ class Speaker:
                 return
             elif started and floor.reads.is_long(op, frame):
                 return  # behind a write, it would run outside of any turn's budget
-            elif round > self._synced and reads.needs_sync(op, frame):
+            elif request.round > self._synced and reads.needs_sync(op, frame):
                 if self.state == ATTACHED:
-                    floor.courier.sync(self, round, self._on_synced)
+                    floor.courier.sync(self, request.round, self._on_synced)
                     return
                 code = Code.NOT_READ_ONLY
             request.code = code

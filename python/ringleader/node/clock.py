@@ -24,6 +24,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection
+from functools import partial
 from statistics import median_low
 from typing import NamedTuple, Protocol
 
@@ -36,12 +37,10 @@ from ringleader.limits import (
 )
 
 _ELAPSED = getattr(time, "CLOCK_BOOTTIME", None)
-
-
-def _system_elapsed_s() -> float:
-    if _ELAPSED is None:
-        return time.monotonic()
-    return time.clock_gettime(_ELAPSED)
+#: Every request reads this clock, so it runs no Python code.
+_system_elapsed_s: Callable[[], float] = (
+    time.monotonic if _ELAPSED is None else partial(time.clock_gettime, _ELAPSED)
+)
 
 
 def _system_wall_ms() -> float:
