@@ -192,7 +192,9 @@ def as_markdown(runs: Sequence[dict[str, Any]], plot: str | None) -> str:
         rows = [row for case in services(run, "load", suite) for row in load_rows(case)]
         rows += [row for case in services(run, "times", suite) for row in times_rows(case)]
         if rows:
-            parts += [f"## {title}", table(["work", "ringleader", "median wait", "others"], rows)]
+            own = [one for one in runs if any(it["suite"] == suite for it in one["benchmarks"])]
+            parts += [f"## {title}", *map(machine_line, own if len(runs) > 1 else [])]
+            parts.append(table(["work", "ringleader", "median wait", "others"], rows))
     return "\n\n".join(parts)
 
 
