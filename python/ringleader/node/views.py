@@ -148,7 +148,9 @@ def shard_status(shard: Shard, name: str, replicas: Sequence[str]) -> ShardStatu
     """The replica on node `name`, for its status.  The map has the shard on `replicas`."""
     replica = shard.status()
     # A new leader knows no position until a replica answers.  That is no lag of the whole log.
+    # The target of a move does lack the whole log until its copy has arrived.
     held = shard.held() if replica.lag else {}
+    lag = {node: count for node, count in replica.lag.items() if held[node] or node not in replicas}
     return ShardStatus(
         id=shard.number,
         role=replica.role,
@@ -156,7 +158,7 @@ def shard_status(shard: Shard, name: str, replicas: Sequence[str]) -> ShardStatu
         term=replica.term,
         commit=replica.commit,
         applied=replica.applied,
-        lag={node: entries for node, entries in replica.lag.items() if held[node]},
+        lag=lag,
         has_lease=replica.has_lease,
         rests=shard.rests,
         keys=0 if shard.restoring else shard.machine.count,
