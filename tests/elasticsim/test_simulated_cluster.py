@@ -60,6 +60,11 @@ def test_the_no_ops_of_a_change_of_members_do_not_hold_up_a_busy_node() -> None:
     sound(Settings(29305, "wan-3dc", "all,rollback,pieces", consensus="paxos"))
 
 
+def test_a_pair_elects_the_successor_of_its_lost_replica() -> None:
+    """The survivor crashed in the swap, with a shorter log than the successor had."""
+    sound(Settings(29857, "wan-3dc", "all,rollback"))
+
+
 def test_no_command_is_refused_for_a_move() -> None:
     sound(settings(recorded()["paxos-refuses-writes-during-a-change"], faults="membership"))
 

@@ -101,12 +101,18 @@ class Coordinator:
 
         Not those on a node that was given up: the lost one may have gone on without them.  Only a
         map that is confirmed after the loss tells which these are.
+
+        The lost replica's successor on the same node is told too, unless a node was given up.  It
+        may have the longest log during the swap, and then only it can be elected.
         """
 
         def confirmed() -> None:
             map = map_of(self.driver)
-            for each in placed(map.groups[number]) if number in map.groups else ():
-                if each.node != lost.node and not map.nodes[each.node].is_gone:
+            replicas = placed(map.groups[number]) if number in map.groups else []
+            gone = {each.node for each in replicas if map.nodes[each.node].is_gone}
+            for each in replicas:
+                is_told = each.node != lost.node or (each.life > lost.life and not gone)
+                if is_told and each.node not in gone:
                     self._send(each.node, WriteOff(number, lost, each))
 
         confirm(self.driver, confirmed)
