@@ -8,7 +8,7 @@ from node.elastic.agents import World
 from ringleader.consensus.survivor import written_off
 from ringleader.node.elastic import requests
 from ringleader.node.elastic.host import Kept
-from ringleader.node.elastic.map import Step
+from ringleader.node.elastic.map import MAP_GROUP, Step
 from ringleader.node.elastic.report import BEYOND_REPAIR
 
 
@@ -62,6 +62,23 @@ def test_the_survivor_goes_on_after_a_restart(consensus):
         world.up["a"].start()
     world.wish(requests.Resume())
     world.settle()
+
+
+@pytest.mark.parametrize("group", [0, MAP_GROUP])
+def test_the_successor_writes_the_lost_replica_off_too(consensus, group):
+    """If the survivor crashes in the swap, the successor may be the only one that can lead."""
+    world = World(consensus, "ab", shards=1)
+    world.up["b"].wipe()
+
+    def successor():
+        driver = world.up["b"].drivers.get(group)
+        return driver and driver.core
+
+    def loses(to, number, message):  # the swap never ends
+        return number == group and successor() and successor().membership.is_voter(successor().id)
+
+    world.loses = loses
+    world.until(lambda: successor() and written_off(successor().config) == {"b"})
 
 
 def test_nobody_stands_in_for_a_voter_that_may_have_gone_on_alone(consensus):

@@ -151,7 +151,7 @@ class Replicas:
         assert self._map is not None
         number = MAP_GROUP if isinstance(message, Lost) else message.group
         nodes = {each.node for each in placed(self._map.groups[number])}
-        for node in sorted(nodes - {self.host.name} if number == message.group else nodes):
+        for node in sorted(nodes - {self.host.name} if isinstance(message, Ask) else nodes):
             self._send(node, message)
 
     def _begun(self, group: Group) -> list[int]:
