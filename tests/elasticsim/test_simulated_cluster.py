@@ -65,6 +65,11 @@ def test_a_pair_elects_the_successor_of_its_lost_replica() -> None:
     sound(Settings(29857, "wan-3dc", "all,rollback"))
 
 
+def test_the_status_shows_the_repair_of_a_target_that_votes() -> None:
+    """The map did not list the replica yet, so its node did not report the repair."""
+    sound(Settings(30046, "wan-3dc", "all,rollback,pieces"))
+
+
 def test_no_command_is_refused_for_a_move() -> None:
     sound(settings(recorded()["paxos-refuses-writes-during-a-change"], faults="membership"))
 

@@ -7,11 +7,13 @@ from typing import Any
 
 import pytest
 from consensus.test_repair import Group
+from msgspec.structs import replace
 from structlog.testing import CapturingLogger
 
 from ringleader.consensus import paxos, raft
 from ringleader.consensus.repair import LossNotice
 from ringleader.node.cluster.level import Level
+from ringleader.node.elastic import map as maps
 from ringleader.node.elastic.inspector import Inspector
 from ringleader.node.monitor import state
 from ringleader.node.shards.repair import PERIOD_MS, Repairs
@@ -60,6 +62,33 @@ def test_a_replica_is_logged_and_not_up_to_date_until_it_is_repaired(
     assert follower.said() == ([(BACK, "c", "0,1")] if level == 5 else [])
     assert not Inspector("a").look({0: group.drivers["a"]}, None, (), 0).behind
     assert not Inspector("c").look({0: group.drivers["c"]}, None, (), 0).faults
+
+
+def faults_of_target(driver: Any) -> dict[int, state.Fault]:
+    """Return what node c reports while the map has its replica only as the target of a move."""
+    a, b, c = map(maps.Replica, "abc")
+    moving = replace(maps.EMPTY, groups={0: maps.Group(0, (a, b), move=maps.Move(a, c))})
+    return Inspector("c").look({0: driver}, moving, (), 0).faults
+
+
+def test_the_target_of_a_move_reports_its_repair(family: Any) -> None:
+    group = Group(family, "abcde")
+    group.lose_last_write()
+    group.cuts = {"e"}  # the repair waits for its answer
+    group.run(3)
+    assert faults_of_target(group.drivers["c"]) == {0: state.Fault(state.REPAIRING)}
+    group.cuts = set()
+    group.run(5)
+    assert not faults_of_target(group.drivers["c"])
+
+
+def test_the_target_of_a_move_reports_a_snapshot_only_once_it_votes(family: Any) -> None:
+    def loading(core: Any) -> Any:
+        return SimpleNamespace(core=core, failed=None, restoring=True)
+
+    voter = Group(family)["c"]
+    assert faults_of_target(loading(voter)) == {0: state.Fault(state.LOADING)}
+    assert not faults_of_target(loading(type(voter)("c")))
 
 
 def test_a_repair_between_two_looks_is_logged_too(family: Any) -> None:

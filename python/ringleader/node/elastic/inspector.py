@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from ringleader.consensus.driver import Driver
 from ringleader.node.cluster.lives import node_of
-from ringleader.node.elastic.map import MAP_GROUP, Map
+from ringleader.node.elastic.map import MAP_GROUP, Group, Map
 from ringleader.node.monitor import state
 from ringleader.node.monitor.state import BEHIND_S, LAGGING_S, Fault, ReplicaStates
 from ringleader.storage.snapshot import SnapshotFile
@@ -63,11 +63,8 @@ class Inspector:
             if group and group.move and core.id not in (each.member for each in group.replicas):
                 # This counts only if the node's old replica is lost, and this one replaces it.
                 fault = fault or Fault(state.MISSING, "a new copy is on its way")
-            if fault:
-                # A replica that is still coming, or is going, need not serve.
-                is_placed = map is None or (group is not None and self._name in group.nodes)
-                if is_placed or fault.kind in (state.FAILED, state.DAMAGED):
-                    found.faults[number] = fault
+            if fault and (map is None or self._counts(fault, core, group)):
+                found.faults[number] = fault
             if driver.failed is not None or core.leader != core.id:
                 continue
             found.leads.append(number)
@@ -84,6 +81,18 @@ class Inspector:
             if len(voters) > 1 or number == MAP_GROUP or (group and group.move):
                 found.voters[number] = [sorted(node_of(id) for id in each) for each in voters]
         return found
+
+    def _counts(self, fault: Fault, core: Any, group: Group | None) -> bool:
+        """Whether a fault is a problem.  A replica that is coming or going need not serve."""
+        if fault.kind in (state.FAILED, state.DAMAGED) or (group and self._name in group.nodes):
+            return True
+        if group is None or group.on(self._name) is None:
+            return False
+        # The target of a move votes before the map lists it.  One that has lost entries may have
+        # forgotten that it votes.  If it hears no leader, only the leader knows whether that
+        # matters, because the move may have been undone.
+        votes = core.membership.is_voter(core.id)
+        return fault.kind == state.REPAIRING or (fault.kind == state.LOADING and votes)
 
 
 def snapshot_file(driver: Driver) -> SnapshotFile | None:
