@@ -9,7 +9,7 @@ from typing import Any
 
 from ringleader import __version__
 from ringleader.node.cluster.config import ClusterConfig
-from ringleader.node.monitor.health import ShardStatus
+from ringleader.node.monitor.health import ShardStatus, known_lag
 from ringleader.node.monitor.metrics import resident_bytes
 from ringleader.node.monitor.state import cause
 from ringleader.node.peers.peers import Peers
@@ -147,10 +147,6 @@ def clients(service: Service) -> dict[str, Any]:
 def shard_status(shard: Shard, name: str, replicas: Sequence[str]) -> ShardStatus:
     """The replica on node `name`, for its status.  The map has the shard on `replicas`."""
     replica = shard.status()
-    # A new leader knows no position until a replica answers.  That is no lag of the whole log.
-    # The target of a move does lack the whole log until its copy has arrived.
-    held = shard.held() if replica.lag else {}
-    lag = {node: count for node, count in replica.lag.items() if held[node] or node not in replicas}
     return ShardStatus(
         id=shard.number,
         role=replica.role,
@@ -158,7 +154,7 @@ def shard_status(shard: Shard, name: str, replicas: Sequence[str]) -> ShardStatu
         term=replica.term,
         commit=replica.commit,
         applied=replica.applied,
-        lag=lag,
+        lag=known_lag(replica.lag, shard.core.log.last, replica.lag.keys() - replicas),
         has_lease=replica.has_lease,
         rests=shard.rests,
         keys=0 if shard.restoring else shard.machine.count,

@@ -14,6 +14,7 @@ from ringleader.consensus.driver import Outcome
 from ringleader.consensus.membership import ConfChange
 from ringleader.errors import StorageError
 from ringleader.limits import SHARD_QUEUE_COMMANDS_MAX
+from ringleader.node import views
 from ringleader.node.peers.codec import Response
 from ringleader.node.redis.service import Service
 from ringleader.node.redis.session import Session
@@ -918,6 +919,9 @@ def test_a_new_leader_vouches_for_no_replica_before_it_answers(consensus: str) -
     assert node.router.wait(node.origin, 2, 100, Answer()) is PENDING
     assert shard.heir("cb") == "b"
     assert shard.status().lag["c"] > 0
+    assert views.shard_status(shard, "a", ["a", "b", "c"])["lag"] == {"b": 0}
+    as_target = views.shard_status(shard, "a", ["a", "b"])
+    assert as_target["lag"] == {"b": 0, "c": shard.core.log.last}
     group.cuts = set()
     group.tick(30)
     assert node.router.wait(node.origin, 2, 100, Answer()) == 2

@@ -66,6 +66,7 @@ def _shards(seen: Mapping[str, Any]) -> Steps[tuple[dict[str, Any], Counter[str]
         is_whole = not shard["faults"]
         shard["state"] = "leaderless" if not shard["leader"] else "whole" if is_whole else "short"
         by_state[shard["state"]].append(shard)
+        # A leader remembers the position of a dead replica, whose lag would hide all others.
         shard["lag"] = {name: entries for name, entries in shard["lag"].items() if name in alive}
         for name, entries in shard["lag"].items():
             lag[name] = max(lag[name], entries)

@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
 from http import HTTPStatus
 from typing import Any, NamedTuple, TypeAlias, TypedDict, cast
 
@@ -76,7 +76,7 @@ class ShardStatus(TypedDict, total=False):
         term: the term of Raft, or the ballot of Paxos.
         commit, applied: index of the last committed entry, and of the last one applied here.
         lag: for each other replica, by name, the entries that it lacks; only on the leader, and
-            only for replicas whose position it knows.
+            only as far as `known_lag` keeps it.
         has_lease: whether the leader can read without asking a quorum.
         rests: it is idle, and shares its heartbeats with other shards.
         keys, bytes: number of keys, and their approximate size with values.
@@ -255,6 +255,15 @@ def _replica_states(status: NodeStatus) -> ReplicaStates:
         elif not each.get("leader") and not each.get("moving"):
             found.faults[number] = Fault(state.LEADERLESS)
     return found
+
+
+def known_lag(lag: Mapping[str, int], last: int, targets: Container[str] = ()) -> dict[str, int]:
+    """Return a leader's `lag` without the replicas that seem to lack all entries up to `last`.
+
+    A new leader knows no position until a replica answers, and that is no lag.  Only the `targets`
+    of moves do lack the whole log, until their copy has arrived.
+    """
+    return {name: count for name, count in lag.items() if count < last or name in targets}
 
 
 def probe(status: NodeStatus, least: Severity) -> list[str]:

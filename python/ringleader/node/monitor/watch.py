@@ -38,7 +38,7 @@ from ringleader.node.cluster import outline
 from ringleader.node.cluster.config import ClusterConfig, NodeConfig
 from ringleader.node.cluster.level import FIRST
 from ringleader.node.monitor import verdict
-from ringleader.node.monitor.health import LocksStatus, NodeStatus, node_state
+from ringleader.node.monitor.health import LocksStatus, NodeStatus, known_lag, node_state
 from ringleader.node.monitor.state import MISSING, Fault, NodeState
 from ringleader.node.monitor.verdict import Health, titles
 
@@ -212,8 +212,7 @@ def merging(
         applied = {name: each.get("applied", 0) for name, each in said}
         commit = best.get("commit", 0)
         lag = {name: max(0, commit - index) for name, index in applied.items() if name != leader}
-        # For a replica that it has never heard, an older release gives the whole log.
-        lag |= {name: count for name, count in best.get("lag", {}).items() if count < commit}
+        lag |= known_lag(best.get("lag", {}), commit)  # an older release has not applied this
         shards.append(
             {
                 "id": shard_layout.number,
