@@ -1,14 +1,16 @@
 """Groups of two that lose a disk, at each message of a swap."""
 
 from itertools import count
+from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 from node.elastic.agents import World
 
 from ringleader.consensus.survivor import written_off
-from ringleader.node.elastic import requests
+from ringleader.node.elastic import coordinator, requests
 from ringleader.node.elastic.host import Kept
-from ringleader.node.elastic.map import MAP_GROUP, Step
+from ringleader.node.elastic.map import MAP_GROUP, Move, Replica, Step
 from ringleader.node.elastic.report import BEYOND_REPAIR
 
 
@@ -79,6 +81,20 @@ def test_the_successor_writes_the_lost_replica_off_too(consensus, group):
 
     world.loses = loses
     world.until(lambda: successor() and written_off(successor().config) == {"b"})
+
+
+@pytest.mark.parametrize(("is_gone", "told"), [(False, ["a", "b#1"]), (True, [])])
+def test_the_successor_does_not_rely_on_a_node_that_was_given_up(monkeypatch, is_gone, told):
+    """The lost replica may have gone on alone, so the one on a may lack committed entries."""
+    map, lost, sent = pair_of_three("raft").map, Replica("b"), []
+    group = replace(map.groups[0], replicas=(Replica("a"), lost), move=Move(lost, Replica("b", 1)))
+    nodes = map.nodes | {"a": replace(map.nodes["a"], is_gone=is_gone)}
+    map = replace(map, nodes=nodes, groups={0: group})
+    monkeypatch.setattr(coordinator, "map_of", lambda driver: map)
+    monkeypatch.setattr(coordinator, "confirm", lambda driver, then: then())
+    own = SimpleNamespace(driver=None, _send=lambda node, message: sent.append(message))
+    coordinator.Coordinator.vouch(own, 0, lost)
+    assert [message.survivor.member for message in sent] == told
 
 
 def test_nobody_stands_in_for_a_voter_that_may_have_gone_on_alone(consensus):

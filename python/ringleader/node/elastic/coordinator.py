@@ -102,8 +102,9 @@ class Coordinator:
         Not those on a node that was given up: the lost one may have gone on without them.  Only a
         map that is confirmed after the loss tells which these are.
 
-        The lost replica's successor on the same node is told too, unless a node was given up.  It
-        may have the longest log during the swap, and then only it can be elected.
+        The lost replica's successor on the same node is told too.  It may have the longest log
+        during the swap, and then only it can be elected.  It is not told if a node was given up,
+        because it would then take the replica on that node for a quorum.
         """
 
         def confirmed() -> None:

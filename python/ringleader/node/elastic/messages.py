@@ -112,7 +112,7 @@ class Lost(_Message, frozen=True):
 
 
 class WriteOff(_Message, frozen=True):
-    """Coordinator to `survivor`: do without `lost`."""
+    """Coordinator to `survivor`: do without `lost`.  It may also be the successor of `lost`."""
 
     group: Count
     lost: Replica

@@ -151,7 +151,8 @@ class Replicas:
         assert self._map is not None
         number = MAP_GROUP if isinstance(message, Lost) else message.group
         nodes = {each.node for each in placed(self._map.groups[number])}
-        for node in sorted(nodes - {self.host.name} if isinstance(message, Ask) else nodes):
+        # This node needs `Lost` too: it may be the coordinator, or run the successor.
+        for node in sorted(nodes if isinstance(message, Lost) else nodes - {self.host.name}):
             self._send(node, message)
 
     def _begun(self, group: Group) -> list[int]:
