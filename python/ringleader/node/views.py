@@ -154,7 +154,7 @@ def shard_status(shard: Shard, name: str, replicas: Sequence[str]) -> ShardStatu
         term=replica.term,
         commit=replica.commit,
         applied=replica.applied,
-        lag=known_lag(replica.lag, shard.core.log.last, replica.lag.keys() - replicas),
+        lag=known_lag(replica.lag, shard.last_index, replica.lag.keys() - replicas),
         has_lease=replica.has_lease,
         rests=shard.rests,
         keys=0 if shard.restoring else shard.machine.count,

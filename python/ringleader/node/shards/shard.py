@@ -287,9 +287,13 @@ class Shard:
         is_used = self.reads or self.stale_reads or self._stale
         return self.driver.on_wake is not None and not is_used
 
+    @property
+    def last_index(self) -> int:
+        """The index of the last entry in this replica's log."""
+        return int(self.core.log.last)
+
     def status(self) -> ReplicaStatus:
-        core = self.core
-        last = core.log.last
+        core, last = self.core, self.last_index
         held = self.held() if self.leads else {}
         return ReplicaStatus(
             role=core.role,
