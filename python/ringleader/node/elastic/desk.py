@@ -163,7 +163,7 @@ def _decide(
         try:
             decision = yield from wishes.decide(map, request.wish, coordinator.facts(map))
         except wishes.Refused as error:
-            wish = type(request.wish).__name__.lower()
+            wish = str(request.wish.__struct_config__.tag).lower()
             coordinator.host.log("refused a request", request=wish, why=str(error))
             reply = Reply("refused", str(error), map.epoch)
             return map

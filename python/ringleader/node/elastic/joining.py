@@ -39,7 +39,7 @@ _AGAIN_S = 0.2
 _T = TypeVar("_T")
 
 
-class Terms(Struct, tag=True):
+class Terms(Struct, tag="Terms"):
     """The answer to an empty request.
 
     Attributes:
@@ -64,14 +64,14 @@ class Application(Struct):
     knows: int
 
 
-class Welcome(Struct, tag=True):
+class Welcome(Struct, tag="Welcome"):
     """An encoded map that has the newcomer, and what a node needs besides."""
 
     map: bytes
     settings: bytes
 
 
-class Denial(Struct, tag=True):
+class Denial(Struct, tag="Denial"):
     """In place of any answer.  `may_pass`: ask again."""
 
     why: str

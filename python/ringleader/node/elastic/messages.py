@@ -14,11 +14,11 @@ from ringleader.node.elastic.map import Count, Move, Replica, Step
 from ringleader.node.monitor.state import NodeState
 
 
-class _Message(Struct, frozen=True, tag=True, omit_defaults=True):
+class _Message(Struct, frozen=True, omit_defaults=True):
     pass
 
 
-class Order(_Message, frozen=True):
+class Order(_Message, frozen=True, tag="Order"):
     """Coordinator to a group's leader: take the next step, if you lead in `term`; else only say
     what it is."""
 
@@ -28,7 +28,7 @@ class Order(_Message, frozen=True):
     move: Move
 
 
-class Seen(_Message, frozen=True):
+class Seen(_Message, frozen=True, tag="Seen"):
     """The answer to an `Order` of this epoch, confirmed by a quorum.
 
     step, why       as in `steps.Next`.
@@ -57,7 +57,7 @@ class Setup(Struct, frozen=True, omit_defaults=True):
     patience_ms: Count = 0
 
 
-class Report(_Message, frozen=True):
+class Report(_Message, frozen=True, tag="Report"):
     """Each node to all others, periodically and when there is news.
 
     boot, sequence  the start of the process, and the report's number since then.
@@ -89,7 +89,7 @@ class Report(_Message, frozen=True):
     memory: dict[int, Count] = {}
 
 
-class Make(_Message, frozen=True):
+class Make(_Message, frozen=True, tag="Make"):
     """Begin an empty replica, unless you have restarted since `boot`."""
 
     group: Count
@@ -97,21 +97,21 @@ class Make(_Message, frozen=True):
     boot: Count
 
 
-class Ask(_Message, frozen=True):
+class Ask(_Message, frozen=True, tag="Ask"):
     """To a group's replicas: is my replica `Out`?"""
 
     group: Count
     life: Count
 
 
-class Lost(_Message, frozen=True):
+class Lost(_Message, frozen=True, tag="Lost"):
     """To the map's replicas: this one of mine will never run again."""
 
     group: Count
     life: Count
 
 
-class WriteOff(_Message, frozen=True):
+class WriteOff(_Message, frozen=True, tag="WriteOff"):
     """Coordinator to `survivor`: do without `lost`.  It may also be the successor of `lost`."""
 
     group: Count
@@ -119,27 +119,27 @@ class WriteOff(_Message, frozen=True):
     survivor: Replica
 
 
-class Out(_Message, frozen=True):
+class Out(_Message, frozen=True, tag="Out"):
     """A quorum has confirmed that this replica is no member."""
 
     group: Count
     life: Count
 
 
-class Fetch(_Message, frozen=True):
+class Fetch(_Message, frozen=True, tag="Fetch"):
     """Send me what follows this epoch."""
 
     epoch: Count
 
 
-class Newer(_Message, frozen=True):
+class Newer(_Message, frozen=True, tag="Newer"):
     """An encoded map, or encoded changes."""
 
     whole: bytes = b""
     changes: list[bytes] = []
 
 
-class Call(_Message, frozen=True):
+class Call(_Message, frozen=True, tag="Call"):
     """An operator's request, on its way to the coordinator."""
 
     boot: Count
@@ -147,7 +147,7 @@ class Call(_Message, frozen=True):
     request: bytes
 
 
-class Answer(_Message, frozen=True):
+class Answer(_Message, frozen=True, tag="Answer"):
     """The reply to a `Call`."""
 
     boot: Count

@@ -9,11 +9,11 @@ from msgspec import Struct
 from ringleader.node.elastic.map import Count
 
 
-class _Wish(Struct, frozen=True, tag=True, omit_defaults=True, forbid_unknown_fields=True):
+class _Wish(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """A release refuses a wish that it understands only in part."""
 
 
-class Add(_Wish, frozen=True):
+class Add(_Wish, frozen=True, tag="Add"):
     """Invite a machine.  `secret` is the key that it has to prove.  No `dc`: the only one."""
 
     name: str
@@ -23,7 +23,7 @@ class Add(_Wish, frozen=True):
     weight: float = 1.0
 
 
-class Join(_Wish, frozen=True):
+class Join(_Wish, frozen=True, tag="Join"):
     """An invited machine has proved its secret."""
 
     name: str
@@ -38,7 +38,7 @@ class Join(_Wish, frozen=True):
     knows: int = 4
 
 
-class Describe(_Wish, frozen=True):
+class Describe(_Wish, frozen=True, tag="Describe"):
     """What a node says of itself.
 
     Attributes:
@@ -55,7 +55,7 @@ class Describe(_Wish, frozen=True):
     cell_replicas: Count = 0
 
 
-class SetNode(_Wish, frozen=True):
+class SetNode(_Wish, frozen=True, tag="SetNode"):
     """Change a node.  None: as it is."""
 
     name: str
@@ -70,7 +70,7 @@ class SetNode(_Wish, frozen=True):
     second_port: int | None = None
 
 
-class SetPolicy(_Wish, frozen=True):
+class SetPolicy(_Wish, frozen=True, tag="SetPolicy"):
     """Change the `Policy`.  None: as it is."""
 
     replicas: int | dict[str, int] | None = None
@@ -82,21 +82,21 @@ class SetPolicy(_Wish, frozen=True):
     moved: str | None = None
 
 
-class Drain(_Wish, frozen=True):
+class Drain(_Wish, frozen=True, tag="Drain"):
     """Keep leads and repair away from a node for a time.  0 seconds end that."""
 
     name: str
     seconds: Count = 3600
 
 
-class Remove(_Wish, frozen=True):
+class Remove(_Wish, frozen=True, tag="Remove"):
     """Empty a node and forget it, or withdraw its invitation.  `is_gone`: as in `Node`."""
 
     name: str
     is_gone: bool = False
 
 
-class Replace(_Wish, frozen=True):
+class Replace(_Wish, frozen=True, tag="Replace"):
     """Give one node's replicas to another, which is invited with `secret` if it is new."""
 
     old: str
@@ -104,31 +104,31 @@ class Replace(_Wish, frozen=True):
     secret: bytes = b""
 
 
-class Rebalance(_Wish, frozen=True):
+class Rebalance(_Wish, frozen=True, tag="Rebalance"):
     """Give every node its share."""
 
 
-class Pause(_Wish, frozen=True):
+class Pause(_Wish, frozen=True, tag="Pause"):
     """Halt all moves."""
 
 
-class Resume(_Wish, frozen=True):
+class Resume(_Wish, frozen=True, tag="Resume"):
     """End a pause."""
 
 
-class Cancel(_Wish, frozen=True):
+class Cancel(_Wish, frozen=True, tag="Cancel"):
     """End a job.  What has moved stays."""
 
     job: int
 
 
-class Split(_Wish, frozen=True):
+class Split(_Wish, frozen=True, tag="Split"):
     """Split shards until there are this many."""
 
     shards: int
 
 
-class RotateKey(_Wish, frozen=True):
+class RotateKey(_Wish, frozen=True, tag="RotateKey"):
     """Replace the admin key with this one."""
 
     key: bytes
