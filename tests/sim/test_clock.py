@@ -143,6 +143,17 @@ def test_ticks_catch_up_after_a_jump_and_after_being_late() -> None:
     assert len(counts) == 7
 
 
+def test_catching_up_does_not_start_a_cancelled_ticker_again() -> None:
+    clock = Clock()
+    counts: list[int] = []
+    ticker = Ticker(NodeClock(clock), 100, counts.append)
+    ticker.cancel()
+    clock.run(250)
+    ticker.catch_up()
+    clock.run(1000)
+    assert counts == []
+
+
 def test_the_same_seed_gives_the_same_order() -> None:
     def run(seed: int) -> list[tuple[int, int]]:
         random = Random(seed)

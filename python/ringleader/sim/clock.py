@@ -202,7 +202,7 @@ class Ticker:
 
     def catch_up(self) -> None:
         """Tick now if a tick is overdue. A node does this before it reads its clock."""
-        if self._clock.now_us >= self._due_us:
+        if self._event and self._clock.now_us >= self._due_us:  # a cancelled ticker stays so
             self._fire(self._event)
 
     def _fire(self, event: int) -> None:
