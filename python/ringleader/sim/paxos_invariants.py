@@ -470,6 +470,9 @@ class PaxosChecker(Checker[PaxosShadow]):
                     f"{known[1]!r} was proposed",
                 )
             if learned:
+                is_new = not record.votes.get(ballot, 0) & bit and not written.holds(slot, word)
+                if is_new and ballot < s.promise and slot <= core.commit:
+                    s.learned[slot, ballot] = s.promise
                 continue
             if ballot < floor:
                 if not record.votes.get(ballot, 0) & bit and not written.holds(slot, word):
@@ -708,7 +711,11 @@ class PaxosChecker(Checker[PaxosShadow]):
         for slot in s.durable.slots(after):
             record = slots[slot]
             highest = max(
-                (other for other, mask in record.votes.items() if other < ballot and mask & s.bit),
+                (
+                    other
+                    for other, mask in record.votes.items()
+                    if other < ballot and mask & s.bit and s.learned.get((slot, other), 0) < ballot
+                ),
                 default=0,
             )
             told = report.get(slot, 0)

@@ -142,6 +142,9 @@ class PaxosShadow(BaseShadow):
     probe       the ballot of its last probe.
     claimed     (ballot, first, last) of its last Accepted, already checked.
     shown       the last block that it proposed, already checked.
+    learned     (slot, ballot) -> its promise, for each entry that it first stored as chosen, in a
+                ballot below that promise. That is no acceptance, and an answer that was already
+                waiting for the disk cannot report it.
     parts       the promise being sent: ballot, attempt, and the blocks so far.
     """
 
@@ -149,6 +152,7 @@ class PaxosShadow(BaseShadow):
         "bit",
         "claimed",
         "durable",
+        "learned",
         "loaded",
         "parts",
         "probe",
@@ -168,6 +172,7 @@ class PaxosShadow(BaseShadow):
     def copy(self) -> PaxosShadow:
         other = super().copy()
         other.written, other.durable = self.written.copy(), self.durable.copy()
+        other.learned = self.learned.copy()
         return other
 
     def end(self) -> int:
@@ -178,6 +183,7 @@ class PaxosShadow(BaseShadow):
         self.probe = 0
         self.claimed = (0, 0, 0)
         self.shown: Block | None = None
+        self.learned: dict[tuple[int, int], int] = {}
         self.parts: tuple[int, int, list[Block]] = (0, 0, [])
 
 
