@@ -75,6 +75,21 @@ def test_heavy_commands_enter_the_log_one_by_one(lone: Lone, ann: Client) -> Non
         gate.settle(done := len(log))
 
 
+def test_a_copy_of_a_connect_is_dropped_while_the_first_is_in_flight(lone: Lone) -> None:
+    log: list[c.Command] = []
+    gate = Gate(lone.machine, lambda command: log.append(command) or len(log))
+    new, moved, moved_on = (
+        c.Open(b"a", "n1", b"secret", 4000),
+        c.Attach(b"b", "n1", b"secret", 7, 1),
+        c.Attach(b"b", "n1", b"secret", 7, 2),
+    )
+    gate.add([new, moved, new, moved, moved_on])
+    assert log == [new, moved, moved_on]
+    gate.settle(1)  # the outcome may be that it was lost
+    gate.add([new, moved])
+    assert log[3:] == [new]
+
+
 def test_long_listings(lone: Lone, ann: Client) -> None:
     fill(ann, 2500)
     assert ann.names("/d") == sorted(map(str, range(2500)))

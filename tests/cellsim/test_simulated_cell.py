@@ -158,6 +158,21 @@ def test_a_slow_log_recovers(seed: int) -> None:
     sound(Settings(seed, consensus="paxos"))
 
 
+def test_a_slow_log_recovers_though_its_clients_reconnect() -> None:
+    """It takes about six entries in a second.  Copies of `Attach` kept it full."""
+    sound(Settings(30128, consensus="paxos", faults="all,rollback,pieces"))
+
+
+def test_a_promise_need_not_report_what_is_learned_while_it_waits_for_the_disk() -> None:
+    """The checker took the chosen entry for one that was accepted before the promise."""
+    sound(Settings(30581, consensus="paxos", faults="all,rollback,pieces"))
+
+
+def test_a_crash_between_two_slices_does_not_double_the_ticks() -> None:
+    """The node then always campaigned first, with a log that could not win."""
+    sound(Settings(30479, faults="all,rollback,pieces"))
+
+
 @pytest.mark.parametrize("kind", [Lead, Expire])
 def test_a_leader_repeats_a_command_ever_more_rarely(kind: type) -> None:
     cluster = Cluster(PROFILES["lan-3"], FAULTS["none"], 1, scenario=Cells(), clients=1, nodes=1)

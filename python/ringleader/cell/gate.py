@@ -2,6 +2,9 @@
 
 A replica applies all that is committed in one turn.  So the leader keeps the work in flight within
 `CELL_FLIGHT_OPERATIONS`, or to one command.  Connections that have to wait take turns.
+
+A node repeats an unanswered `Attach` or `Open`.  The copy is dropped while the first is in flight.
+Otherwise clients that reconnect because the log is slow would make it slower still.
 """
 
 from __future__ import annotations
@@ -15,14 +18,16 @@ from ringleader.limits import CELL_FLIGHT_OPERATIONS, SHARD_QUEUE_COMMANDS_MAX
 
 
 class Gate:
-    """`enqueue` queues a command for the log, and returns its number there."""
+    """`enqueue` queues a command for the log, and returns its number there, or 0 if it is full."""
 
     def __init__(self, machine: Machine, enqueue: Callable[[c.Command], int]) -> None:
         self._machine = machine
         self._enqueue = enqueue
-        #: The number and the operations of each command in flight.
-        self._flight: deque[tuple[int, int]] = deque()
+        #: The number and the operations of each command in flight, and its item of `_connects`.
+        self._flight: deque[tuple[int, int, bytes]] = deque()
         self._operations = 0
+        #: Each `Open` and `Attach` in flight, encoded.
+        self._connects: set[bytes] = set()
         #: The writes of each attachment, and each other kind of command, wait in a line.
         self._lines: dict[object, deque[c.Command]] = {}
         self._order: deque[object] = deque()
@@ -37,7 +42,9 @@ class Gate:
         """All commands up to this number have their outcome: let others in."""
         flight, order = self._flight, self._order
         while flight and flight[0][0] <= settled:
-            self._operations -= flight.popleft()[1]
+            _, operations, connect = flight.popleft()
+            self._operations -= operations
+            self._connects.discard(connect)
         while order and self._admit((line := self._lines[order[0]])[0]):
             line.popleft()
             self.waiting -= 1
@@ -62,11 +69,17 @@ class Gate:
             self.waiting += 1
 
     def _admit(self, command: c.Command) -> bool:
+        connect = c.encode(command) if type(command) in (c.Open, c.Attach) else b""
+        if connect in self._connects:
+            return True
         operations = self._weigh(command)
         if self._flight and self._operations + operations > CELL_FLIGHT_OPERATIONS:
             return False
         self._operations += operations
-        self._flight.append((self._enqueue(command), operations))
+        number = self._enqueue(command)
+        self._flight.append((number, operations, connect))
+        if connect and number:
+            self._connects.add(connect)
         return True
 
     def _weigh(self, command: c.Command) -> int:

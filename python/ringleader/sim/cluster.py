@@ -603,10 +603,9 @@ class Cluster:
             ),
             self.patience_us,
         ):
+            why = "no client is answered without" if self.leader() else "no leader has replaced"
             self.checker.violate(
-                12,
-                None,
-                f"no leader has replaced {leader.id} after {self.patience_us / 1e6:.0f} s",
+                12, None, f"{why} {leader.id} after {self.patience_us / 1e6:.0f} s"
             )
         self.restart(leader)
 
