@@ -163,8 +163,8 @@ def test_a_slow_log_recovers_though_its_clients_reconnect() -> None:
     sound(Settings(30128, consensus="paxos", faults="all,rollback,pieces"))
 
 
-def test_a_promise_need_not_report_what_is_learned_while_it_waits_for_the_disk() -> None:
-    """The checker took the chosen entry for one that was accepted before the promise."""
+def test_a_run_in_which_a_promise_waited_for_seconds() -> None:
+    """It found the mistake of the checker that tests/sim/test_late_promise.py provokes."""
     sound(Settings(30581, consensus="paxos", faults="all,rollback,pieces"))
 
 
