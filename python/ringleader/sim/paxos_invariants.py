@@ -710,14 +710,7 @@ class PaxosChecker(Checker[PaxosShadow]):
         after = self.asked.get((ballot, s.id), 0)
         for slot in s.durable.slots(after):
             record = slots[slot]
-            highest = max(
-                (
-                    other
-                    for other, mask in record.votes.items()
-                    if other < ballot and mask & s.bit and s.learned.get((slot, other), 0) < ballot
-                ),
-                default=0,
-            )
+            highest = s.accepted_below(ballot, slot, record)
             told = report.get(slot, 0)
             if told < highest and (
                 record.value is None

@@ -178,6 +178,14 @@ class PaxosShadow(BaseShadow):
     def end(self) -> int:
         return max(max([len(it.words) - 1, *it.aside]) for it in (self.written, self.durable))
 
+    def accepted_below(self, ballot: int, slot: int, record: Slot) -> int:
+        """The highest ballot that a promise of `ballot` must report for a slot, or 0."""
+        stored = (other for other, mask in record.votes.items() if mask & self.bit)
+        return max(
+            (it for it in stored if it < ballot and self.learned.get((slot, it), 0) < ballot),
+            default=0,
+        )
+
     def begin(self) -> None:
         super().begin()
         self.probe = 0
