@@ -1,25 +1,24 @@
 """Mistakes in the lock service, put in one by one: the simulator must find each.
 
-    python tests/cellsim/cell_mutants.py [NAME ...]     search from seed 1 on, and record the seeds
+tests/support/mutants.py describes the command line.
 
 A mistake replaces a text that occurs once in a function.  Only the rule that it is about counts as
 finding it.  Odd seeds run on Raft, even ones on Multi-Paxos.
 """
 
 from __future__ import annotations
-import __future__
 
-import inspect
-import json
+import re
 import sys
-import textwrap
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from random import Random
-from typing import Any, NamedTuple
+from typing import Any
 from unittest.mock import patch
+
+from support.injection import Changes, patched
+from support.mutants import Outcome, Story, Table, main
+from support.mutants import in_function as Mutant
 
 from ringleader.cell import holders, reads
 from ringleader.cell.caches import Caches
@@ -41,10 +40,8 @@ from ringleader.sim.cluster import Cluster, draw_config
 from ringleader.sim.profiles import FAULTS, PROFILES
 from ringleader.sim.runner import SECOND, Settings, run
 
-SEEDS = range(1, 201)
-RECORD = Path(__file__).with_suffix(".json")
 #: Invariants that find a mistake without a rule of `cellsim.truth.RULES`.
-MIRROR, LIVENESS, HISTORY = "invariant 5", "invariant 12", "invariant 13"
+MIRROR, LIVENESS, HISTORY = "5", "12", "13"
 
 
 def settings(seed: int, **more: Any) -> Settings:
@@ -162,49 +159,22 @@ def with_the_library(seed: int) -> Cluster:
     return cluster
 
 
-class Mutant(NamedTuple):
-    found_by: str
-    function: Any
-    old: str
-    new: str
-    faults: str = "all"
-    #: Runs in place of the usual simulation.
-    story: Callable[[int], object] | None = None
+def _run(changes: Changes, setting: Story, seed: int) -> Outcome:
+    """Run one seed of the simulator, or of a story, with `changes` made."""
+    with patched(changes):
+        if setting.story is not None:
+            try:
+                setting.story(seed)
+            except InvariantViolation as violation:
+                return _failed(seed, violation.number, str(violation))
+            return Outcome(seed)
+        chosen = settings(seed, faults=setting.faults)
+        failure = run(chosen, scenario=Cells(setting.rules)).failure
+    return _failed(seed, failure.number, failure.text) if failure else Outcome(seed)
 
-    @contextmanager
-    def put_in(self) -> Iterator[None]:
-        function, sound = self.function, self.function.__code__
-        source = inspect.getsource(function).removeprefix("    @property\n")
-        assert source.count(self.old) == 1, f"{source.count(self.old)} times in {function}"
-        source = textwrap.dedent(source.replace(self.old, self.new))
-        made: dict[str, Any] = {}
-        flags = __future__.annotations.compiler_flag
-        exec(compile(source, "<mutant>", "exec", flags), function.__globals__, made)
-        function.__code__ = made[function.__name__].__code__
-        try:
-            yield
-        finally:
-            function.__code__ = sound
 
-    def search(self, seeds: Iterable[int]) -> tuple[int, str] | None:
-        """The first seed that finds it, and what it says."""
-        with self.put_in():
-            for seed in seeds:
-                if self.story is not None:
-                    try:
-                        self.story(seed)
-                    except InvariantViolation as violation:
-                        if f"rule {self.found_by}:" in str(violation):
-                            return seed, str(violation)
-                    continue
-                chosen = settings(seed, faults=self.faults)
-                failure = run(chosen, scenario=Cells([self.found_by])).failure
-                if failure and (
-                    f"rule {self.found_by}:" in failure.text
-                    or self.found_by == f"invariant {failure.number}"
-                ):
-                    return seed, failure.text
-        return None
+def _failed(seed: int, invariant: int, text: str) -> Outcome:
+    return Outcome(seed, frozenset({str(invariant), *re.findall(r"rule (\S+):", text)}), text)
 
 
 _UNCERTAIN = (
@@ -308,21 +278,8 @@ MUTANTS = {
     "due-znodes-stay": Mutant(LIVENESS, Tracker._reaps, "list(tree.timed)", "[]"),
 }
 # fmt: on
-
-
-def recorded() -> dict[str, int]:
-    return json.loads(RECORD.read_text("utf-8"))
-
-
-def main(names: list[str]) -> int:
-    seeds = recorded()
-    for name in names or MUTANTS:
-        seeds[name], text = MUTANTS[name].search(SEEDS) or (0, "NOT FOUND")
-        print(f"{name}: seed {seeds[name]}: {text.splitlines()[0][:160]}", flush=True)
-    seeds = {name: seeds.get(name, 0) for name in MUTANTS}
-    RECORD.write_text(json.dumps(seeds, indent=2) + "\n", encoding="utf-8")
-    return int(not all(seeds.values()))
+TABLE = Table(MUTANTS, _run, 200, Path(__file__).with_suffix(".json"))
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    sys.exit(main())

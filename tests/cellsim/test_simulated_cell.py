@@ -8,10 +8,9 @@ from random import Random
 import pytest
 from cellsim.cell_mutants import (
     MUTANTS,
-    SEEDS,
+    TABLE,
     hang_the_disk,
     kill_a_holder,
-    recorded,
     running,
     settings,
     with_the_library,
@@ -57,7 +56,9 @@ def sound(chosen: Settings) -> Report:
 
 def test_the_rules_hold_and_everything_happens() -> None:
     total = Total()
-    finders = [settings(seed, faults=MUTANTS[name].faults) for name, seed in recorded().items()]
+    finders = [
+        settings(seed, faults=MUTANTS[name].setting.faults) for name, seed in TABLE.seeds().items()
+    ]
     reaper = settings(14)  # few runs have a wall clock that jumps past an empty container's minute
     for chosen in dict.fromkeys([*map(settings, seeds(range(1, 5), soak=60)), *finders, reaper]):
         total.add(sound(chosen))
@@ -71,7 +72,9 @@ def test_the_rules_hold_for_the_client_library() -> None:
     total = Total()
     for seed in seeds(range(1, 2), soak=60):
         total.add(sound(settings(seed, clients=6)))
-    for seed in {at for name, at in recorded().items() if MUTANTS[name].story is with_the_library}:
+    for seed in {
+        at for name, at in TABLE.seeds().items() if MUTANTS[name].setting.story is with_the_library
+    }:
         total.coverage.update(with_the_library(seed).checker.coverage)
     events = "locks taken", "locks lost", "locks that time out", "waits cancelled"
     assert [name for name in events if not total.coverage[f"cell: library {name}"]] == []
@@ -192,11 +195,11 @@ def test_a_seed_is_one_run_also_on_the_command_line() -> None:
 
 
 def test_each_rule_has_a_mistake() -> None:
-    assert RULES.keys() <= {mutant.found_by for mutant in MUTANTS.values()}
+    assert RULES.keys() <= {rule for mutant in MUTANTS.values() for rule in mutant.caught_by}
 
 
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_mistake_is_found(name: str) -> None:
-    """A change of the cell can change its runs.  Then this searches, until cell_mutants.py has
+    """A change of the cell can change its runs.  Then this searches, until `--search` has
     recorded the new seeds."""
-    assert MUTANTS[name].search([recorded()[name], *SEEDS])
+    assert not TABLE.check(name)

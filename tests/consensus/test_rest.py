@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import sys
 from collections import Counter, defaultdict, deque
 from collections.abc import Sequence
 from functools import partial
-from pathlib import Path
 from random import Random
 from types import ModuleType, SimpleNamespace
 from typing import Any
 
 import pytest
 from scale import seeds
+from support.injection import file_of, load
+from support.mutants import Mutant
 
 from ringleader.consensus import paxos, raft, rest
 from ringleader.consensus.driver import Driver
@@ -363,27 +363,39 @@ def under_faults(family: Any, module: Any) -> None:
         simulate(family, seed, module)
 
 
+def _mutant(right: str, wrong: str, finds: Any) -> Mutant:
+    return Mutant(((file_of(rest), right, wrong),), setting=finds)
+
+
+MUTANTS = {
+    "heard is not advanced": _mutant(
+        "core.heard = link.proven + group.offset", "pass", under_faults
+    ),
+    "a lease counts from now": _mutant(
+        "asked[member] = link.proven +", "asked[member] = self.now +", under_faults
+    ),
+    "ticks are not caught up": _mutant(
+        "group.core.tick(self.now + group.offset - group.core.now)", "pass", under_faults
+    ),
+    "an echo's groups are ignored": _mutant("link.groups & ~echo.groups", "0", under_faults),
+    "a beat's groups are ignored": _mutant(
+        "link.groups & ~beat.groups", "0", test_a_leader_goes_while_its_node_beats_on
+    ),
+    "a late echo counts as fresh": _mutant(
+        "= echo.tick, self.now", "= self.now, self.now", test_only_fresh_echoes_extend_a_lease
+    ),
+    "an echo from before a restart counts": _mutant(
+        "message.boot == self._boot and ", "", test_only_fresh_echoes_extend_a_lease
+    ),
+    "the term is not compared": _mutant(
+        "lull == own and ", "", test_a_follower_of_another_term_does_not_rest
+    ),
+}
+
+
 @both
-@pytest.mark.parametrize(
-    ("right", "wrong", "finds"),
-    [
-        ("core.heard = link.proven + group.offset", "pass", under_faults),
-        ("asked[member] = link.proven +", "asked[member] = self.now +", under_faults),
-        ("group.core.tick(self.now + group.offset - group.core.now)", "pass", under_faults),
-        ("link.groups & ~echo.groups", "0", under_faults),
-        ("link.groups & ~beat.groups", "0", test_a_leader_goes_while_its_node_beats_on),
-        ("= echo.tick, self.now", "= self.now, self.now", test_only_fresh_echoes_extend_a_lease),
-        ("message.boot == self._boot and ", "", test_only_fresh_echoes_extend_a_lease),
-        ("lull == own and ", "", test_a_follower_of_another_term_does_not_rest),
-    ],
-)
-def test_injected_bugs_are_found(
-    family: Any, right: str, wrong: str, finds: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    source = Path(rest.__file__).read_text("utf-8")
-    assert source.count(right) == 1
-    module = ModuleType("mutant")
-    monkeypatch.setitem(sys.modules, "mutant", module)
-    exec(source.replace(right, wrong), module.__dict__)
+@pytest.mark.parametrize("name", MUTANTS)
+def test_injected_bugs_are_found(family: Any, name: str) -> None:
+    module, finds = load(rest, MUTANTS[name].changes), MUTANTS[name].setting
     with pytest.raises(AssertionError):
         finds(family, module)

@@ -1,6 +1,6 @@
 """Mistakes in moves and splits, put in one by one: the simulator must find each.
 
-    cd tests; python -m elasticsim.cluster_mutants [NAME ...]     search, and record the seeds
+tests/support/mutants.py describes the command line.
 
 Only the invariant that a mistake is about counts as finding it.  Any change of an agent changes all
 runs.  The test then searches by itself, which only takes longer.
@@ -8,13 +8,13 @@ runs.  The test then searches by itself, which only takes longer.
 
 from __future__ import annotations
 
-import json
 import sys
-from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from cellsim import cell_mutants
+from support.injection import Changes, patched
+from support.mutants import Outcome, Story, Table, main
+from support.mutants import in_function as Mutant
 
 from ringleader.elasticsim.faults import FAILED_US, fail_replica
 from ringleader.elasticsim.operator import SHARDS
@@ -31,9 +31,6 @@ from ringleader.node.shards.router import Router
 from ringleader.node.shards.shard import Shard
 from ringleader.sim.runner import Settings, run
 
-SEEDS = range(1, 151)
-RECORD = Path(__file__).with_suffix(".json")
-
 
 def settings(seed: int, **more: Any) -> Settings:
     """Four seeds in a row have both cores on both networks."""
@@ -41,17 +38,14 @@ def settings(seed: int, **more: Any) -> Settings:
     return Settings(seed, profile, consensus="raft" if seed % 2 else "paxos", **more)
 
 
-class Mutant(cell_mutants.Mutant):
-    """`found_by` has the numbers of invariants.  `story` is a scenario."""
-
-    def search(self, seeds: Iterable[int]) -> tuple[int, str] | None:
-        scenario: Any = self.story or Elastic
-        with self.put_in():
-            for seed in seeds:
-                failure = run(settings(seed, faults=self.faults), scenario=scenario).failure
-                if failure and str(failure.number) in self.found_by.split():
-                    return seed, failure.text
-        return None
+def _run(changes: Changes, setting: Story, seed: int) -> Outcome:
+    """Run one seed with `changes` made. The story of a mutant is a scenario."""
+    with patched(changes):
+        chosen = settings(seed, faults=setting.faults)
+        failure = run(chosen, scenario=setting.story or Elastic).failure
+    return (
+        Outcome(seed, frozenset({str(failure.number)}), failure.text) if failure else Outcome(seed)
+    )
 
 
 class _Deaf(Process):
@@ -173,21 +167,8 @@ MUTANTS = {
         Failing),
 }
 # fmt: on
-
-
-def recorded() -> dict[str, int]:
-    return json.loads(RECORD.read_text("utf-8"))
-
-
-def main(names: list[str]) -> int:
-    seeds = recorded()
-    for name in names or MUTANTS:
-        seeds[name], text = MUTANTS[name].search(SEEDS) or (0, "NOT FOUND")
-        print(f"{name}: seed {seeds[name]}: {text.splitlines()[0][:160]}", flush=True)
-    seeds = {name: seeds.get(name, 0) for name in MUTANTS}
-    RECORD.write_text(json.dumps(seeds, indent=2) + "\n", encoding="utf-8")
-    return int(not all(seeds.values()))
+TABLE = Table(MUTANTS, _run, 150, Path(__file__).with_suffix(".json"))
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    sys.exit(main())

@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 import pytest
-from elasticsim.cluster_mutants import MUTANTS, SEEDS, Failing, Lagging, Stuck, recorded, settings
+from elasticsim.cluster_mutants import MUTANTS, TABLE, Failing, Lagging, Stuck, settings
 from scale import seeds
 
 from ringleader.elasticsim import ending
@@ -71,7 +71,7 @@ def test_the_status_shows_the_repair_of_a_target_that_votes() -> None:
 
 
 def test_no_command_is_refused_for_a_move() -> None:
-    sound(settings(recorded()["paxos-refuses-writes-during-a-change"], faults="membership"))
+    sound(settings(TABLE.seeds()["paxos-refuses-writes-during-a-change"], faults="membership"))
 
 
 @pytest.mark.sampled(10)
@@ -133,7 +133,7 @@ def test_a_map_without_a_majority_stops_no_command(
 
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_mistake_is_found(name: str) -> None:
-    assert MUTANTS[name].search(dict.fromkeys([recorded()[name], *SEEDS]))
+    assert not TABLE.check(name)
 
 
 @pytest.mark.parametrize(("lie", "number"), [("lost", 15), ("twice", 15), ("no", 15), ("old", 13)])

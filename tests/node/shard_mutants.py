@@ -1,102 +1,34 @@
 """Known bugs of shards and stores, injected one by one: the simulator must catch every one.
 
-    python tests/node/shard_mutants.py              each mutant with its seed: is it still caught?
-    python tests/node/shard_mutants.py NAME ...     these only
-    python tests/node/shard_mutants.py --search     from seed 1 on: which seed is the first?
-
-A mutant is a set of replacements in sources of `ringleader.node`, each of a text that occurs once;
-it runs in a copy of that package and of `ringleader.shardsim`.  As tests/sim/mutation.py, but the
-consensus below is the compiled one, which all share.
+tests/support/mutants.py describes the command line. Each entry has its name, the invariants that
+may catch it, the first seed that does, what the changed code does, and the changes.
 """
 
 from __future__ import annotations
 
-import argparse
-import importlib
-import importlib.abc
-import importlib.util
 import sys
-import time
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field, replace
-from importlib.machinery import ModuleSpec, SourceFileLoader
-from pathlib import Path
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
 from random import Random
-from types import ModuleType
 from typing import Any
 
-import ringleader.shardsim.scenario
+from support.injection import Change, Changes, file_of, load
+from support.mutants import Mutant, Outcome, Table, by_name, main
+
 from ringleader.errors import InvariantViolation
+from ringleader.node.shards.shard import Shard
+from ringleader.node.store import internal
+from ringleader.node.store.store import Store
+from ringleader.shardsim.mirror import Mirror
+from ringleader.shardsim.scenario import Shards
 from ringleader.sim.cluster import Cluster
 from ringleader.sim.family import family
 from ringleader.sim.profiles import FAULTS, MS, PROFILES, SECOND, Faults, faults
 
-PACKAGE = Path(ringleader.__file__).parent
-COPIED = ("ringleader.node", "ringleader.shardsim")
-SHARD = "node/shards/shard.py"
-STORE = "node/store/store.py"
-INTERNAL = "node/store/internal.py"
-MIRROR = "shardsim/mirror.py"
+SHARD, STORE, INTERNAL, MIRROR = map(file_of, (Shard, Store, internal, Mirror))
 
 #: So their seeds mean what they always did.
 USUAL = faults("network,crash,disk,clock,membership")
-
-Change = tuple[str, str, str]
-
-
-class _Loader(SourceFileLoader):
-    """Runs a source with texts replaced."""
-
-    def __init__(self, name: str, path: str, changes: Sequence[Change]) -> None:
-        super().__init__(name, path)
-        self.changes = changes
-
-    def get_code(self, fullname: str) -> Any:
-        if not self.changes:
-            return super().get_code(fullname)
-        source = Path(self.path).read_text("utf-8")
-        for _, old, new in self.changes:
-            assert source.count(old) == 1, f"{source.count(old)} times in {self.path}:\n{old}"
-            source = source.replace(old, new)
-        return compile(source, self.path, "exec")
-
-
-class _Finder(importlib.abc.MetaPathFinder):
-    def __init__(self, changes: Sequence[Change]) -> None:
-        self.changes = changes
-
-    def find_spec(self, fullname: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
-        if not _is_copied(fullname):
-            return None
-        relative = Path(*fullname.split(".")[1:])
-        is_package = (PACKAGE / relative).is_dir()
-        file = relative / "__init__.py" if is_package else relative.with_suffix(".py")
-        mine = [change for change in self.changes if change[0] == file.as_posix()]
-        loader = _Loader(fullname, str(PACKAGE / file), mine)
-        return importlib.util.spec_from_loader(fullname, loader, is_package=is_package)
-
-
-def _is_copied(name: str) -> bool:
-    return any(name == package or name.startswith(package + ".") for package in COPIED)
-
-
-def world(changes: Sequence[Change]) -> ModuleType:
-    """`ringleader.shardsim.scenario` of a copy with `changes` made."""
-    if not changes:
-        return ringleader.shardsim.scenario
-    own_modules = {name: sys.modules.pop(name) for name in [*sys.modules] if _is_copied(name)}
-    own_parts = {name: getattr(ringleader, name) for name in ("node", "shardsim")}
-    finder = _Finder(changes)
-    sys.meta_path.insert(0, finder)
-    try:
-        return importlib.import_module("ringleader.shardsim.scenario")
-    finally:
-        sys.meta_path.remove(finder)
-        for name in [name for name in sys.modules if _is_copied(name)]:
-            del sys.modules[name]
-        sys.modules.update(own_modules)
-        for name, module in own_parts.items():
-            setattr(ringleader, name, module)
 
 
 @dataclass(frozen=True)
@@ -110,49 +42,17 @@ class Setting:
     consensus: str = "raft"
     config: tuple[tuple[str, Any], ...] = ()
     #: What is changed besides, and no bug.
-    changes: tuple[Change, ...] = ()
+    changes: Changes = ()
 
 
-@dataclass(frozen=True)
-class Mutant:
-    """One bug.
-
-    bug         what the code does now.
-    changes     (file in the package, text, its replacement).
-    caught_by   the checks that may find it; see `ringleader.shardsim.scenario`.
-    seed        the first that does.
-    """
-
-    name: str
-    bug: str
-    caught_by: frozenset[int]
-    changes: tuple[Change, ...]
-    seed: int
-    setting: Setting = field(default=Setting())
-    #: Seeds that a search may try.
-    budget: int = 60
-
-
-@dataclass(frozen=True)
-class Outcome:
-    seed: int
-    number: int | None
-    text: str
-    wall_s: float
-
-
-def run(mutant: Mutant | None, setting: Setting, seed: int) -> Outcome:
-    """One run, with a mutant or without."""
-    changes = setting.changes + (mutant.changes if mutant is not None else ())
-    scenario = world(changes).Shards()
-    begun = time.perf_counter()
+def run(changes: Changes, setting: Setting, seed: int) -> Outcome:
+    """Run one seed of the simulator with `changes` made."""
+    scenario = load(sys.modules[Shards.__module__], changes).Shards()
     chosen = PROFILES[setting.profile]
     config = replace(
         family(setting.consensus).draw_config(chosen, setting.faults, Random(f"{seed}:cluster")),
         **dict(setting.config),
     )
-    number: int | None = None
-    text = ""
     try:
         Cluster(
             chosen,
@@ -165,36 +65,23 @@ def run(mutant: Mutant | None, setting: Setting, seed: int) -> Outcome:
             scenario=scenario,
         ).run()
     except InvariantViolation as violation:
-        number, text = violation.number, str(violation)
-        if "NameError" in text or "AttributeError" in text:
-            number = 0
-    return Outcome(seed, number, text, time.perf_counter() - begun)
-
-
-def search(mutant: Mutant, seeds: Iterable[int]) -> tuple[Outcome | None, list[Outcome]]:
-    """The first seed that catches it; and what else was found on the way."""
-    others = []
-    for seed in seeds:
-        outcome = run(mutant, mutant.setting, seed)
-        if outcome.number in mutant.caught_by:
-            return outcome, others
-        if outcome.number is not None:
-            others.append(outcome)
-    return None, others
-
-
-def check(mutant: Mutant) -> tuple[Outcome | None, list[Outcome]]:
-    """Is it caught by the seed that is known, or, after a change of the simulator, by another?"""
-    found, others = search(mutant, [mutant.seed])
-    if found is None:
-        found, others = search(mutant, range(1, mutant.budget + 1))
-    return found, others
+        text = str(violation)
+        is_broken = "NameError" in text or "AttributeError" in text
+        return Outcome(seed, frozenset({0 if is_broken else violation.number}), text)
+    return Outcome(seed)
 
 
 def _mutant(
-    name: str, caught_by: Iterable[int], seed: int, bug: str, *changes: Change, **more: Any
+    name: str,
+    caught_by: Iterable[int],
+    seed: int,
+    bug: str,
+    *changes: Change,
+    setting: Setting | None = None,
+    budget: int | None = None,
 ) -> Mutant:
-    return Mutant(name, bug, frozenset(caught_by), changes, seed, **more)
+    setting = setting or Setting()
+    return Mutant(changes, frozenset(caught_by), setting, setting.changes, budget, seed, name, bug)
 
 
 _LEASES = (("lease", True), ("pre_vote", True), ("check_quorum", True))
@@ -568,35 +455,7 @@ MUTANTS = (
         setting=_CUT_OFF,
     ),
 )
-BY_NAME = {mutant.name: mutant for mutant in MUTANTS}
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawTextHelpFormatter
-    )
-    parser.add_argument("names", nargs="*", help="of mutants, or parts of names; by default all")
-    parser.add_argument("--search", action="store_true", help="from seed 1 on")
-    arguments = parser.parse_args()
-    missed = 0
-    for mutant in MUTANTS:
-        if arguments.names and not any(part in mutant.name for part in arguments.names):
-            continue
-        begun = time.perf_counter()
-        found, others = (
-            search(mutant, range(1, mutant.budget + 1)) if arguments.search else check(mutant)
-        )
-        wall_s = time.perf_counter() - begun
-        if found is None:
-            missed += 1
-            print(f"{mutant.name}: MISSED ({wall_s:.1f} s)")
-        else:
-            line = found.text.splitlines()[0]
-            print(f"{mutant.name}: seed {found.seed} ({wall_s:.1f} s): {line[:200]}")
-        for other in others[:3]:
-            print(f"    seed {other.seed}: {other.text[:300]}")
-        sys.stdout.flush()
-    return int(missed > 0)
+TABLE = Table(by_name(MUTANTS), run, 60, runs_control=True)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """Known bugs, injected one by one: the simulator must catch every one.
 
 This file has the table of Raft's and the command line; Multi-Paxos' are in paxos_mutants.py, and
-mutation.py says what a mutant is.
+tests/support/mutants.py says what a mutant is.
 
     python tests/sim/mutants.py                 each mutant with its seed: is it still caught?
     python tests/sim/mutants.py NAME ...        these only
@@ -11,8 +11,6 @@ mutation.py says what a mutant is.
 
 from __future__ import annotations
 
-import argparse
-import json
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -28,7 +26,6 @@ from sim.mutation import (
     DRIVER,
     FORGETFUL,
     GROUP_LOG,
-    KNOWN,
     LOG_TWIN,
     OWN,
     RECORD,
@@ -39,17 +36,12 @@ from sim.mutation import (
     ROLLED_BACK,
     USUAL,
     WAL,
-    Catch,
-    Mutant,
-    Outcome,
     Setting,
-    check,
-    in_processes,
-    known,
-    report_on,
+    run,
 )
-from sim.mutation import changes_in as _in
 from sim.mutation import row as _mutant
+from support.injection import changes_in as _in
+from support.mutants import Mutant, Search, Table, by_name, main
 
 from ringleader.sim.profiles import FAULTS, MS, SECOND, GroupKinds
 
@@ -1093,7 +1085,18 @@ MUTANTS: tuple[Mutant, ...] = (
 )
 #: Of both tables.
 ALL = (*MUTANTS, *paxos_mutants.MUTANTS)
-BY_NAME = {mutant.name: mutant for mutant in ALL}
+
+
+def _entry(search: Search) -> dict[str, int]:
+    """Return the seed, the invariant that it breaks, and the messages of all seeds up to it."""
+    (invariant,) = search.caught.violated
+    messages = sum(outcome.messages for outcome in (*search.missed, search.caught))
+    return {"seed": search.caught.seed, "invariant": invariant, "messages": messages}
+
+
+TABLE = Table(
+    by_name(ALL), run, 100, Path(__file__).with_suffix(".json"), _entry, runs_control=True
+)
 
 
 # --- the report -------------------------------------------------------------------------------
@@ -1162,9 +1165,10 @@ def _section(title: str, mutants: tuple[Mutant, ...]) -> str:
         "| bug | seen | profile, faults, time | caught by | after |\n"
         "| --- | --- | --- | --- | --- |\n"
     ]
+    known = TABLE.entries()
     for mutant in mutants:
-        found = known().get(mutant.name)
-        caught, after = "**not caught**", f"{mutant.budget:,} seeds"
+        found = known.get(mutant.name)
+        caught, after = "**not caught**", f"{mutant.budget or TABLE.budget:,} seeds"
         if found is not None:
             caught = f"seed {found['seed']}: invariant {found['invariant']}"
             after = f"{found['messages']:,} messages"
@@ -1176,64 +1180,13 @@ def _section(title: str, mutants: tuple[Mutant, ...]) -> str:
             after,
         )
         lines.append("| " + " | ".join(cells) + " |\n")
-    count = sum(mutant.name in known() for mutant in mutants)
+    count = sum(mutant.name in known for mutant in mutants)
     lines.append(f"\n{count} of {len(mutants)} are caught.\n")
     return "".join(lines)
 
 
-def _print(catch: Catch, sound: Outcome | None) -> None:
-    outcome = catch.outcome
-    after = f"{catch.seeds} seeds, {catch.messages} messages"
-    if outcome is None:
-        print(f"NOT CAUGHT  {catch.mutant.name}, {after}", flush=True)
-    else:
-        print(
-            f"seed {outcome.seed:4} {catch.mutant.name}, {after}: {outcome.text[:150]}", flush=True
-        )
-        if sound is not None and sound.number is not None:
-            print(f"            but without it, too: {sound.text}", flush=True)
-    for wrong in catch.wrong[:3]:
-        print(f"            seed {wrong.seed}, another invariant: {wrong.text[:200]}", flush=True)
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawTextHelpFormatter
-    )
-    parser.add_argument("names", nargs="*", help="of mutants, or parts of names; by default all")
-    parser.add_argument("--search", action="store_true", help="from seed 1 on, and note the first")
-    parser.add_argument("--report", action="store_true", help="write tests/sim/KNOWN_BUGS.md")
-    parser.add_argument("--jobs", type=int, default=2)
-    arguments = parser.parse_args()
-    if arguments.report:
-        DOCUMENT.write_text(document(), encoding="utf-8")
-        return 0
-    wanted = [
-        mutant
-        for mutant in ALL
-        if not arguments.names or any(part in mutant.name for part in arguments.names)
-    ]
-    notes = dict(known())
-    missed = False
-    for catch, sound in in_processes(
-        report_on if arguments.search else check, wanted, arguments.jobs
-    ):
-        _print(catch, sound)
-        name, outcome = catch.mutant.name, catch.outcome
-        missed |= outcome is None
-        if not arguments.search:
-            continue
-        notes.pop(name, None)
-        if outcome is not None and outcome.number is not None:
-            notes[name] = {
-                "seed": outcome.seed,
-                "invariant": outcome.number,
-                "messages": catch.messages,
-            }
-        kept = {name: notes[name] for name in BY_NAME if name in notes}
-        KNOWN.write_text(json.dumps(kept, indent=2) + "\n", encoding="utf-8")
-    return int(missed)
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    if sys.argv[1:] == ["--report"]:
+        DOCUMENT.write_text(document(), encoding="utf-8")
+    else:
+        sys.exit(main())

@@ -14,11 +14,11 @@ from sim.mutation import (
     RETURNS,
     ROLLED_BACK,
     USUAL,
-    Mutant,
     Setting,
 )
-from sim.mutation import changes_in as _in
 from sim.mutation import row as _mutant
+from support.injection import changes_in as _in
+from support.mutants import Mutant
 
 from ringleader.sim.profiles import MS, SECOND, Faults, NetworkFaults
 

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from mutants import Broken
 from scale import seeds
+from sim.broken_cores import Broken
 
 from ringleader.consensus.paxos.config import Config as PaxosConfig
 from ringleader.consensus.raft.config import Config as RaftConfig
@@ -205,7 +205,7 @@ def test_after_the_healing_the_leader_is_lost_once_more(consensus: str) -> None:
 
 
 def test_a_group_that_elects_nobody_is_not_alive() -> None:
-    dead = Broken(('if outcome == "won":', 'if outcome == "never":'))
+    dead = Broken("never wins")
     group = cluster(core=dead, duration_us=SECOND)
     with pytest.raises(InvariantViolation, match=r"invariant 12 \(liveness\)") as caught:
         group.run()

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from sim.mutation import DRIVER, GROUP_LOG, Setting, changes_in, run
+from sim.mutation import DRIVER, GROUP_LOG, Setting, run
+from support.mutants import Mutant
 
 from ringleader.sim import runner
 from ringleader.sim.profiles import SECOND, faults
@@ -24,6 +25,7 @@ BUGS = {
         "snapshot",
     ),
 }
+MUTANTS = {name: Mutant(((file, old, new),)) for name, (file, old, new, _) in BUGS.items()}
 
 
 @pytest.mark.sampled(1)
@@ -38,8 +40,7 @@ def test_all_faults_between_slices(consensus: str, seed: int) -> None:
 
 @pytest.mark.parametrize("bug", BUGS)
 def test_an_injected_bug_is_found(bug: str) -> None:
-    file, text, wrong, said = BUGS[bug]
-    changes = changes_in(file, (text, wrong))
+    changes, said = MUTANTS[bug].changes, BUGS[bug][-1]
     for consensus in ("raft", "paxos"):
         setting = Setting(faults=faults("network,crash,membership,pieces"), consensus=consensus)
         assert any(said in run(changes, setting, seed).text for seed in range(20))

@@ -11,8 +11,8 @@ from dataclasses import replace
 
 import pytest
 from click.testing import CliRunner, Result
-from mutants import Broken
 from scale import SOAK
+from sim.broken_cores import Broken
 
 from ringleader.cli.app import app
 from ringleader.errors import SettingError
@@ -21,9 +21,6 @@ from ringleader.sim.runner import Settings, Total, _minimize, run, run_many, shr
 
 SECOND = 1_000_000
 SMALL = Settings(3, profile="lan-3", duration_us=4 * SECOND)
-
-#: Votes for whoever asks, however short its log is.
-VOTES_FOR_ANYONE = ("if free and up_to_date:", "if free:")
 
 DIGEST = """
 import sys
@@ -84,7 +81,7 @@ def test_many_seeds_in_processes() -> None:
 
 
 def test_a_broken_core_is_caught_and_the_failure_shrunk() -> None:
-    core = Broken(VOTES_FOR_ANYONE)
+    core = Broken("votes for anyone")
     settings = Settings(0, profile="lan-5", duration_us=12 * SECOND)
     failed = next(
         report
@@ -198,7 +195,7 @@ class TestCommand:
     def test_a_failure_is_shrunk_and_ends_with_1(self, monkeypatch: pytest.MonkeyPatch) -> None:
         from ringleader.cli import simulate
 
-        core = Broken(VOTES_FOR_ANYONE)
+        core = Broken("votes for anyone")
         monkeypatch.setattr(
             simulate,
             "run_many",

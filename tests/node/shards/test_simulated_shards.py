@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
-from node.shard_mutants import BY_NAME, MUTANTS, Outcome, Setting, check, run
+from node.shard_mutants import MUTANTS, TABLE
 from scale import seeds
 
 from ringleader.cli.app import app
@@ -112,27 +112,13 @@ def test_the_same_seed_gives_the_same_run() -> None:
 # --- known bugs ---------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("name", BY_NAME)
+@pytest.mark.parametrize("name", TABLE.mutants)
 def test_the_mutant_is_caught(name: str) -> None:
-    mutant = BY_NAME[name]
-    found, others = check(mutant)
-    assert found is not None, f"other checks: {[(it.seed, it.text) for it in others]}"
-    without = _sound(mutant.setting, found.seed)
-    assert without.number is None, f"the same seed fails without the bug: {without.text}"
-
-
-_outcomes: dict[tuple[Setting, int], Outcome] = {}
-
-
-def _sound(setting: Setting, seed: int) -> Outcome:
-    known = _outcomes.get((setting, seed))
-    if known is None:
-        known = _outcomes[setting, seed] = run(None, setting, seed)
-    return known
+    assert not TABLE.check(name)
 
 
 def test_the_table_is_as_it_should_be() -> None:
-    assert len(BY_NAME) == len(MUTANTS) >= 20
+    assert len(TABLE.mutants) == len(MUTANTS) >= 20
     assert len({mutant.changes for mutant in MUTANTS}) == len(MUTANTS)
 
 

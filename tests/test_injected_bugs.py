@@ -1,0 +1,87 @@
+"""Every injected bug still applies to the source, and the harness injects what it is given."""
+
+from __future__ import annotations
+
+import importlib
+import re
+import sys
+from pathlib import Path
+
+import pytest
+from support.injection import changed_sources, changes_in, file_of, load, patched
+from support.mutants import Mutant, Outcome, Table, by_name
+
+from ringleader.placement import ring
+from ringleader.sim import cluster, network, runner
+from ringleader.storage import wal
+
+TESTS = Path(__file__).parent
+
+
+def test_every_text_occurs_exactly_once() -> None:
+    """This runs no simulation, so run it after each edit or move of the source."""
+    tables = {
+        path for path in TESTS.rglob("*.py") if re.search(r"\nMUTANTS\b", path.read_text("utf-8"))
+    }
+    assert tables >= set(TESTS.rglob("?*_mutants.py")) - set(TESTS.rglob("test_*.py"))
+    problems, count = [], 0
+    for path in sorted(path.relative_to(TESTS) for path in tables):
+        mutants = importlib.import_module(".".join(path.with_suffix("").parts)).MUTANTS
+        assert len(by_name(mutants)) == len(mutants), f"Two mutants in {path} have the same name."
+        count += len(mutants)
+        for name, mutant in by_name(mutants).items():
+            try:
+                changed_sources(mutant.baseline + mutant.changes)
+            except AssertionError as error:
+                problems.append(f"tests/{path}: {name}: {error}")
+    assert not problems, "\n".join(problems)
+    assert count >= 200, "A table was not found."
+
+
+def _sum(first: int, second: int) -> int:
+    return first + second
+
+
+def test_a_function_is_patched_and_restored() -> None:
+    with patched(changes_in(_sum, ("first + second", "first - second"))):
+        assert _sum(3, 2) == 1
+    assert _sum(3, 2) == 5
+
+
+@pytest.mark.parametrize(("old", "said"), [("no such text", "^0 times"), ("self", r"^\d\d+ times")])
+def test_a_text_must_occur_once(old: str, said: str) -> None:
+    with pytest.raises(AssertionError, match=said):
+        changed_sources(changes_in(file_of(wal), (old, "")))
+
+
+#: This change gives a module the attribute `IS_CHANGED`.
+_MARK = ("import annotations\n", "import annotations\nIS_CHANGED = True\n")
+
+
+def test_only_a_changed_module_and_its_importers_are_copied() -> None:
+    before = dict(sys.modules)
+    copy = load(runner, changes_in(file_of(cluster), _MARK))
+    assert copy.Cluster.run.__globals__["IS_CHANGED"]
+    assert copy.Cluster.run.__globals__["Network"] is network.Network
+    assert not hasattr(cluster, "IS_CHANGED")
+    assert all(sys.modules[name] is module for name, module in before.items())
+    assert sys.modules[cluster.__package__].cluster is cluster
+
+
+def test_a_change_that_would_not_run_is_refused() -> None:
+    with pytest.raises(AssertionError, match="does not import"):
+        load(wal, changes_in(file_of(ring), _MARK))
+
+
+@pytest.mark.parametrize(
+    ("with_bug", "without", "said"),
+    [({1}, set(), "^$"), ({2}, set(), "NOT CAUGHT in 3 seeds"), ({1}, {2}, "WITHOUT THE BUG")],
+)
+def test_only_the_right_invariant_catches_a_bug(
+    with_bug: set[int], without: set[int], said: str
+) -> None:
+    def run(changes: object, setting: object, seed: int) -> Outcome:
+        return Outcome(seed, frozenset(with_bug if changes and seed == 2 else without))
+
+    mutant = Mutant(changes_in(_sum, ("+", "-")), frozenset({1}), seed=3)
+    assert re.search(said, Table({"bug": mutant}, run, 3, runs_control=True).check("bug"))
