@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster.processes import Cluster, wait_until
-from ports import free_ports
+from support.ports import free_ports
 
 from bench import yardstick
 from bench.raft_peers import BENCH, _compiled

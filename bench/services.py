@@ -28,7 +28,7 @@ from typing import Any, Literal
 
 from cluster.processes import Cluster, inside, socket_in, wait_until
 from cluster.wan import Wan
-from ports import free_ports
+from support.ports import free_ports
 
 from bench import yardstick
 from bench.cases import SMALL, scaled

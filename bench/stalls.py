@@ -32,7 +32,7 @@ import hiredis
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests"))
 
 from cluster.processes import Cluster, Connection, wait_until
-from ports import free_ports
+from support.ports import free_ports
 
 VALUE = b"v" * 100
 

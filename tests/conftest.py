@@ -15,8 +15,8 @@ from random import Random
 import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
-from needs import needs
-from scale import SEED, SOAK
+from support.needs import needs
+from support.scale import SEED, SOAK
 
 from ringleader import kernels
 from ringleader._reference import hashing

@@ -11,10 +11,10 @@ from functools import cached_property
 from pathlib import Path
 
 import pytest
-from certificates import Authority
 from cluster.ensemble import Ensemble
 from cluster.processes import living
 from kazoo.testing import harness
+from support.certificates import Authority
 
 _ELSEWHERE = pytest.mark.skip(reason="needs no server, and dials an address that is not ours")
 _MARKS = {

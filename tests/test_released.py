@@ -47,7 +47,7 @@ def test_pickles_open(name: str) -> None:
 @cache
 def surface(source: Path) -> set[str]:
     environment = os.environ | {"PYTHONPATH": str(source), "RINGLEADER_PURE": "1"}
-    command = [sys.executable, "-P", str(Path(__file__).with_name("surface.py"))]
+    command = [sys.executable, "-P", str(Path(__file__).parent / "support" / "surface.py")]
     return set(subprocess.check_output(command, env=environment, encoding="utf-8").splitlines())
 
 

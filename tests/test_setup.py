@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from ports import free_ports
-from scale import SOAK
+from support.ports import free_ports
+from support.scale import SOAK
 
 ROOT = Path(__file__).parent.parent
 

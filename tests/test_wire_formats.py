@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 import pytest
 from msgspec import inspect
-from wire_formats import ROOTS, VECTORS, decode, encode, parts, recorded, schema
+from support.wire_formats import ROOTS, VECTORS, decode, encode, parts, recorded, schema
 
 import ringleader
 from ringleader.cell import speaker
@@ -71,7 +71,9 @@ def test_every_struct_is_recorded() -> None:
     }
     bases = {base for each in known for base in each.__mro__}
     own = {each for each in subclasses(msgspec.Struct) if each.__module__.startswith("ringleader.")}
-    assert own - bases == IN_MEMORY, "add the struct to tests/wire_formats.py, or to IN_MEMORY"
+    assert own - bases == IN_MEMORY, (
+        "add the struct to tests/support/wire_formats.py, or to IN_MEMORY"
+    )
 
 
 @pytest.mark.parametrize("struct", ENCODED_BY_ATTRIBUTE)

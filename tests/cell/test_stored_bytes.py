@@ -11,7 +11,7 @@ import msgspec
 import pytest
 from cell import frames as f
 from cell.lone import Client, Lone, apply, restored
-from scale import seeds
+from support.scale import seeds
 
 from ringleader.cell import commands as c
 from ringleader.cell.machine import Machine

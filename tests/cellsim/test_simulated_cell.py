@@ -16,7 +16,7 @@ from cellsim.cell_mutants import (
     with_the_library,
 )
 from click.testing import CliRunner
-from scale import seeds
+from support.scale import seeds
 
 from ringleader.cell.commands import Expire, Lead
 from ringleader.cellsim.scenario import Cells

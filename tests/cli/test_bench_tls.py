@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from certificates import Authority
 from click.testing import Result
+from support.certificates import Authority
 
 Run = Callable[..., Result]
 

@@ -20,7 +20,7 @@ import pytest
 from click.testing import Result
 from hypothesis import given
 from hypothesis import strategies as st
-from ports import free_ports
+from support.ports import free_ports
 
 from ringleader.cli.cluster.histogram import Histogram, upper_us
 from ringleader.cli.cluster.load import Load, Plan, owners_of

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import redis
 from cluster.processes import wait_until
-from ports import free_ports
+from support.ports import free_ports
 
 from ringleader.cli.cluster import up
 from ringleader.cli.cluster.first_start import Start

@@ -21,7 +21,7 @@ from typing import Any
 import click
 import pytest
 from click.testing import Result
-from needs import needs
+from support.needs import needs
 
 from ringleader import cli
 from ringleader.cli import progress

@@ -13,11 +13,11 @@ from typing import Any
 
 import pytest
 from cluster.processes import wait_until
-from needs import needs
 from PIL import Image
 from selenium import webdriver
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
+from support.needs import needs
 
 FLAGS = (
     "--headless",

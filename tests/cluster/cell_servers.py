@@ -11,8 +11,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from cluster.processes import Cluster, inside
-from needs import needs
-from ports import free_ports
+from support.needs import needs
+from support.ports import free_ports
 
 from ringleader import locks
 

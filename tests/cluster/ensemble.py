@@ -10,8 +10,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from cluster.processes import Cluster, inside, wait_until
-from needs import needs
-from ports import free_ports
+from support.needs import needs
+from support.ports import free_ports
 
 
 def word(port: int, letters: bytes) -> bytes:

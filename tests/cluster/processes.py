@@ -26,7 +26,7 @@ from typing import Any, Protocol
 
 import hiredis
 from click.testing import CliRunner
-from ports import free_ports
+from support.ports import free_ports
 
 import ringleader
 from ringleader.cli.app import app

@@ -15,7 +15,7 @@ from click.testing import CliRunner
 from cluster.cells import LONG_S, CellCluster, Client
 from cluster.processes import wait_until
 from cluster.test_backup import call, restore, run
-from ports import free_ports
+from support.ports import free_ports
 
 from ringleader import locks
 from ringleader.cli.app import app

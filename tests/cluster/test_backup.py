@@ -9,12 +9,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from certificates import Authority
 from click.testing import CliRunner
 from cluster.cells import CellCluster
 from cluster.processes import Cluster, wait_until
 from kazoo.exceptions import NoAuthError
 from kazoo.security import make_digest_acl
+from support.certificates import Authority
 
 from ringleader.cli.app import app
 from ringleader.limits import BACKUPS_MAX

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from cluster.processes import Cluster, Connection, Node, wait_until
-from scale import SOAK
+from support.scale import SOAK
 
 MIB = 1 << 20
 #: What a node may grow by in a test whose input asks for much more.

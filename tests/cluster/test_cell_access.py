@@ -8,10 +8,10 @@ from contextlib import suppress
 from typing import Any
 
 import pytest
-from certificates import Authority
 from cluster.cells import CellCluster, Client, rest
 from kazoo.exceptions import AuthFailedError, NoAuthError
 from kazoo.security import CREATOR_ALL_ACL, make_acl, make_digest_acl
+from support.certificates import Authority
 
 from ringleader.cli.cluster.up import kazoo_line
 from ringleader.node.cluster.parse import load_config

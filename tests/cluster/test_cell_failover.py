@@ -14,7 +14,7 @@ import pytest
 from click.testing import CliRunner
 from cluster.cells import LONG_S, CellCluster, exchange, greet, rest, sized
 from cluster.processes import wait_until
-from scale import scaled
+from support.scale import scaled
 
 from ringleader.cli.app import app
 from ringleader.limits import CELL_GROUP, CELL_MULTI_MAX

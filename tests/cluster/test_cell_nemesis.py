@@ -17,7 +17,7 @@ from cluster.cells import HELD, LONG_S, CellCluster, Client, greet
 from cluster.nemesis import Nemesis
 from cluster.processes import wait_until
 from kazoo.exceptions import ConnectionLoss, NoNodeError, SessionExpiredError
-from scale import SEED, scaled
+from support.scale import SEED, scaled
 
 from ringleader.sim.linearizability import Operation, RegisterModel, check
 

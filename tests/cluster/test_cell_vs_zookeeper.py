@@ -11,7 +11,7 @@ import pytest
 from cell import frames as f
 from cell.lone import Lone
 from cluster.ensemble import zookeeper
-from scale import seeds
+from support.scale import seeds
 
 from ringleader.locks import jute
 from ringleader.locks.jute import Code, Op, Reader, Xid

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import redis
 from cluster.processes import Cluster, wait_until
-from ports import free_ports
+from support.ports import free_ports
 
 
 def add_second_ports(cluster: Cluster) -> list[int]:

@@ -9,7 +9,7 @@ import pytest
 from cluster.cells import CellCluster
 from cluster.processes import Cluster, wait_until
 from cluster.test_join import refused, run
-from ports import free_ports
+from support.ports import free_ports
 
 from ringleader.node.cluster import addresses
 from ringleader.node.elastic.effective import last_map

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from cluster.history import Load
 from cluster.processes import Cluster
-from scale import SEED, scaled
+from support.scale import SEED, scaled
 
 
 @pytest.mark.soak

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from cluster.processes import Cluster, wait_until
-from needs import needs_root
+from support.needs import needs_root
 
 #: Enough to start on, and little enough to fill.
 DISK_MIB, MORE_MIB = 96, 512

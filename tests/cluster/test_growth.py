@@ -19,7 +19,7 @@ from cluster.cells import LONG_S
 from cluster.history import Load, read_all
 from cluster.processes import Cluster, Node, wait_until
 from cluster.tripwire import ROLES, Hit, Trap
-from scale import SEED, SOAK
+from support.scale import SEED, SOAK
 
 from ringleader import locks
 from ringleader.limits import CELL_GROUP

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from cluster.history import Load
+from cluster.pages import get
 from cluster.processes import Cluster, Node, wait_until
 
 SOURCE = Path(__file__).with_name("hanging_disk.c")
@@ -47,18 +48,6 @@ def disks(tmp_path: Path) -> Disks:
     folder = tmp_path / "hanging"
     folder.mkdir()
     return Disks(folder, library)
-
-
-def get(cluster: Cluster, name: str, path: str) -> tuple[int, str]:
-    """A page of the node's HTTP port."""
-    node = cluster.nodes[name]
-    with cluster.socket_to(node) as sock:
-        sock.settimeout(5)
-        sock.connect((node.host, node.http_port))
-        sock.sendall(f"GET {path} HTTP/1.0\r\n\r\n".encode())
-        answer = b"".join(iter(lambda: sock.recv(65536), b"")).decode()
-    head, _, body = answer.partition("\r\n\r\n")
-    return int(head.split()[1]), body
 
 
 def writes(cluster: Cluster, name: str, key: str) -> bool:

@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
-import json
-import urllib.request
 from pathlib import Path
 from typing import Any
 
 import pytest
+from cluster.pages import status
 from cluster.processes import Cluster, wait_until
 
 
 def replicas(cluster: Cluster) -> list[dict[str, Any]]:
-    found = []
-    for node in cluster.up():
-        with urllib.request.urlopen(f"http://{node.host}:{node.http_port}/status", None, 5) as page:
-            found += json.load(page)["shards"]
-    return found
+    return [shard for node in cluster.up() for shard in status(cluster, node.name)["shards"]]
 
 
 @pytest.mark.soak

@@ -14,10 +14,10 @@ from typing import Any
 import msgspec
 import pytest
 import uvloop
-from certificates import Authority
 from click.testing import CliRunner, Result
 from cluster.processes import Cluster, Node, wait_until
-from ports import free_ports
+from support.certificates import Authority
+from support.ports import free_ports
 
 from ringleader.cli.app import app
 from ringleader.node.cluster.config import Tls

@@ -19,10 +19,10 @@ from queue import Queue
 from typing import Any
 
 import pytest
-from certificates import Authority
 from click.testing import CliRunner
 from cluster.cell_servers import Relay, cell_of, ready, zookeeper_in
 from cluster.processes import inside, wait_until
+from support.certificates import Authority
 
 import ringleader
 from ringleader import errors, locks

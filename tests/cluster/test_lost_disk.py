@@ -2,41 +2,22 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shutil
 import time
-import urllib.error
-import urllib.request
 from pathlib import Path
-from typing import Any
 
 import hiredis
 import pytest
 from click.testing import CliRunner
 from cluster.history import read_all
+from cluster.pages import health, status
 from cluster.processes import Cluster, wait_until
 
 from ringleader.cli.app import app
 from ringleader.node.cluster import identity, level
 
 KEYS = [f"k{number}" for number in range(50)]
-
-
-def status(cluster: Cluster, name: str) -> dict[str, Any]:
-    port = cluster.nodes[name].http_port
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}/status", timeout=5) as answer:
-        found: dict[str, Any] = json.load(answer)
-        return found
-
-
-def health(cluster: Cluster, name: str) -> tuple[int, str]:
-    try:
-        port = cluster.nodes[name].http_port
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}/health", timeout=5) as answer:
-            return answer.status, answer.read().decode()
-    except urllib.error.HTTPError as error:
-        return error.code, error.read().decode()
 
 
 def write(cluster: Cluster, name: str, keys: list[str]) -> None:

@@ -7,8 +7,8 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from cluster.pages import health
 from cluster.processes import Cluster, wait_until
-from cluster.test_lost_disk import health
 
 pytestmark = pytest.mark.soak
 

@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 from cluster.history import read_all
+from cluster.pages import status
 from cluster.processes import Cluster, wait_until
 from cluster.test_identity import refusal
-from cluster.test_lost_disk import KEYS, status, write
+from cluster.test_lost_disk import KEYS, write
 
 VALUES = [f"v of {key}".encode() for key in KEYS]
 SETTINGS = {"shards": 3, "replicas": 1, "limits": {"patience_ms": 1000}}

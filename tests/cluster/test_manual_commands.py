@@ -21,7 +21,7 @@ import pytest
 from click.testing import CliRunner
 from cluster.processes import ROOT, wait_until
 from markdown_it import MarkdownIt
-from ports import free_ports
+from support.ports import free_ports
 
 import ringleader
 from ringleader.cli.app import app

@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 from cluster.cells import CellCluster
 from cluster.processes import wait_until
-from ports import free_ports
+from support.ports import free_ports
 
 from ringleader.cli.app import app
 from ringleader.node.elastic.effective import last_map

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 from cluster.history import Load
 from cluster.nemesis import Nemesis
+from cluster.pages import status as node_status
 from cluster.processes import Cluster, wait_until
 from cluster.releases import FIRST, FOURTH, release
-from cluster.test_lost_disk import status as node_status
-from scale import SEED, scaled
+from support.scale import SEED, scaled
 
 #: Snapshots go from one version to the other.  And logs stay short: an uncompiled log is slow.
 BALLAST_BYTES = 30_000

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from certificates import Authority
 from cluster.cells import CellCluster
 from cluster.processes import ROOT, wait_until
+from support.certificates import Authority
 
 pytestmark = pytest.mark.soak
 

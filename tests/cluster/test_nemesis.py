@@ -10,7 +10,7 @@ from cluster import wan
 from cluster.history import Load
 from cluster.nemesis import Nemesis
 from cluster.processes import Cluster
-from scale import SEED, scaled
+from support.scale import SEED, scaled
 
 BALLAST_BYTES = 100_000
 #: Apart enough that messages overtake what others do, near enough to get much done.

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from cluster.processes import ROOT
-from needs import NEEDS_ROOT, needs, needs_root
+from support.needs import NEEDS_ROOT, needs, needs_root
 
 import ringleader
 

@@ -7,9 +7,9 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from cluster.pages import health, status
 from cluster.processes import Cluster, wait_until
 from cluster.test_identity import refusal
-from cluster.test_lost_disk import health, status
 
 pytestmark = pytest.mark.soak
 

@@ -12,9 +12,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from certificates import Authority
 from cluster.cells import LONG_S, CellCluster, exchange, greet, sized
 from cluster.processes import STOP_SECONDS_MAX, Cluster, Connection, inside, wait_until
+from support.certificates import Authority
 
 pytestmark = pytest.mark.soak
 

@@ -8,8 +8,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from certificates import Authority
 from cluster.processes import Cluster, wait_until
+from support.certificates import Authority
 
 from ringleader.limits import PEER_STRANGERS_MAX
 

@@ -9,9 +9,9 @@ import pytest
 from click.testing import CliRunner
 from cluster.directories import SHARDS, contents, unpack
 from cluster.history import Load
+from cluster.pages import status
 from cluster.processes import Cluster, wait_until
 from cluster.releases import FIRST, FOURTH, THIRD, release
-from cluster.test_lost_disk import status
 
 from ringleader.cli.app import app
 from ringleader.node.cluster.level import MAPPED, NEWEST

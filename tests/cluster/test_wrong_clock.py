@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import sys
 import time
-import urllib.request
 from pathlib import Path
 
 import pytest
+from cluster.pages import get, status
 from cluster.processes import Cluster, Node, wait_until
-from cluster.test_lost_disk import status
 
 SHIFTED = """
 import runpy, time
@@ -47,7 +46,6 @@ def test_keys_live_as_long_as_asked(tmp_path: Path, ahead_s: int, down: list[str
         own = status(cluster, "eu-1")
         assert own["clock_ahead_s"] == pytest.approx(ahead_s, abs=2)
         assert "check NTP" in own["timing_warning"]
-        url = f"http://127.0.0.1:{cluster.nodes['eu-1'].http_port}/metrics"
-        with urllib.request.urlopen(url, timeout=5) as page:
-            shown = page.read().split(b"\nringleader_clock_ahead_seconds ")[1].split()[0]
+        page = get(cluster, "eu-1", "/metrics")[1]
+        shown = page.split("\nringleader_clock_ahead_seconds ")[1].split()[0]
         assert float(shown) == pytest.approx(ahead_s, abs=2)

@@ -5,9 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
-import paxos_group
 import pytest
-import raft_group
+from support import paxos_group, raft_group
 
 from ringleader.consensus.paxos import Config as PaxosConfig
 from ringleader.consensus.progress import CatchUp

@@ -10,10 +10,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-import paxos_group
 import pytest
-import raft_group
-from core_group import work
+from support import paxos_group, raft_group
+from support.core_group import work
 
 from ringleader.consensus.log import Log
 from ringleader.consensus.membership import ConfChange, Membership

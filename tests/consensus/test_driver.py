@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from raft_group import PLAIN
+from support.raft_group import PLAIN
 
 from ringleader.consensus.driver import Driver, Outcome
 from ringleader.consensus.log import Block, Entries

@@ -9,9 +9,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
-import paxos_group
 import pytest
-import raft_group
+from support import paxos_group, raft_group
 
 from ringleader.consensus.driver import Recovered
 from ringleader.consensus.founding import Founding, digest_of, name_of

@@ -7,9 +7,8 @@ from __future__ import annotations
 
 from typing import Any
 
-import paxos_group
 import pytest
-import raft_group
+from support import paxos_group, raft_group
 
 from ringleader.consensus.membership import Membership
 from ringleader.consensus.message import TimeoutNow

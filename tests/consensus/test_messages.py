@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from typing import Any
 
-import message_checks
 import pytest
-from core_group import answer, work
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from message_checks import (
+from support import message_checks
+from support.core_group import answer, work
+from support.message_checks import (
     INDICES,
     MEMBERS,
     STRANGER,
@@ -23,7 +23,7 @@ from message_checks import (
     perform,
     refuses_what_is_no_message,
 )
-from raft_group import Group, elect, raft
+from support.raft_group import Group, elect, raft
 
 from ringleader.consensus.log import Block
 from ringleader.consensus.membership import Membership

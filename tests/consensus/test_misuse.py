@@ -4,8 +4,8 @@ changed.  What is the same with every core is in test_core_misuse.py."""
 from __future__ import annotations
 
 import pytest
-from core_group import work
-from raft_group import Group, leading, raft, stored
+from support.core_group import work
+from support.raft_group import Group, leading, raft, stored
 
 from ringleader.consensus.log import Log
 from ringleader.consensus.membership import ConfChange, Membership

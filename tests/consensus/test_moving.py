@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from node_group import NodeGroup
+from support.node_group import NodeGroup
 
 from ringleader.errors import ConfigError
 

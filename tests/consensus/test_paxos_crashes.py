@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from crashing import World
-from paxos_group import PLAIN
+from support.crashing import World
+from support.paxos_group import PLAIN
 
 from ringleader import kernels
 from ringleader.consensus.paxos import Config, MultiPaxos

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from core_group import work
-from paxos_group import accepted, kinds, leading
+from support.core_group import work
+from support.paxos_group import accepted, kinds, leading
 
 from ringleader.consensus.paxos.messages import Accepted
 

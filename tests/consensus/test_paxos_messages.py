@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-import message_checks
 import pytest
-from core_group import answer, work
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from message_checks import (
+from support import message_checks
+from support.core_group import answer, work
+from support.message_checks import (
     INDICES,
     MEMBERS,
     STRANGER,
@@ -24,7 +24,7 @@ from message_checks import (
     perform,
     refuses_what_is_no_message,
 )
-from paxos_group import accepted, b, elect, heartbeat, packed, paxos, prepare, promise
+from support.paxos_group import accepted, b, elect, heartbeat, packed, paxos, prepare, promise
 
 from ringleader.consensus import repair
 from ringleader.consensus.log import Block

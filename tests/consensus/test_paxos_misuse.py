@@ -7,8 +7,8 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from core_group import work
-from paxos_group import PLAIN, b, heartbeat, leading, packed, paxos
+from support.core_group import work
+from support.paxos_group import PLAIN, b, heartbeat, leading, packed, paxos
 
 from ringleader.consensus.membership import ConfChange, Membership
 from ringleader.consensus.paxos import Config, MultiPaxos

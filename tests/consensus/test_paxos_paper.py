@@ -12,8 +12,8 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from core_group import answer, work
-from paxos_group import (
+from support.core_group import answer, work
+from support.paxos_group import (
     PLAIN,
     Group,
     accepted,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from crashing import World
-from raft_group import PLAIN
+from support.crashing import World
+from support.raft_group import PLAIN
 
 from ringleader import kernels
 from ringleader.consensus.raft import Config, Raft

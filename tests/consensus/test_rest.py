@@ -10,9 +10,9 @@ from types import ModuleType, SimpleNamespace
 from typing import Any
 
 import pytest
-from scale import seeds
 from support.injection import file_of, load
 from support.mutants import Mutant
+from support.scale import seeds
 
 from ringleader.consensus import paxos, raft, rest
 from ringleader.consensus.driver import Driver

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from message_checks import kinds_of
+from support.message_checks import kinds_of
 
 from ringleader.consensus import repair
 from ringleader.consensus.log import Block

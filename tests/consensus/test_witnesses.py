@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 import pytest
-from raft_group import Group, raft
+from support.raft_group import Group, raft
 
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
 from ringleader.consensus.raft import Config, Raft

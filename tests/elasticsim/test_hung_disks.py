@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from elasticsim.cluster_mutants import settings
 from elasticsim.test_simulated_cluster import sound
-from scale import seeds
+from support.scale import seeds
 
 from ringleader.elasticsim.scenario import HungDisk
 from ringleader.node.elastic.map import Step

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from elasticsim.cluster_mutants import settings
 from elasticsim.test_simulated_cluster import sound
-from scale import seeds
+from support.scale import seeds
 
 from ringleader.elasticsim.scenario import Elastic
 from ringleader.elasticsim.truth import Truth

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 from elasticsim.cluster_mutants import MUTANTS, TABLE, Failing, Lagging, Stuck, settings
-from scale import seeds
+from support.scale import seeds
 
 from ringleader.elasticsim import ending
 from ringleader.elasticsim.clients import THINK_US

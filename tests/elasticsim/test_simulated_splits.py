@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from elasticsim.cluster_mutants import settings
-from scale import seeds
+from support.scale import seeds
 
 from ringleader.elasticsim.process import Process
 from ringleader.elasticsim.scenario import Elastic

@@ -6,7 +6,7 @@ import importlib.util
 from typing import Any
 
 import pyarrow as pa
-from needs import give_up
+from support.needs import give_up
 
 from ringleader import HashRing, Node, placement
 

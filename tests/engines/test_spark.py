@@ -9,7 +9,7 @@ import pyarrow as pa
 import pytest
 from engines import cases, local
 from engines.cases import KEYS, RING, TEXTS, by_node, owners
-from needs import needs
+from support.needs import needs
 
 from ringleader import HashRing, errors
 

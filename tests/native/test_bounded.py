@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from types import ModuleType
-from typing import Any, NamedTuple
+from typing import Any
 
 import numpy as np
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
-from inverse import COLLIDING
+from support.inverse import COLLIDING
+from support.placers import Named
 
 from ringleader._native import bounded as native
 from ringleader._native import keys as native_keys
@@ -30,10 +31,6 @@ from ringleader.errors import (
 ABSENT = 2**32 - 1
 RINGS = {native: native_ring, reference: reference_ring}
 KEYS = {native: native_keys, reference: reference_keys}
-
-
-class Named(NamedTuple):
-    name: str
 
 
 def named(*names: str) -> tuple[Named, ...]:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from types import ModuleType
-from typing import Any, NamedTuple
+from typing import Any
 
 import numpy as np
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.placers import Named
 
 from ringleader._native import anchor as native_anchor
 from ringleader._native import keys as native_keys
@@ -24,10 +25,6 @@ TWINS = {
     "memento": (native_memento, reference_memento),
 }
 KEYS = np.random.default_rng(4).integers(0, 2**64, 3_003, dtype=np.uint64)
-
-
-class Named(NamedTuple):
-    name: str
 
 
 @pytest.fixture(params=TWINS)

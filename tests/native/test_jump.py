@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from placers import KEYS, MURMUR3, SIPHASH13, XXH3, XXH64, owners, placer, replicas, words
+from support.placers import KEYS, MURMUR3, SIPHASH13, XXH3, XXH64, owners, placer, replicas, words
 
 from ringleader._native import jump as native
 from ringleader._reference import jump as reference

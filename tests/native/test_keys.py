@@ -18,10 +18,18 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 import pytest
-from arrow_capsule import Answer, ArrayProducer, Releases, StreamProducer, array, capsule, schema
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from numpy.dtypes import StringDType
+from support.arrow_capsule import (
+    Answer,
+    ArrayProducer,
+    Releases,
+    StreamProducer,
+    array,
+    capsule,
+    schema,
+)
 
 from ringleader._native import keys as native
 from ringleader._reference import keys as reference

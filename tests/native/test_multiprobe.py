@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from inverse import COLLIDING
-from placers import KEYS, MURMUR3, SIPHASH13, XXH3, XXH64, owners, placer, replicas, words
+from support.inverse import COLLIDING
+from support.placers import KEYS, MURMUR3, SIPHASH13, XXH3, XXH64, owners, placer, replicas, words
 
 from ringleader._native import multiprobe as native
 from ringleader._reference import multiprobe as reference

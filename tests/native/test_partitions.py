@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from types import ModuleType
-from typing import Any, NamedTuple
+from typing import Any
 
 import numpy as np
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.placers import Named
 
 from ringleader import Node, hashing
 from ringleader._native import keys as native_keys
@@ -27,10 +28,6 @@ NO_POSITION = 2**32 - 1
 @pytest.fixture(params=["native", "reference"])
 def partitions(request: pytest.FixtureRequest) -> ModuleType:
     return {"native": native, "reference": reference}[request.param]
-
-
-class Named(NamedTuple):
-    name: str
 
 
 def u32(values: Any) -> Any:

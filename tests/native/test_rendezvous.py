@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import math
 from types import ModuleType
-from typing import Any, NamedTuple
+from typing import Any
 
 import numpy as np
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.placers import Named
 
 from ringleader._native import keys as native_keys
 from ringleader._native import placer as native_placer
@@ -20,10 +21,6 @@ from ringleader._reference import rendezvous as reference
 
 KEYS = np.random.default_rng(4).integers(0, 2**64, 300, dtype=np.uint64)
 SALTS = np.random.default_rng(5).integers(0, 2**64, 5000, dtype=np.uint64)
-
-
-class Named(NamedTuple):
-    name: str
 
 
 def u32(values: Any) -> np.ndarray:

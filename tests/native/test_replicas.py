@@ -11,7 +11,8 @@ import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from inverse import COLLIDING, around, undo
+from support.inverse import COLLIDING, around, undo
+from support.placers import Named
 
 from ringleader._native import jump as native_jump
 from ringleader._native import keys as native_keys
@@ -25,10 +26,6 @@ from ringleader._reference import replicas as reference
 from ringleader._reference import ring as reference_ring
 
 NONE = native.NO_GROUP
-
-
-class Named(NamedTuple):
-    name: str
 
 
 class Twin(NamedTuple):

@@ -10,17 +10,13 @@ import hiredis
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.resp import encoded
 
 from ringleader._native import requests as native
 from ringleader._reference import requests as reference
 
 TWINS = pytest.mark.parametrize("kernel", [native, reference], ids=["native", "reference"])
 BOUNDS = (1000, 100, 1000, 5000)
-
-
-def encoded(*args: bytes) -> bytes:
-    head = b"*%d\r\n" % len(args)
-    return head + b"".join(b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in args)
 
 
 GET = encoded(b"GET", b"key")

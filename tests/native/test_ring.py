@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from itertools import pairwise
 from types import ModuleType
-from typing import Any, NamedTuple
+from typing import Any
 
 import numpy as np
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
-from inverse import COLLIDING, around, undo
+from support.inverse import COLLIDING, around, undo
+from support.placers import Named
 
 from ringleader import hashing
 from ringleader._native import keys as native_keys
@@ -21,10 +22,6 @@ from ringleader._reference import ring as reference
 from ringleader.errors import EmptyRingError, KeyTypeError, TooFewNodes
 
 XXH3, XXH64, MURMUR3, SIPHASH13 = range(4)
-
-
-class Named(NamedTuple):
-    name: str
 
 
 def named(*names: str) -> tuple[Named, ...]:

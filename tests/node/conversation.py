@@ -6,16 +6,10 @@ from typing import Any
 
 import hiredis
 from node.fake_router import FakeRouter
+from support.resp import encoded
 
 from ringleader.node.redis.service import Service
 from ringleader.node.redis.session import Session
-
-
-def encoded(*args: bytes | str | int) -> bytes:
-    """A command as clients send it."""
-    parts = [arg if isinstance(arg, bytes) else str(arg).encode() for arg in args]
-    head = b"*%d\r\n" % len(parts)
-    return head + b"".join(b"$%d\r\n%b\r\n" % (len(part), part) for part in parts)
 
 
 class Error(str):

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from certificates import Authority
+from support.certificates import Authority
 
 from ringleader.errors import ClusterFileError
 from ringleader.node import serve

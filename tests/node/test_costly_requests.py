@@ -9,10 +9,10 @@ from random import Random
 from types import SimpleNamespace
 from typing import Any
 
-import node_group
 import pytest
 from node.conversation import Talk
 from node.test_long_requests import Client, cluster
+from support import node_group
 
 from ringleader.errors import FormatError
 from ringleader.node import replies, streams

@@ -8,10 +8,11 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from node.conversation import Talk, encoded, replies_in
+from node.conversation import Talk, replies_in
 from node.fake_loop import FakeLoop, FakeTransport
 from node.fake_router import FakeRouter
-from node_group import NAMES, NodeGroup
+from support.node_group import NAMES, NodeGroup
+from support.resp import encoded
 
 from ringleader.errors import FormatError
 from ringleader.limits import STREAM_IDLE_SECONDS, STREAM_PULLS_AHEAD

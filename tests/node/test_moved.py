@@ -19,7 +19,7 @@ import pytest
 from click.testing import CliRunner, Result
 from cluster import directories
 from msgspec.structs import replace
-from ports import free_ports
+from support.ports import free_ports
 
 from ringleader.cli.app import app
 from ringleader.errors import IdentityError

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 
 import pytest
 from cluster.processes import wait_until
-from ports import free_ports
+from support.ports import free_ports
 
 from ringleader.node import start
 from ringleader.node.cluster.config import ClusterConfig

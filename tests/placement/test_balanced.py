@@ -14,9 +14,9 @@ import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+from support.saved import sealed
 
 from ringleader import HashRing, Node, errors, kernels, limits
-from ringleader._reference.hashing import crc32c
 from ringleader.placement import Locator, Ranges, Replicas, load_ring
 from ringleader.placement.balanced import feasible
 from ringleader.placement.spreading import SHIFT
@@ -570,11 +570,6 @@ RING.remove_node("a")
 DATA = RING.to_bytes()
 
 
-def sealed(body: bytes, kind: int = 2) -> bytes:
-    head = struct.pack("<4sHHQ", b"RLRG", 1, kind, 16 + len(body) + 4)
-    return head + body + struct.pack("<I", crc32c(head + body))
-
-
 def saved(
     nodes: list[tuple[bytes, float, list[int]]], *, policy: bytes = b"\0\0", vnodes: int = 2
 ) -> bytes:
@@ -583,7 +578,9 @@ def saved(
     for name, weight, _ in nodes:
         body += struct.pack("<H", len(name)) + name + struct.pack("<d", weight) + bytes(8)
     body += b"".join(struct.pack("<I", len(tokens)) for _, _, tokens in nodes)
-    return sealed(body + b"".join(struct.pack("<Q", t) for *_, tokens in nodes for t in tokens))
+    return sealed(
+        body + b"".join(struct.pack("<Q", t) for *_, tokens in nodes for t in tokens), kind=2
+    )
 
 
 def test_the_hand_made_form_is_the_format() -> None:
@@ -626,8 +623,8 @@ def test_every_prefix_and_every_flipped_bit_is_refused() -> None:
         saved([(b"a", 1, [8])], policy=b"\2\0\2\1\0x\1\1\0x\1"),
         saved([(b"a", 1, [8])], policy=b"\2\2\1\1\0x\1"),
         saved([(b"a", 1, [8])], vnodes=0),
-        sealed(DATA[16:-4] + b"\0" * 8),
-        sealed(DATA[16:-12]),
+        sealed(DATA[16:-4] + b"\0" * 8, kind=2),
+        sealed(DATA[16:-12], kind=2),
         sealed(DATA[16:-4], kind=1),
         sealed(DATA[16:-4], kind=3),
     ],
@@ -659,7 +656,7 @@ def test_mutated_bytes_never_crash() -> None:
                 case _:
                     changed[at:at] = rng.randbytes(rng.randrange(1, 5))
         try:
-            ring = HashRing.from_bytes(sealed(bytes(changed)), points_max=10_000)
+            ring = HashRing.from_bytes(sealed(bytes(changed), kind=2), points_max=10_000)
         except errors.RingleaderError:
             outcomes.add("refused")
         else:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import copy
 import pickle
 import random
-import struct
 import threading
 from collections.abc import Callable
 from typing import Any
@@ -15,9 +14,9 @@ import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
+from support.saved import resealed
 
 from ringleader import Node, errors, kernels, limits
-from ringleader._reference.hashing import crc32c
 from ringleader.placement import AnchorHash, Locator, MementoHash
 
 NAMES = [f"node-{i}" for i in range(10)]
@@ -320,12 +319,6 @@ def test_bytes_keep_everything(make: Callable[..., Any]) -> None:
     assert (again.lookup(KEYS) == on.lookup(KEYS)).all()
 
 
-def sealed(data: bytes) -> bytes:
-    """`data`, whose checksum and length are made right."""
-    body = data[:8] + struct.pack("<Q", len(data)) + data[16:-4]
-    return body + struct.pack("<I", crc32c(body))
-
-
 def test_damaged_bytes_are_refused(make: Callable[..., Any]) -> None:
     on = make(["a", "b", "c"])
     on.remove_node("b")
@@ -334,22 +327,22 @@ def test_damaged_bytes_are_refused(make: Callable[..., Any]) -> None:
         with pytest.raises(errors.FormatError):
             type(on).from_bytes(data[:size])
         with pytest.raises(errors.FormatError):
-            type(on).from_bytes(sealed(data[: max(size, 20)]) if size < len(data) - 1 else b"")
+            type(on).from_bytes(resealed(data[: max(size, 20)]) if size < len(data) - 1 else b"")
     for bit in range(len(data) * 8):
         damaged = bytearray(data)
         damaged[bit // 8] ^= 1 << bit % 8
         with pytest.raises(errors.FormatError):
             type(on).from_bytes(damaged)
         try:
-            read = type(on).from_bytes(sealed(bytes(damaged)))
+            read = type(on).from_bytes(resealed(bytes(damaged)))
         except errors.FormatError:
             continue
         assert type(on).from_bytes(read.to_bytes()) == read  # what is read is sound
         read.lookup(KEYS[:50])
     with pytest.raises(errors.FormatError, match="trailing bytes"):
-        type(on).from_bytes(sealed(data[:-4] + b"\0" * 8))
+        type(on).from_bytes(resealed(data[:-4] + b"\0" * 8))
     with pytest.raises(errors.VersionError, match="upgrade"):
-        type(on).from_bytes(sealed(data[:16] + b"\2" + data[17:]))
+        type(on).from_bytes(resealed(data[:16] + b"\2" + data[17:]))
     with pytest.raises(errors.FormatTypeError):
         type(on).from_bytes("RLRG")
 

@@ -16,6 +16,7 @@ import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.saved import sealed
 
 from ringleader import HashRing, Node, errors, hashing, kernels
 from ringleader.placement import EnvoyRing, KetamaRing, NginxRing, RedisSlots, TokenRing
@@ -833,11 +834,6 @@ def test_replies_that_are_none(reply: Any, error: type[Exception]) -> None:
 # --- saved: wrong values under a right checksum -------------------------------------------------
 
 
-def sealed(kind: int, body: bytes) -> bytes:
-    head = struct.pack("<4sHHQ", b"RLRG", 1, kind, 16 + len(body) + 4) + body
-    return head + struct.pack("<I", hashing.crc32c(head))
-
-
 def nodes_bytes(*weights: float) -> bytes:
     made = struct.pack("<I", len(weights))
     for name, weight in zip("abcdefgh", weights, strict=False):
@@ -885,7 +881,7 @@ def nodes_bytes(*weights: float) -> bytes:
 )
 def test_wrong_values_under_a_right_checksum(make: Any, kind: int, body: bytes) -> None:
     with pytest.raises((errors.FormatError, errors.LimitError)):
-        make.from_bytes(sealed(kind, body))
+        make.from_bytes(sealed(body, kind=kind))
 
 
 @pytest.mark.parametrize(
@@ -915,5 +911,5 @@ def test_wrong_values_under_a_right_checksum(make: Any, kind: int, body: bytes) 
     ],
 )
 def test_the_hand_made_form_is_the_format(made: Any, kind: int, body: bytes) -> None:
-    assert made.to_bytes() == sealed(kind, body)
-    assert type(made).from_bytes(sealed(kind, body)) == made
+    assert made.to_bytes() == sealed(body, kind=kind)
+    assert type(made).from_bytes(sealed(body, kind=kind)) == made

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import copy
 import pickle
-import struct
 import threading
 from collections.abc import Callable
 from typing import Any
@@ -13,9 +12,10 @@ import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.saved import resealed
 
 from ringleader import Node, Replicas, errors, kernels
-from ringleader._reference.hashing import crc32c, murmur3_x86_32
+from ringleader._reference.hashing import murmur3_x86_32
 from ringleader.placement import Locator, Rendezvous
 
 pytestmark = pytest.mark.filterwarnings("ignore::ringleader.placement.IntKeyWarning")
@@ -340,11 +340,6 @@ def test_copies_go_their_own_ways(make: Callable[..., Rendezvous]) -> None:
         assert (twin.lookup(KEYS) == on.lookup(KEYS)).all()
 
 
-def sealed(data: bytes) -> bytes:
-    body = data[:8] + struct.pack("<Q", len(data)) + data[16:-4]
-    return body + struct.pack("<I", crc32c(body))
-
-
 def test_damaged_bytes_are_refused(make: Callable[..., Rendezvous]) -> None:
     data = make([Node("a", 1, "eu", "z", "addr", {"k": "v"}), "b"]).to_bytes()
     for size in range(len(data)):
@@ -356,16 +351,16 @@ def test_damaged_bytes_are_refused(make: Callable[..., Rendezvous]) -> None:
         with pytest.raises(errors.FormatError):
             Rendezvous.from_bytes(damaged)
         try:
-            read = Rendezvous.from_bytes(sealed(bytes(damaged)))
+            read = Rendezvous.from_bytes(resealed(bytes(damaged)))
         except errors.FormatError:
             continue
         assert Rendezvous.from_bytes(read.to_bytes()) == read
         if any(node.weight for node in read.nodes):
             read.lookup(KEYS[:50])
     with pytest.raises(errors.FormatError, match="trailing bytes"):
-        Rendezvous.from_bytes(sealed(data[:-4] + b"\0" * 8))
+        Rendezvous.from_bytes(resealed(data[:-4] + b"\0" * 8))
     with pytest.raises(errors.VersionError, match="upgrade"):
-        Rendezvous.from_bytes(sealed(data[:16] + b"\3" + data[17:]))
+        Rendezvous.from_bytes(resealed(data[:16] + b"\3" + data[17:]))
     with pytest.raises(errors.FormatTypeError):
         Rendezvous.from_bytes("RLRG")  # type: ignore[arg-type]
 

@@ -9,9 +9,9 @@ import zlib
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.saved import sealed
 
 from ringleader import HashRing, Node, errors, limits
-from ringleader._reference.hashing import crc32c
 from ringleader.placement import saved
 
 RING = HashRing(
@@ -25,12 +25,6 @@ RING = HashRing(
     seed=(1 << 127) + 5,
 )
 DATA = RING.to_bytes()
-
-
-def sealed(body: bytes, *, version: int = 1, kind: int = 1) -> bytes:
-    """`body` under a right header and checksum."""
-    head = struct.pack("<4sHHQ", b"RLRG", version, kind, 16 + len(body) + 4)
-    return head + body + struct.pack("<I", crc32c(head + body))
 
 
 def test_round_trip_keeps_everything() -> None:

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from scale import seeds
 from sim.broken_cores import Broken
+from support.scale import seeds
 
 from ringleader.consensus.paxos.config import Config as PaxosConfig
 from ringleader.consensus.raft.config import Config as RaftConfig

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from scale import seeds
+from support.scale import seeds
 
 from ringleader.cellsim.scenario import Cells
 from ringleader.shardsim.scenario import Shards

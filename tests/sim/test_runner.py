@@ -11,8 +11,8 @@ from dataclasses import replace
 
 import pytest
 from click.testing import CliRunner, Result
-from scale import SOAK
 from sim.broken_cores import Broken
+from support.scale import SOAK
 
 from ringleader.cli.app import app
 from ringleader.errors import SettingError

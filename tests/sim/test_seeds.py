@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from scale import seeds
+from support.scale import seeds
 
 from ringleader.sim.runner import Settings, Total, run, run_many
 

@@ -8,7 +8,7 @@ from random import Random
 from typing import Any
 
 import pytest
-from scale import SOAK
+from support.scale import SOAK
 
 from ringleader.consensus import Entries
 from ringleader.consensus.ready import SnapshotSource

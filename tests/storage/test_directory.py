@@ -19,7 +19,7 @@ from random import Random
 from typing import Any
 
 import pytest
-from needs import NEEDS_ROOT
+from support.needs import NEEDS_ROOT
 
 from ringleader import kernels
 from ringleader.consensus.log import Block

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 
-from wire_formats import ROOTS, VECTORS, encode, recorded, samples, schema
+from support.wire_formats import ROOTS, VECTORS, encode, recorded, samples, schema
 
 
 def main() -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from scale import seeds
+from support.scale import seeds
 
 from ringleader.node.cluster import identity
 from ringleader.node.cluster.about import About

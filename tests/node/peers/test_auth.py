@@ -23,7 +23,7 @@ from node.peers.test_peers import (  # noqa: F401
     run,
     until,
 )
-from ports import free_ports
+from support.ports import free_ports
 
 from ringleader.consensus.raft.wire import CODEC
 from ringleader.errors import FormatError, RefusedError

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 from itertools import count
 
-from node.peers.test_peers import cluster, request, until
+from node.peers.test_peers import cluster, request
+from support.waiting import until
 
 from ringleader.node.peers.codec import Response
 from ringleader.node.work import Work

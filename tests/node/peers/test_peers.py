@@ -21,7 +21,8 @@ from typing import Any
 import pytest
 import structlog
 import uvloop
-from certificates import Authority
+from support.certificates import Authority
+from support.waiting import until
 
 from ringleader.consensus.log import Block
 from ringleader.consensus.message import Message, TimeoutNow
@@ -252,13 +253,6 @@ async def cluster(*names: str, **settings: Any) -> Any:
         yield made
     finally:
         await made.stop()
-
-
-async def until(condition: Callable[[], Any], seconds: float = 10.0) -> None:
-    deadline = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < deadline, "in vain"
-        await asyncio.sleep(0.005)
 
 
 def reply(sender: str, to: str, round: int = 0) -> AppendReply:

@@ -9,9 +9,10 @@ from unittest import mock
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
-from node.conversation import Error, encoded, replies_in
+from node.conversation import Error, replies_in
 from node.fake_loop import FakeLoop, FakeTransport, Log
 from node.fake_router import FakeRouter
+from support.resp import encoded
 
 from ringleader.limits import CLIENT_SLICE_SECONDS
 from ringleader.node.redis.requests import RequestLimits

@@ -13,6 +13,7 @@ import hiredis
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.resp import encoded
 
 from ringleader import kernels
 from ringleader.limits import CLIENT_INLINE_BYTES_MAX
@@ -23,11 +24,6 @@ from ringleader.node.redis.requests import (
     RequestParser,
     split_inline,
 )
-
-
-def encoded(*args: bytes) -> bytes:
-    head = b"*%d\r\n" % len(args)
-    return head + b"".join(b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in args)
 
 
 def parsed(

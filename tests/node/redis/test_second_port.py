@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from node.conversation import encoded
 from node.redis.test_server import Wire, contexts, serving
-from ports import free_ports
+from support.ports import free_ports
+from support.resp import encoded
 
 
 async def said(port: int, text: str, **options: Any) -> bytes:

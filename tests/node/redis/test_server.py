@@ -11,6 +11,7 @@ import struct
 import subprocess
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -18,13 +19,15 @@ import pytest
 import redis
 import redis.asyncio
 import uvloop
-from node.conversation import Error, encoded, replies_in
+from node.conversation import Error, replies_in
 from node.fake_loop import FakeLoop, FakeTransport
 from node.fake_router import FakeRouter
 from redis.backoff import NoBackoff
 from redis.cluster import LoadBalancingStrategy
 from redis.exceptions import RedisError
 from redis.retry import Retry
+from support import waiting
+from support.resp import encoded
 
 from ringleader.limits import TLS_HANDSHAKES_TURN
 from ringleader.node.accept import TlsListener
@@ -110,9 +113,7 @@ async def crowding(
     return server, await stack.enter_async_context(wire(server))
 
 
-async def until(condition: Callable[[], bool]) -> None:
-    while not condition():
-        await asyncio.sleep(0.01)
+until = partial(waiting.until, seconds=60, step=0.01)
 
 
 async def in_thread(call: Callable[..., Any], *args: Any) -> Any:

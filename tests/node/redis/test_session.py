@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from node.conversation import Error, Talk, encoded, replies_in
+from node.conversation import Error, Talk, replies_in
 from node.fake_router import FakeRouter
+from support.resp import encoded
 
 from ringleader.errors import MisuseError
 from ringleader.limits import CLIENT_WATCHED_KEYS_MAX, STORE_KEY_BYTES_MAX

@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from node.conversation import Talk, encoded
+from node.conversation import Talk
 from node.fake_router import FakeRouter
-from store_parts import redis_server
+from support.resp import encoded
+from support.store_parts import redis_server
 
 
 @pytest.fixture(scope="module")

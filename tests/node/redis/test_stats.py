@@ -6,8 +6,9 @@ from itertools import count
 from typing import Any
 
 import redis
-from node.conversation import Talk, encoded
+from node.conversation import Talk
 from node.fake_router import FakeRouter
+from support.resp import encoded
 
 PARSE = redis.Redis(protocol=2).response_callbacks
 

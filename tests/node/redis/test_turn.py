@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from node.conversation import encoded
 from node.fake_loop import FakeLoop, FakeTransport
 from node.fake_router import FakeRouter
+from support.resp import encoded
 
 from ringleader.limits import (
     CLIENT_PORTION_COMMANDS,

@@ -7,8 +7,9 @@ from itertools import product
 from typing import Any
 
 import pytest
-from node.conversation import Talk, encoded
+from node.conversation import Talk
 from node.fake_router import FakeRouter
+from support.resp import encoded
 
 from ringleader.kernels import keyspace
 from ringleader.limits import STORE_STEP_BYTES, STORE_STEP_ITEMS

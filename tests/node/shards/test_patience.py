@@ -5,9 +5,9 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-import node_group
 import pytest
-from node_group import TICK_S, NodeGroup
+from support import node_group
+from support.node_group import TICK_S, NodeGroup
 
 from ringleader.limits import DISK_BUSY_BYTES
 from ringleader.node.shards.patience import Patience

@@ -7,7 +7,7 @@ from random import Random
 from typing import Any
 
 import pytest
-from node_group import Answer, NodeGroup
+from support.node_group import Answer, NodeGroup
 
 from ringleader.consensus.rest import Beat, Echo, Lull
 from ringleader.errors import FormatError

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-import node_group
 import pytest
-from node_group import CONFIG, NAMES, TICK_S, Answer, Node, NodeGroup
+from support import node_group
+from support.node_group import CONFIG, NAMES, TICK_S, Answer, Node, NodeGroup
 
 from ringleader.consensus.driver import Outcome
 from ringleader.consensus.membership import ConfChange

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 from node.shard_mutants import MUTANTS, TABLE
-from scale import seeds
+from support.scale import seeds
 
 from ringleader.cli.app import app
 from ringleader.node.replies import NULL_ARRAY

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from node_group import NAMES, TICK_S, NodeGroup
+from support.node_group import NAMES, TICK_S, NodeGroup
 
 from ringleader.node.cluster.slots import SLOTS, slot_of
 from ringleader.node.redis import cursors

@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 import pytest
-from node_group import NAMES, TICK_S, Answer, NodeGroup
+from support.node_group import NAMES, TICK_S, Answer, NodeGroup
 
 from ringleader.node.replies import ReplyError
 from ringleader.node.shards.routing import PENDING, Origin

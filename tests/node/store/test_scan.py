@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
-from store_parts import Shard
+from support.store_parts import Shard
 
 from ringleader import hashing
 from ringleader.consensus.ready import BytesSource

@@ -9,8 +9,8 @@ from random import Random
 from types import SimpleNamespace
 from typing import Any
 
-import node_group
 import pytest
+from support import node_group
 
 from ringleader.limits import STORE_STEP_ITEMS
 from ringleader.node.shards.routing import PENDING

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from msgspec import msgpack
-from store_parts import Shard
+from support.store_parts import Shard
 
 from ringleader import hashing, kernels, limits
 from ringleader.consensus.ready import BytesSource

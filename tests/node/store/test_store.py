@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from store_parts import Shard
+from support.store_parts import Shard
 
 from ringleader.consensus.ready import BytesSource
 from ringleader.kernels import PURE

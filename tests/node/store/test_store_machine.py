@@ -13,7 +13,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
-from store_parts import Shard
+from support.store_parts import Shard
 
 from ringleader.consensus.log import Log
 from ringleader.consensus.ready import BytesSource

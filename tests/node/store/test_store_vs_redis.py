@@ -15,7 +15,7 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from redis.lock import Lock
-from store_parts import Redis, Shard, redis_server
+from support.store_parts import Redis, Shard, redis_server
 
 from ringleader.node.redis.scripts import translate
 from ringleader.node.replies import CommandError, encoded

@@ -6,7 +6,7 @@ import subprocess
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from needs import needs
+from support.needs import needs
 
 _CONFIG = """
 [ca]

@@ -9,10 +9,10 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from needs import needs
-
 from ringleader.node.replies import Reply
 from ringleader.node.store.store import Store, encode_batch
+from support.needs import needs
+from support.resp import as_bytes, encoded
 
 
 class Shard:
@@ -40,10 +40,6 @@ class Shard:
         return replies
 
 
-def as_bytes(arg: bytes | str | int) -> bytes:
-    return arg if isinstance(arg, bytes) else str(arg).encode()
-
-
 class Redis:
     """A connection to a real redis-server: bytes in, the bytes of one reply out."""
 
@@ -57,11 +53,7 @@ class Redis:
         return self.pipeline([args])[0]
 
     def pipeline(self, commands: list[tuple[bytes, ...]] | list[list[bytes]]) -> list[bytes]:
-        out = []
-        for args in commands:
-            out.append(b"*%d\r\n" % len(args))
-            out += [b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in args]
-        self.socket.sendall(b"".join(out))
+        self.socket.sendall(b"".join(encoded(*args) for args in commands))
         return [self._reply() for _ in commands]
 
     def _reply(self) -> bytes:

@@ -36,7 +36,7 @@ from ringleader.node.elastic import (
 from ringleader.node.elastic import map as cluster_map
 from ringleader.node.peers import admin, codec
 
-VECTORS = Path(__file__).parent / "vectors" / "wire.json"
+VECTORS = Path(__file__).parents[1] / "vectors" / "wire.json"
 
 #: The outermost types that are encoded as MessagePack. The keys are those of the vectors.
 MSGPACK: dict[str, Any] = {

@@ -40,7 +40,7 @@ LISTED = {
 #: Only `Cell.lock` makes this class, from the private session.
 PRIVATE = {"ringleader.locks.Held.__init__"}
 
-released = json.loads((Path(__file__).parent / "vectors" / "released.json").read_text("utf-8"))
+released = json.loads((Path(__file__).parents[1] / "vectors" / "released.json").read_text("utf-8"))
 later = [f"ringleader.{name}" for name in ("locks", "live")]
 for module in [*released["names"], *filter(importlib.util.find_spec, later)]:
     exported = getattr(importlib.import_module(module), "__all__", [])

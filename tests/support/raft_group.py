@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from core_group import CoreGroup, answer, work
-
 from ringleader.consensus.log import Block
 from ringleader.consensus.membership import Membership, NodeId
 from ringleader.consensus.raft import Config, Raft, messages
 from ringleader.consensus.ready import HardState, Ready
 from ringleader.sim.family import raft_core
 from ringleader.storage.memory import MemoryStorage
+from support.core_group import CoreGroup, answer, work
 
 #: As in the paper: without the extensions that would hide a rule.
 PLAIN = Config(pre_vote=False, check_quorum=False)

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from core_group import CoreGroup, answer, work
-
 from ringleader.consensus.log import Block
 from ringleader.consensus.membership import Membership, NodeId
 from ringleader.consensus.paxos import Config, MultiPaxos
@@ -15,6 +13,7 @@ from ringleader.consensus.paxos.messages import Accept, Accepted, Prepare, Promi
 from ringleader.consensus.ready import HardState, Ready
 from ringleader.sim.family import paxos_core
 from ringleader.storage.memory import MemoryStorage
+from support.core_group import CoreGroup, answer, work
 
 #: As in the papers: without the extensions that would hide a rule.
 PLAIN = Config(pre_vote=False, check_quorum=False)

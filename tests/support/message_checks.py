@@ -11,7 +11,6 @@ from types import ModuleType
 from typing import Any
 
 import pytest
-from core_group import work
 from hypothesis import strategies as st
 
 from ringleader import kernels
@@ -20,6 +19,7 @@ from ringleader.consensus.membership import Membership
 from ringleader.consensus.message import Message, SnapshotChunk
 from ringleader.errors import MisuseError, RingleaderError
 from ringleader.limits import INDEX_MAX, TERM_MAX
+from support.core_group import work
 
 MEMBERS = Membership([1, 2, 3]).to_bytes()
 STRANGER = 99
