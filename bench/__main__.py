@@ -27,9 +27,9 @@ SUITES = (
     *("bulk_u64", "strings", "scalar", "replicas", "change"),
     *("policy", "movement", "balance", "growth", "partitions", "bounded"),
     *("tables", "placers", "formats"),
-    *("threads", "churn", "hashing", "curve"),
-    *("quorum", "log", "raft", "paxos", "groups", "decree", "sim", "wal"),
-    *("frames", "cluster", "locks", "wan"),
+    *("churn", "hashing", "curve"),
+    *("quorum", "raft", "paxos", "decree", "sim", "wal"),
+    *("cluster", "locks", "wan"),
 )
 
 

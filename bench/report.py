@@ -29,17 +29,13 @@ TITLES = {
     "tables": "Maglev, jump hash, multi-probe hashing",
     "placers": "Rendezvous, AnchorHash, MementoHash",
     "formats": "The formats of other software",
-    "threads": "Two threads",
     "hashing": "Hash functions",
     "quorum": "Quorums and timers",
-    "groups": "Many Raft groups",
-    "log": "The replicated log",
     "raft": "A Raft group in one process",
     "decree": "One value, by single-decree Paxos",
     "paxos": "A Multi-Paxos group in one process",
     "sim": "The simulator",
     "wal": "The log of a node",
-    "frames": "Consensus messages between nodes",
 }
 #: Suites of services that run in processes of their own.
 SERVICES = {
