@@ -18,7 +18,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from bench import page, report
+from bench import page
+from bench.support import report
 
 ROOT = Path(__file__).resolve().parent.parent
 
@@ -31,6 +32,11 @@ SUITES = (
     *("quorum", "raft", "paxos", "decree", "sim", "wal"),
     *("cluster", "locks", "wan"),
 )
+#: The file of each suite, relative to the repository.
+FILES = {
+    path.stem.removeprefix("bench_"): path.relative_to(ROOT)
+    for path in ROOT.glob("bench/*/bench_*.py")
+}
 
 
 def run_suites(names: Sequence[str], small: bool, only_page: bool) -> dict[str, Any] | None:
@@ -41,7 +47,7 @@ def run_suites(names: Sequence[str], small: bool, only_page: bool) -> dict[str, 
     with tempfile.TemporaryDirectory() as scratch:
         output = Path(scratch) / "suite.json"
         command = [
-            *(sys.executable, "-m", "pytest", *(f"bench/bench_{name}.py" for name in names)),
+            *(sys.executable, "-m", "pytest", *(FILES[name] for name in names)),
             *("-q", "--no-header"),
             *("-p", "no:warnings", "--benchmark-quiet", f"--benchmark-json={output}"),
         ]

@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from bench import environment
-from bench.cases import ONLY_PAGE
-from bench.harness import Case, Compare, Result, measure
 from bench.page import NEEDED, trimmed
+from bench.support import environment
+from bench.support.cases import ONLY_PAGE
+from bench.support.harness import Case, Compare, Result, measure
 
 
 @pytest.fixture

@@ -17,8 +17,8 @@ from statistics import median
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests"))
 
-from bench import loads
-from bench.services import Etcd, Ringleader, Service, Work, real_disk
+from bench.cluster import loads
+from bench.cluster.services import Etcd, Ringleader, Service, Work, real_disk
 
 ROUNDS = 5
 #: With several shards, redis-benchmark measures in steps of 250 ms, so a round takes seconds.

@@ -23,8 +23,8 @@ import numpy as np
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests"))
 
-from bench.growing import NEW, OLD, EtcdCluster, Growing, Ours, RedisCluster, Size
-from bench.services import load_program, real_disk
+from bench.cluster.growing import NEW, OLD, EtcdCluster, Growing, Ours, RedisCluster, Size
+from bench.cluster.services import load_program, real_disk
 
 #: To each server.
 CONNECTIONS_MAX = 256

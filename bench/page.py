@@ -16,8 +16,17 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from bench.harness import Case, Contestant, duration, factor
-from bench.report import ROOT, Row, best_peer, cases, load, newest_of_each, results, services
+from bench.support.harness import Case, Contestant, duration, factor
+from bench.support.report import (
+    ROOT,
+    Row,
+    best_peer,
+    cases,
+    load,
+    newest_of_each,
+    results,
+    services,
+)
 
 PAGE = ROOT / "docs" / "performance.md"
 PLOT = ROOT / "docs" / "performance-bulk.svg"

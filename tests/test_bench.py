@@ -23,7 +23,7 @@ pytest.importorskip("pytest_benchmark")
 pytest.importorskip("pyarrow")
 
 ROOT = Path(__file__).resolve().parent.parent
-SUITES = sorted(path.stem.removeprefix("bench_") for path in (ROOT / "bench").glob("bench_*.py"))
+SUITES = sorted(path.stem.removeprefix("bench_") for path in (ROOT / "bench").glob("*/bench_*.py"))
 
 
 def no_load() -> str | None:
@@ -70,7 +70,7 @@ def results(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture
 def harness(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
     monkeypatch.syspath_prepend(str(ROOT))
-    module = importlib.import_module("bench.harness")
+    module = importlib.import_module("bench.support.harness")
     monkeypatch.setattr(module, "TURN_SECONDS", 0.0)
     return module
 

@@ -1,0 +1,1 @@
+"""Suites that measure consensus, the log and the simulator in one process."""

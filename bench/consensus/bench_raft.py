@@ -1,0 +1,203 @@
+"""A Raft group in one process: from a proposal to its command applied on every node.
+
+Commands have 64 bytes, and are proposed singly or in batches. Each batch waits until every node has
+applied the previous one. Every node's CRC32C of the applied bytes must match the input.
+
+    ringleader                          the bare core; the state machine reads columns
+    ..., each command a bytes object    the state machine takes commands one by one
+    ..., Driver                         as in a node: with a storage, and outcomes reported
+    ..., commit with the next entries   eager_commit=False: followers apply one proposal later
+    ..., plain Python                   RINGLEADER_PURE=1, in a process of its own
+
+libraft also sends the commit index with the next entries. etcd sends it at once.
+"""
+
+from __future__ import annotations
+
+import struct
+import sys
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+
+import pytest
+
+from bench.consensus import raft_peers
+from bench.consensus.raft_loop import DriverGroup
+from bench.consensus.raft_peers import ENV, Built, Program
+from bench.page import ONLY_BYTES
+from bench.support.cases import ONLY_PAGE, scaled
+from bench.support.harness import Absent, AtMost, Case, Compare, Contestant, Goal, Kind
+from ringleader.hashing import crc32c
+from ringleader.sim.comparison.algorithms import raft
+from ringleader.sim.comparison.loop import Columns, Commands, Lap, LoopGroup, Machine, payloads
+
+BYTES_OBJECTS = "ringleader, each command a bytes object"
+#: Proposals in a lap.
+COUNT = {1: scaled(1_000, 20), 10: scaled(5_000, 40), 100: scaled(20_000, 200), 1024: 20 * 1024}
+if scaled(0, 1):
+    COUNT[1024] = 1024
+#: Nanoseconds per proposal.
+GOALS = {1: 5_000, 1024: 150}
+
+
+@pytest.fixture
+def start() -> Iterator[Callable[[list[str], dict[str, str]], Program]]:
+    """Start programs, and stop them when the case ends."""
+    started: list[Program] = []
+
+    def run(command: list[str], environment: dict[str, str]) -> Program:
+        started.append(Program(command, environment))
+        return started[-1]
+
+    yield run
+    for program in started:
+        program.close()
+
+
+def ours(
+    name: str,
+    lap: Lap,
+    count: int,
+    kind: Kind = "peer",
+    settle: bool = False,
+) -> Contestant:
+    wanted = (count, crc32c(b"".join(payloads(count))))
+    run = lap.run_and_settle if settle else lap.run
+
+    def answers() -> tuple[int, int]:
+        lap.prepare()
+        run()
+        assert lap.seen() == wanted
+        return wanted
+
+    return Contestant(name, run, count, kind, prepare=lap.prepare, answers=answers)
+
+
+def only_bytes(nodes: int, batch: int, count: int) -> Contestant:
+    """No consensus: a loop in C cuts each batch into bytes objects, once for each node."""
+    commands = payloads(batch)
+    data, cut = b"".join(commands), struct.Struct(f"{len(commands[0])}s" * batch).unpack
+    batches = range(count // batch * nodes)
+    return Contestant(ONLY_BYTES, lambda: sum(len(cut(data)) for _ in batches), count, "floor")
+
+
+@pytest.mark.parametrize(
+    ("nodes", "batch"), [(3, 1), (3, 10), (3, 100), (3, 1024), (5, 1), (5, 1024)]
+)
+def test_propose_to_applied(
+    compare: Compare,
+    start: Callable[[list[str], dict[str, str]], Program],
+    nodes: int,
+    batch: int,
+) -> None:
+    if ONLY_PAGE and (nodes != 3 or batch not in GOALS):
+        pytest.skip("not on the page")
+    count = COUNT[batch]
+
+    def group(
+        name: str,
+        make: type[LoopGroup] | type[DriverGroup],
+        machine: type[Machine],
+        kind: Kind = "peer",
+        eager: bool = True,
+    ) -> Contestant:
+        lap = Lap(make(nodes, machine, raft(), eager_commit=eager), batch, count)
+        return ours(name, lap, count, kind, settle=not eager)
+
+    def peer(
+        name: str, command: Built, count: int, environment: dict[str, str] = ENV
+    ) -> Contestant | Absent:
+        if isinstance(command, str):
+            return Absent(name, command)
+        program = start(command, environment)
+        contestant = program.contestant(name, nodes, batch, count)
+        assert contestant.answers is not None
+        assert contestant.answers() == (count, crc32c(b"".join(payloads(count)))), name
+        return contestant
+
+    contestants: list[Contestant | Absent] = [
+        group("ringleader", LoopGroup, Columns, "ours"),
+        group(BYTES_OBJECTS, LoopGroup, Commands),
+        *([only_bytes(nodes, batch, count)] if batch > 1 else []),
+        group("ringleader, Driver", DriverGroup, Columns),
+        group("ringleader, Driver, each command a bytes object", DriverGroup, Commands),
+        group(
+            "ringleader, commit with the next entries",
+            LoopGroup,
+            Columns,
+            eager=False,
+        ),
+        peer(
+            "ringleader, plain Python",
+            [sys.executable, str(raft_peers.HERE / "raft_loop.py")],
+            max(batch, count // 20),
+            {**ENV, "RINGLEADER_PURE": "1"},
+        ),
+        peer("libraft (C)", raft_peers.libraft(), count),
+        peer("etcd raft (Go)", raft_peers.etcd(), count),
+        *raft_peers.UNBUILT,
+    ]
+    goals: list[Goal] = []
+    if batch in GOALS and nodes == 3:
+        goals = [AtMost(GOALS[batch]), AtMost(GOALS[batch], BYTES_OBJECTS)]
+    compare(
+        Case(
+            f"{nodes} nodes, "
+            + ("one proposal at a time" if batch == 1 else f"batches of {batch:,}"),
+            "proposal",
+            contestants,
+            goals,
+        )
+    )
+
+
+def test_many_voters(compare: Compare) -> None:
+    """Each voter stores and applies each command, so the time per voter should stay flat."""
+    count = scaled(100, 5)
+
+    def group(nodes: int, kind: Kind) -> Contestant:
+        lap = Lap(LoopGroup(nodes, Columns, raft()), 1, count)
+        return replace(ours(f"ringleader, {nodes} voters", lap, count, kind), ops=count * nodes)
+
+    contestants = [group(127, "ours"), group(5, "floor"), group(25, "floor")]
+    compare(Case("127 voters, one proposal, per voter", "proposal and voter", contestants))
+
+
+@pytest.mark.parametrize("batch", [1, 10_000])
+def test_beside_pysyncobj(
+    compare: Compare, start: Callable[[list[str], dict[str, str]], Program], batch: int
+) -> None:
+    """Compare with PySyncObj, the other Raft on PyPI, which runs over local sockets."""
+    if ONLY_PAGE and batch > 1:
+        pytest.skip("not on the page")
+    ours_count = scaled(1_000, 20) if batch == 1 else batch
+
+    def peer(mode: str, count: int) -> Contestant | Absent:
+        name = f"PySyncObj, {mode}"
+        command = raft_peers.pysyncobj()
+        if isinstance(command, str):
+            return Absent(name, command)
+        program = start([*command, mode], ENV)
+        contestant = program.contestant(name, 3, batch, count)
+        assert contestant.answers is not None
+        assert contestant.answers() == (count, crc32c(b"".join(payloads(count)))), name
+        return contestant
+
+    one = batch == 1
+    title = "one at a time" if one else f"{batch:,} in flight"
+    compare(
+        Case(
+            f"3 nodes, {title}, beside PySyncObj",
+            "proposal",
+            [
+                ours(
+                    "ringleader",
+                    Lap(DriverGroup(3, Commands, raft()), batch, ours_count),
+                    ours_count,
+                    "ours",
+                ),
+                peer("batched", scaled(2, 1) if one else scaled(batch, 100)),
+                peer("unbatched", scaled(100, 5) if one else scaled(batch, 100)),
+            ],
+        )
+    )

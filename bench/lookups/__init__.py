@@ -1,0 +1,1 @@
+"""Suites that measure locators and hash functions."""
