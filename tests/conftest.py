@@ -56,12 +56,11 @@ for pure in (*HASHES, "_md5", "_crc_reflected", "_crc16_xmodem"):
 #: What `make quick` leaves out: folders and files that take more than about ten seconds.
 SLOW: dict[str, set[str]] = {
     "native": {"balance", "c_harness", "replicas"},
-    "node/cluster": {"config"},
-    "node/peers": {"codec", "peers"},
-    "node/redis": {"client_fuzz", "server"},
-    "node/shards": {"simulated_shards"},
-    "node/store": {"store_machine", "store_vs_redis"},
     "placement": {"balanced", "formats"},
+    "runtime/config": {"config"},
+    "runtime/peers": {"codec", "peers"},
+    "services/store/machine": {"store_machine", "store_vs_redis"},
+    "services/store/redis": {"client_fuzz", "server"},
     "sim": {
         "cluster",
         "comparison",
@@ -70,14 +69,14 @@ SLOW: dict[str, set[str]] = {
         "priorities",
         "runner",
         "seeds",
-        "twins",
+        "reference_log",
         "hash_seeds",
         "user",
     },
     "storage": {"crashes", "wal"},
     "": {"availability", "bench", "docs"},
 }
-SLOW_FOLDERS = {"cellsim", "cli", "cluster", "elasticsim", "engines"}
+SLOW_FOLDERS = ("cli", "cluster", "engines", "sim/scenarios")
 
 # No test sees the terminal or the cluster of whoever runs it.
 for name in ("COLUMNS", "LINES", "NO_COLOR", "FORCE_COLOR", "RINGLEADER_DIR"):
@@ -159,10 +158,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         folder = item.path.parent.relative_to(tests).as_posix().removeprefix(".")
         name = item.path.stem.removeprefix("test_")
-        if folder in SLOW_FOLDERS or name in SLOW.get(folder, ()):
+        if folder.startswith(SLOW_FOLDERS) or name in SLOW.get(folder, ()):
             item.add_marker("slow")
     # The longest files go first, so that no core idles at the end.
-    items.sort(key=lambda item: item.path.parent.name not in ("cluster", "sim", "shards"))
+    items.sort(key=lambda item: item.path.parent.name not in ("cluster", "sim"))
     gc.freeze()  # or each collection in a test walks through 11,000 tests: half a second
     gc.set_threshold(50_000)  # fewer collections save the simulators a tenth of their time
 

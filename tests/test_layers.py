@@ -9,7 +9,7 @@ from __future__ import annotations
 import ast
 import re
 import sys
-from collections.abc import Iterator, Mapping, Set
+from collections.abc import Collection, Iterator, Mapping, Set
 from functools import cache
 from pathlib import Path
 
@@ -18,107 +18,90 @@ import pytest
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGE = ROOT / "python" / "ringleader"
 
-#: Layer -> the layers it may import besides itself.
+#: The folders of the runtime. Each may import those before it.
+RUNTIME = [
+    f"runtime.{name}"
+    for name in (
+        *("base", "datadir", "config", "net", "monitor", "peers", "groups"),
+        *("membership.map", "membership.planner", "membership.moves", "membership"),
+    )
+]
+UNDER_RUNTIME = {
+    "__init__",
+    "_text",
+    "kernels",
+    "keys",
+    "hashing",
+    "placement",
+    "consensus",
+    "storage",
+}
+ALL_RUNTIME = {*UNDER_RUNTIME, *RUNTIME, "runtime"}
+STORE = {"services.store", "services.store.machine", "services.store.redis"}
+LOCKS = {"services.locks", "services.locks.hosting"}
+SCENARIOS = {"sim.scenarios.store", "sim.scenarios.locks", "sim.scenarios.cluster"}
+
+#: For each layer, the layers that it may import besides itself, `errors` and `limits`. A module
+#: belongs to the layer with the longest name that it begins with.
 MAY_IMPORT: dict[str, set[str]] = {
     "errors": set(),
     "limits": set(),
     "_text": set(),
-    "_native": {"errors", "keys"},  # the stubs name the key types
-    "forks": {"limits"},
-    "_reference": {"errors", "limits", "forks"},
-    "kernels": {"errors", "limits", "_native", "_reference"},
-    "containers": {"errors"},
-    "keys": {"errors", "limits", "kernels", "containers"},
-    "hashing": {"errors", "limits", "kernels", "keys"},
-    "placement": {"_text", "errors", "limits", "forks", "kernels", "containers", "keys", "hashing"},
-    "consensus": {"errors", "limits", "kernels"},
-    "storage": {"errors", "limits", "kernels", "hashing", "consensus"},
-    "sim": {"errors", "limits", "kernels", "hashing", "consensus", "storage"},
-    "locks": {"errors", "limits"},
-    "live": {"errors", "limits", "forks", "placement", "locks"},
-    "cell": {"errors", "limits", "locks", "consensus"},
-    "node": {
-        "_text",
-        "cell",
-        "errors",
-        "limits",
-        "kernels",
-        "keys",
-        "hashing",
-        "placement",
-        "consensus",
-        "storage",
-        "__init__",  # the version, which a node tells
-    },
-    "shardsim": {"limits", "consensus", "sim", "node"},
-    "cellsim": {"errors", "limits", "consensus", "sim", "shardsim", "node", "cell", "locks"},
-    "elasticsim": {"errors", "limits", "consensus", "storage", "sim", "shardsim", "node"},
-    "availability": {"errors", "limits", "placement"},
-    "_engines": {"errors", "limits", "containers", "placement"},
-    "spark": {"errors", "placement", "_engines"},
-    "dask": {"errors", "placement", "_engines"},
+    "_native": {"keys"},  # the stubs name the key types
+    "forks": set(),
+    "_reference": {"forks"},
+    "kernels": {"_native", "_reference"},
+    "containers": set(),
+    "keys": {"kernels", "containers"},
+    "hashing": {"kernels", "keys"},
+    "placement": {"_text", "forks", "kernels", "containers", "keys", "hashing"},
+    "consensus": {"kernels"},
+    "storage": {"kernels", "hashing", "consensus"},
+    "locks": set(),
+    "live": {"forks", "placement", "locks"},
+    **{name: {*UNDER_RUNTIME, *RUNTIME[:at]} for at, name in enumerate(RUNTIME)},
+    "runtime": ALL_RUNTIME,
+    "services": set(),
+    "services.store.machine": {*UNDER_RUNTIME, "runtime.base", "runtime.groups"},
+    "services.store.redis": {*ALL_RUNTIME, "services.store.machine"},
+    "services.store": ALL_RUNTIME | STORE,
+    "services.locks": {"locks", "consensus"},
+    "services.locks.hosting": ALL_RUNTIME | LOCKS,
+    "node": ALL_RUNTIME | STORE | LOCKS,
+    "sim": {"kernels", "hashing", "consensus", "storage"},
+    "sim.scenarios.store": {"sim", *ALL_RUNTIME, *STORE},
+    "sim.scenarios.locks": {"sim", "sim.scenarios.store", "locks", *ALL_RUNTIME, *LOCKS},
+    "sim.scenarios.cluster": {"sim", "sim.scenarios.store", *ALL_RUNTIME, *STORE},
+    "availability": {"placement"},
+    "_engines": {"containers", "placement"},
+    "spark": {"placement", "_engines"},
+    "dask": {"placement", "_engines"},
     "cli": {
-        "_text",
-        "containers",
-        "errors",
-        "limits",
-        "kernels",
-        "keys",
-        "hashing",
-        "placement",
-        "availability",
-        "sim",
-        "storage",
-        "node",
-        "shardsim",
-        "cellsim",
-        "elasticsim",
-        "locks",
-        "__init__",
+        *("containers", "availability", "locks", "node", "sim"),
+        *(ALL_RUNTIME - {"consensus"} | STORE | LOCKS | SCENARIOS),
     },
     "__main__": {"cli"},
     "__init__": {"placement"},
 }
-#: The same within `node`: its folders, and the leaves that several of them share.  Its assembly may
-#: import all of them.
-NODE_MAY_IMPORT: dict[str, set[str]] = {
-    "clock": set(),
-    "handshake": set(),
-    "work": set(),
-    "replies": {"work"},
-    "streams": {"replies", "work"},
-    "accept": {"handshake"},
-    "cluster": set(),
-    "tls": {"cluster", "handshake"},
-    "monitor": {"cluster"},
-    "peers": {"clock", "cluster", "accept", "handshake", "replies", "tls", "work"},
-    "shards": {"cluster", "peers", "replies", "streams", "work"},
-    "start": {"cluster", "monitor"},
-    "store": {"replies", "streams"},
-    "elastic": {"cluster", "monitor", "peers", "store", "tls"},
-    "locks": {"cluster", "shards", "peers", "monitor", "accept"},
-    "backup": {"cluster", "shards", "store", "locks", "replies"},
-    "redis": {"cluster", "shards", "store", "accept", "replies", "streams", "work"},
-    "console": {
-        *("cluster", "monitor", "peers", "shards", "store", "elastic", "locks", "redis"),
-        *("accept", "replies", "work"),
-    },
+#: Imports that still go the wrong way, as (importing module, imported layer). None may be added.
+UPWARD = {
+    ("runtime.address_change", "node"),
+    ("runtime.admission", "services.locks.hosting"),
+    ("runtime.agent_host", "services.store.machine"),
+    ("runtime.datadir.identity", "runtime.config"),
+    ("runtime.membership.map.effective", "runtime.membership.planner"),
+    ("runtime.membership.map.interfaces", "services.store"),
+    ("runtime.membership.moves.coordinator", "runtime.membership"),
+    ("runtime.membership.split", "services.store"),
+    ("runtime.membership.split", "services.store.machine"),
+    ("runtime.peers.dial", "services.locks.hosting"),
+    ("runtime.refetch_wait", "node"),
+    ("runtime.refetch_wait", "services.locks.hosting"),
+    ("runtime.registry", "services.locks.hosting"),
+    ("runtime.registry", "services.store"),
+    ("runtime.registry", "services.store.machine"),
 }
-NODE_ASSEMBLY = {
-    "__init__",
-    "certificates",
-    "groups",
-    "moved",
-    "node",
-    "observer",
-    "part",
-    "reload",
-    "serve",
-    "standby",
-    "steward",
-    "views",
-}
-#: What each layer may import from outside the standard library.
+#: What each folder or module may import from outside the standard library. The default is NumPy.
 OUTSIDE: dict[str, set[str]] = {
     "_native": {"numpy", "typing_extensions"},  # stubs: no run-time import
     # typing_extensions for type checkers only, msgspec for what only a node uses.
@@ -126,56 +109,40 @@ OUTSIDE: dict[str, set[str]] = {
     "spark": {"pyspark", "pyarrow"},
     "dask": {"dask", "pandas"},
     "sim": {"numpy", "cloudpickle"},
+    "sim.scenarios": {"numpy", "msgspec"},
     "locks": set(),
-    "cell": {"msgspec"},
-    "elasticsim": {"msgspec"},
-    "node.backup": {"msgspec"},
-    "node.cluster": {"msgspec"},
-    "node.console": {"msgspec"},
-    "node.elastic": {"msgspec"},
-    "node.monitor": {"msgspec", "prometheus_client", "structlog"},
-    "node.peers": {"cryptography", "msgspec", "structlog"},
-    "node.shards": {"msgspec", "structlog"},
-    "node.store": {"msgspec"},
-    "node.redis": {"hiredis"},
-    "node.replies": {"msgspec"},
-    "node.node": {"msgspec"},
-    "node.standby": {"msgspec"},
+    "runtime": {"msgspec"},
+    "runtime.groups": {"msgspec", "structlog"},
+    "runtime.monitor": {"msgspec", "prometheus_client", "structlog"},
+    "runtime.net": set(),
+    "runtime.peers": {"cryptography", "msgspec", "structlog"},
+    "services": {"msgspec"},
+    "services.store.redis": {"hiredis"},
+    "node": {"msgspec"},
     "node.serve": {"uvloop"},
-    "node": set(),
     "cli.files": {"numpy", "pyarrow", "openpyxl"},
-    "cli.cluster": {
-        "numpy",
-        "click",
-        "rich",
-        "matplotlib",
-        "msgspec",
-        "hiredis",
-        "uvloop",
-    },
+    "cli.cluster": {"numpy", "click", "rich", "matplotlib", "msgspec", "hiredis", "uvloop"},
     "cli": {"numpy", "click", "rich", "pyarrow", "matplotlib", "hiredis", "uvloop"},
 }
 #: Modules that import each other, if only in functions or for type checkers.  None may be added.
 CYCLES: list[tuple[str, str]] = [
     (
-        "node.redis",
-        "cluster_commands connection_commands dispatch keyspace_commands scripts server_commands "
-        "service session transactions",
+        "services.store.redis",
+        "commands.cluster commands.connection dispatch commands.keyspace commands.scripts "
+        "commands.server state session commands.transactions",
     ),
     ("placement", "bounded located movement plan points"),
-    ("shardsim", "clients watched"),
+    ("sim.scenarios.store", "clients watched"),
     ("sim", "cluster groups nemesis workload"),
 ]
 #: Whoever may look into a core or a driver: they are its users, or its tests.
 KNOW_CORES = (
     "consensus/",
-    "node/shards/",
-    "node/elastic/",
-    "node/groups.py",
+    "runtime/groups/",
+    "runtime/membership/",
+    "runtime/registry.py",
+    "services/store/split_log.py",
     "sim/",
-    "shardsim/",
-    "cellsim/",
-    "elasticsim/",
 )
 LINES_MAX = 800
 #: Files that were longer before there was a limit, and their length: they may only shrink.
@@ -186,7 +153,7 @@ LONG: dict[str, int] = {
     "python/ringleader/consensus/quorum.py": 812,
     "python/ringleader/consensus/raft/core.py": 1301,
     "python/ringleader/consensus/raft/groups.py": 1093,
-    "python/ringleader/node/redis/server.py": 817,
+    "python/ringleader/services/store/redis/server.py": 817,
     "python/ringleader/placement/partitions.py": 902,
     "python/ringleader/sim/cluster.py": 991,
     "python/ringleader/sim/invariants.py": 852,
@@ -196,8 +163,12 @@ LONG: dict[str, int] = {
 C_MAY_KNOW_PYTHON = re.compile(r"Python\.h|PyObject|numpy/")
 
 
-def layer_of(path: Path) -> str:
-    return path.relative_to(PACKAGE).parts[0].removesuffix(".py").removesuffix(".pyi")
+def longest_prefix(module: str, names: Collection[str]) -> str | None:
+    """Return the longest of `names` that is `module` or one of its packages."""
+    name = module.removeprefix("ringleader").removeprefix(".") or "__init__"
+    while name and name not in names:
+        name = name.rpartition(".")[0]
+    return name or None
 
 
 def module_of(path: Path) -> str:
@@ -232,33 +203,18 @@ def imports(path: Path) -> frozenset[str]:
 
 @pytest.mark.parametrize("path", SOURCES, ids=lambda path: str(path.relative_to(PACKAGE)))
 def test_python_imports_go_one_way(path: Path) -> None:
-    layer = layer_of(path)
-    assert layer in MAY_IMPORT, f"{layer} is in no layer: name it in MAY_IMPORT"
-    part = ".".join(module_of(path).split(".")[1:3])
-    for module in imports(path):
-        top, _, rest = module.partition(".")
+    own = module_of(path)
+    layer = longest_prefix(own, MAY_IMPORT)
+    assert layer, f"{own} is in no layer: name it in MAY_IMPORT"
+    allowed = MAY_IMPORT[layer] | {layer, "errors", "limits"}
+    allowed |= {target for name, target in UPWARD if f"ringleader.{name}" == own}
+    outside = OUTSIDE.get(longest_prefix(own, OUTSIDE), {"numpy"})
+    for module in sorted(imports(path)):
+        top = module.partition(".")[0]
         if top == "ringleader":
-            target = rest.partition(".")[0] or "__init__"
-            allowed = MAY_IMPORT[layer] | {layer}
-            assert target in allowed, f"{path.name} ({layer}) imports {module}"
+            assert longest_prefix(module, MAY_IMPORT) in allowed, f"{own} imports {module}"
         elif top not in sys.stdlib_module_names:
-            allowed = OUTSIDE.get(part, OUTSIDE.get(layer, {"numpy"}))
-            assert top in allowed, f"{path.name} ({part or layer}) imports {module}"
-
-
-@pytest.mark.parametrize(
-    "path", sorted((PACKAGE / "node").rglob("*.py")), ids=lambda path: module_of(path)[16:]
-)
-def test_folders_of_the_node_import_one_way(path: Path) -> None:
-    own = path.relative_to(PACKAGE / "node").parts[0].removesuffix(".py")
-    if own in NODE_ASSEMBLY:
-        return
-    assert own in NODE_MAY_IMPORT, f"node/{own} is in no layer: name it in NODE_MAY_IMPORT"
-    for module in imports(path):
-        if module.startswith("ringleader.node."):
-            target = module.split(".")[2]
-            allowed = NODE_MAY_IMPORT[own] | {own}
-            assert target in allowed, f"{path.name} (node/{own}) imports {module}"
+            assert top in outside, f"{own} imports {module}"
 
 
 def cycles(graph: Mapping[str, Set[str]]) -> list[set[str]]:

@@ -15,17 +15,18 @@ from msgspec import inspect
 from support.wire_formats import ROOTS, VECTORS, decode, encode, parts, recorded, schema
 
 import ringleader
-from ringleader.cell import speaker
 from ringleader.live import worker as live_worker
 from ringleader.locks.protocol import session as locks_session
-from ringleader.node.cluster import addresses
-from ringleader.node.cluster.parse import parse_config, to_toml
-from ringleader.node.elastic import map as cluster_map
-from ringleader.node.elastic import report, requests
+from ringleader.runtime.config.parse import parse_config, to_toml
+from ringleader.runtime.datadir import addresses
+from ringleader.runtime.membership import report
+from ringleader.runtime.membership.map import cluster_map
+from ringleader.runtime.membership.planner import requests
+from ringleader.services.locks import connection
 
 RECORDED = recorded()
 #: These structs are never encoded.
-IN_MEMORY = {speaker._Request}
+IN_MEMORY = {connection._Request}
 #: `msgspec.structs.asdict` turns these structs into JSON, and it ignores `msgspec.field(name=)`.
 ENCODED_BY_ATTRIBUTE = [
     addresses.Record,

@@ -30,7 +30,7 @@ from bench.cluster.services import Etcd, Ringleader, Sample, Service, Work, ZooK
 from bench.support.cases import scaled
 from bench.support.harness import Absent
 from ringleader.locks import jute
-from ringleader.node.cluster.parse import load_config
+from ringleader.runtime.config.parse import load_config
 
 IDLE_SESSIONS = scaled(10_000, 30)
 IDLE_TIMEOUT_MS = 10_000

@@ -131,7 +131,7 @@ GROUP_ID_MAX: Final = 2**32 - 1
 ENVELOPE_ROWS_MAX: Final = 2**26
 #: Process starts of one node.
 INCARNATION_MAX: Final = 2**62 - 1
-#: Highest possible level (`node.cluster.level`).
+#: Highest possible level (`runtime.datadir.level`).
 LEVEL_MAX: Final = 2**31 - 1
 #: Longest timer, in ticks.
 TIMER_TICKS_MAX: Final = 2**15 - 1

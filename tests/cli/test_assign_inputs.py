@@ -27,8 +27,8 @@ from ringleader.cli.files.paths import Input
 from ringleader.cli.files.reading import Reading
 from ringleader.cli.files.source import read_batches
 from ringleader.errors import FormatError, RingleaderError
-from ringleader.node.cluster.parse import load_config
 from ringleader.placement import KetamaRing, load_locator
+from ringleader.runtime.config.parse import load_config
 
 Run = Callable[..., Result]
 Refused = Callable[..., str]

@@ -28,9 +28,9 @@ from ringleader.cli.cluster.resp import RespError
 from ringleader.cli.cluster.status import locks_lines, state_of
 from ringleader.cli.tables import console
 from ringleader.errors import LocalClusterError
-from ringleader.node.cluster import local
-from ringleader.node.cluster.parse import load_config
-from ringleader.node.monitor.watch import is_serving, merged, watch
+from ringleader.node import local
+from ringleader.runtime.config.parse import load_config
+from ringleader.runtime.monitor.watch import is_serving, merged, watch
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="processes are run as on POSIX")
 
@@ -472,7 +472,7 @@ def test_status_waits_for_no_full_node_unless_it_also_checks(
     async def seen(*_: object, **__: object) -> Any:
         return merged(config, dict.fromkeys(("eu-1", "us-1", "ap-1"), full))
 
-    monkeypatch.setattr("ringleader.node.monitor.watch.watch", seen)
+    monkeypatch.setattr("ringleader.runtime.monitor.watch.watch", seen)
     waited = run("status", "--dir", str(tmp_path), "--wait", "1")
     assert (waited.exit_code, "-OOM" in waited.stdout) == (0, True)
     assert run("status", "--dir", str(tmp_path), "--check").exit_code == 1
@@ -748,7 +748,7 @@ def test_buckets_follow_each_other() -> None:
 
 
 def test_children_run_this_ringleader() -> None:
-    from ringleader.node.cluster import child
+    from ringleader.node import child
 
     found = subprocess.run(
         [sys.executable, "-c", "import ringleader; print(ringleader.__file__)"],

@@ -4,19 +4,19 @@ import json
 from types import SimpleNamespace
 
 import pytest
-from node.elastic.agents import World
+from runtime.membership.agents import World
 
-from ringleader.cli.cluster import wishing
+from ringleader.cli.cluster import admin_client
 from ringleader.cli.cluster.screens import job_lines
 from ringleader.cli.cluster.settings import wish_of
 from ringleader.errors import UnreachableError
-from ringleader.node.cluster import local
-from ringleader.node.cluster.config import Tls
-from ringleader.node.elastic import keys
-from ringleader.node.elastic.agent import PERIOD_S
-from ringleader.node.elastic.report import JobStatus, MoveStatus, Status
-from ringleader.node.elastic.requests import SetNode, SetPolicy
-from ringleader.node.peers import admin, secret
+from ringleader.node import local
+from ringleader.runtime.config.cluster import Tls
+from ringleader.runtime.membership.agent import PERIOD_S
+from ringleader.runtime.membership.planner import admin_key
+from ringleader.runtime.membership.planner.requests import SetNode, SetPolicy
+from ringleader.runtime.membership.report import JobStatus, MoveStatus, Status
+from ringleader.runtime.peers import admin, secret
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ def world(monkeypatch):
 
     clock = SimpleNamespace(sleep=world.run, monotonic=lambda: world.ticks * PERIOD_S)
     monkeypatch.setattr(admin, "ask", ask)
-    monkeypatch.setattr(wishing, "time", clock)
+    monkeypatch.setattr(admin_client, "time", clock)
     monkeypatch.setenv("RINGLEADER_DIR", ".")
     return world
 
@@ -106,7 +106,7 @@ def test_a_node_joins_a_local_cluster_in_its_directory(cluster, world, tmp_path)
 def test_a_rotation_updates_the_copy_of_the_key_that_it_used(cluster, world, tmp_path):
     admin.write_key(tmp_path, b"former", [("127.0.0.1", 1)], Tls())
     assert "upgrade --finish" in cluster("rotate-key", 2)
-    world.level = keys.LEVEL
+    world.level = admin_key.LEVEL
     world.run(1)
     assert "would replace the admin key" in cluster("rotate-key --dry-run")
     assert admin._read(tmp_path / admin.FILE_NAME).key == b"former"

@@ -16,7 +16,7 @@ from ringleader import HashRing
 from ringleader.cli.cluster import demo, demo_cluster
 from ringleader.cli.cluster.demo import file_paths
 from ringleader.cli.cluster.demo_clients import Timeline, Write
-from ringleader.node.cluster import local
+from ringleader.node import local
 
 Run = Callable[..., Result]
 Refused = Callable[..., str]

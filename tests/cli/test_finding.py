@@ -2,7 +2,7 @@
 
 import pytest
 
-from ringleader.node.cluster import local
+from ringleader.node import local
 
 COMMANDS = [
     "status", "cluster status", "cluster upgrade", "cell ls", "backup saved", "bench",

@@ -12,7 +12,7 @@ from support.ports import free_ports
 
 from ringleader.cli.cluster import up
 from ringleader.cli.cluster.first_start import Start
-from ringleader.node.cluster import local, logtail
+from ringleader.node import local, logtail
 
 
 @pytest.fixture(scope="module")

@@ -29,7 +29,7 @@ from ringleader.cli.app import app
 from ringleader.cli.as_json import json_text
 from ringleader.cli.completion import SHELLS, tree_of
 from ringleader.cli.tables import console
-from ringleader.node.monitor import logs
+from ringleader.runtime.monitor import logs
 
 Run = Callable[..., Result]
 Refused = Callable[..., str]

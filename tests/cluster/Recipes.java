@@ -112,7 +112,7 @@ public class Recipes {
         }
     }
 
-    /** An empty container stays for a minute.  tests/cell sees it go. */
+    /** An empty container stays for a minute.  tests/services/locks sees it go. */
     static void containersAndTtl() throws Exception {
         var op = ann.transactionOp();
         ann.create().withMode(CreateMode.CONTAINER).forPath("/box");

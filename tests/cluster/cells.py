@@ -14,7 +14,7 @@ from kazoo.client import KazooClient
 from kazoo.handlers.threading import SequentialThreadingHandler
 
 from ringleader.cli.app import app
-from ringleader.node.cluster.parse import load_config
+from ringleader.runtime.config.parse import load_config
 
 #: The timeout of sessions that must survive, however slow the machine is.
 LONG_S = 60.0

@@ -296,7 +296,7 @@ class Cluster:
         if node.has_joined:
             return [sys.executable, "-m", "ringleader", "serve", "--dir", str(node.directory)]
         held_back = (
-            "from ringleader.node.cluster import level; level.NEWEST = 3; "
+            "from ringleader.runtime.datadir import level; level.NEWEST = 3; "
             "from ringleader.cli.app import app; app()"
         )
         program = ("-m", "ringleader") if self.has_map else ("-c", held_back)

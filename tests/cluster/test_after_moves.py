@@ -19,8 +19,8 @@ from support.ports import free_ports
 
 from ringleader import locks
 from ringleader.cli.app import app
+from ringleader.node import local
 from ringleader.node.backup.file import Writer
-from ringleader.node.cluster import local
 
 pytestmark = pytest.mark.soak
 

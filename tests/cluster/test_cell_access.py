@@ -14,7 +14,7 @@ from kazoo.security import CREATOR_ALL_ACL, make_acl, make_digest_acl
 from support.certificates import Authority
 
 from ringleader.cli.cluster.up import kazoo_line
-from ringleader.node.cluster.parse import load_config
+from ringleader.runtime.config.parse import load_config
 
 
 @pytest.fixture(scope="module")

@@ -8,9 +8,9 @@ from contextlib import ExitStack
 from random import Random
 
 import pytest
-from cell import frames as f
-from cell.lone import Lone
 from cluster.ensemble import zookeeper
+from services.locks import frames as f
+from services.locks.lone import Lone
 from support.scale import seeds
 
 from ringleader.locks import jute

@@ -24,8 +24,8 @@ from cluster.cells import CellCluster, Client, rest
 from cluster.processes import ROOT, Cluster, Connection, wait_until
 from kazoo.security import make_digest_acl
 
-from ringleader.node.cluster.slots import slot_of
 from ringleader.node.console.access import GUESSES
+from ringleader.runtime.config.slots import slot_of
 
 PASSWORD = "sésame 100%"
 MARKUP = "<img src=x onerror=alert(1)><b>&amp;"

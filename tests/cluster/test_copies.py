@@ -11,8 +11,8 @@ from cluster.processes import Cluster, wait_until
 from cluster.test_join import refused, run
 from support.ports import free_ports
 
-from ringleader.node.cluster import addresses
-from ringleader.node.elastic.effective import last_map
+from ringleader.runtime.datadir import addresses
+from ringleader.runtime.membership.map.effective import last_map
 
 pytestmark = pytest.mark.soak
 

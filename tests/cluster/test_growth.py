@@ -23,10 +23,10 @@ from support.scale import SEED, SOAK
 
 from ringleader import locks
 from ringleader.limits import CELL_GROUP
-from ringleader.node.elastic import kept
-from ringleader.node.elastic.agent import REPORT_PERIOD_S
-from ringleader.node.elastic.map import MAP_GROUP, Map, Step, title
-from ringleader.node.elastic.upkeep import DEBT_PATIENCE_MS
+from ringleader.runtime.membership.agent import REPORT_PERIOD_S
+from ringleader.runtime.membership.map import map_file
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Map, Step, title
+from ringleader.runtime.membership.planner.reconcile import DEBT_PATIENCE_MS
 
 #: Each of the four shards gets 2 MB.  At `RATE`, a copy lasts long enough to be hit.
 VALUES = {f"key-{n}": b"%05d" % n * 8000 for n in range(200)}
@@ -159,10 +159,10 @@ class Hunt:
             raise
 
     def _map(self, name: str) -> Map:
-        return kept.read(self.cluster.nodes[name].directory).map
+        return map_file.read(self.cluster.nodes[name].directory).map
 
     def _held(self, name: str) -> dict[int, int]:
-        held = kept.read(self.cluster.nodes[name].directory).held
+        held = map_file.read(self.cluster.nodes[name].directory).held
         return {number: each.life for number, each in held.items()}
 
 

@@ -11,8 +11,9 @@ from cluster.history import Load
 from cluster.processes import wait_until
 from cluster.test_join import Growing
 
-from ringleader.node.elastic import kept, requests
-from ringleader.node.elastic.map import MAP_GROUP
+from ringleader.runtime.membership.map import map_file
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
+from ringleader.runtime.membership.planner import requests
 
 RATE = 1_000_000
 
@@ -48,10 +49,10 @@ def test_pause_and_cancel(tmp_path: Path, consensus: str) -> None:
 
         target = cluster.nodes["eu-2"].directory
         assert followers() == 1
-        assert 0 in kept.read(target).held
+        assert 0 in map_file.read(target).held
         (job,) = cluster.seen().jobs
         cluster.grant(requests.Cancel(job.id))
-        wait_until(lambda: 0 not in kept.read(target).held, "the replica is dropped")
+        wait_until(lambda: 0 not in map_file.read(target).held, "the replica is dropped")
         assert followers() == 0
         assert cluster.status("eu-2")["shards"] == []
         assert {path.suffix for path in (target / "log").iterdir()} == {".log", ""}  # and LOCK
@@ -64,7 +65,7 @@ def test_shards_serve_while_the_map_has_no_majority(tmp_path: Path, consensus: s
         cluster.begin()
 
         def spread() -> tuple[str, ...]:
-            groups = kept.read(cluster.nodes["eu-1"].directory).map.groups
+            groups = map_file.read(cluster.nodes["eu-1"].directory).map.groups
             return groups[0].nodes if len(groups[MAP_GROUP].nodes) == 5 else ()
 
         holders = wait_until(spread, "all nodes hold the map")

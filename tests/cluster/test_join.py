@@ -20,18 +20,20 @@ from support.certificates import Authority
 from support.ports import free_ports
 
 from ringleader.cli.app import app
-from ringleader.node.cluster.config import Tls
-from ringleader.node.cluster.parse import load_config
-from ringleader.node.elastic import home, messages, requests
-from ringleader.node.elastic import map as maps
-from ringleader.node.elastic.effective import last_map
-from ringleader.node.elastic.map import Move, Replica, Step
-from ringleader.node.elastic.report import Status
-from ringleader.node.peers import admin, secret
-from ringleader.node.peers.peers import Peers
-from ringleader.node.peers.visit import visit
-from ringleader.node.steward import MARK
-from ringleader.node.tls import peer_dial
+from ringleader.runtime.agent_host import MARK
+from ringleader.runtime.config.cluster import Tls
+from ringleader.runtime.config.parse import load_config
+from ringleader.runtime.membership import standalone
+from ringleader.runtime.membership.map import cluster_map as maps
+from ringleader.runtime.membership.map.cluster_map import Move, Replica, Step
+from ringleader.runtime.membership.map.effective import last_map
+from ringleader.runtime.membership.moves import messages
+from ringleader.runtime.membership.planner import requests
+from ringleader.runtime.membership.report import Status
+from ringleader.runtime.net.tls import peer_dial
+from ringleader.runtime.peers import admin, secret
+from ringleader.runtime.peers.peers import Peers
+from ringleader.runtime.peers.rpc import visit
 from ringleader.storage import durable
 
 pytestmark = pytest.mark.soak
@@ -151,7 +153,7 @@ def test_a_bad_wish_changes_nothing(one: Growing, tmp_path: Path) -> None:
 
 def test_an_old_coordinator_is_not_obeyed(one: Growing) -> None:
     assert one.enter("old", one.invite("old")).exit_code == 0
-    config, name = home.load(one.nodes["old"].directory)
+    config, name = standalone.load(one.nodes["old"].directory)
     answers: list[messages.Seen] = []
 
     def hear(peer: str, data: bytes) -> None:
@@ -339,7 +341,7 @@ def test_nodes_that_were_away_find_the_cluster_or_learn_that_they_are_out(tmp_pa
         cluster.says("eu-2", "'gone' was removed")
         wait_until(lambda: not cluster.nodes["gone"].is_running, "it has learnt that it is out")
         refused(run("serve", "--dir", cluster.nodes["gone"].directory), "was removed from test")
-        assert sorted(home.residents(load_config(cluster.config))) == ["away", "eu-2"]
+        assert sorted(standalone.residents(load_config(cluster.config))) == ["away", "eu-2"]
 
 
 def test_a_wiped_disk_and_another_cluster_get_no_say(tmp_path: Path) -> None:
@@ -351,7 +353,7 @@ def test_a_wiped_disk_and_another_cluster_get_no_say(tmp_path: Path) -> None:
         first, second = cluster.nodes["eu-1"], cluster.nodes["eu-2"]
         shutil.rmtree(first.directory)
         refused(run("serve", "--dir", first.directory), "cluster replace")
-        before = home.load(second.directory)[0].epoch
+        before = standalone.load(second.directory)[0].epoch
         cluster.launch("eu-1", options=["--new"])
         cluster.launch("eu-2")
         wait_until((first.directory / "admin.key").exists, "it has a map")
@@ -367,4 +369,4 @@ def test_a_wiped_disk_and_another_cluster_get_no_say(tmp_path: Path) -> None:
         cluster.says("eu-1", "does not answer at that node's address")
         cluster.says("eu-2", "belongs to another cluster")
         assert '"connected"' not in second.log.read_text("utf-8")
-        assert home.load(second.directory)[0].epoch == before < cluster.seen().epoch
+        assert standalone.load(second.directory)[0].epoch == before < cluster.seen().epoch

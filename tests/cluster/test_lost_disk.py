@@ -15,7 +15,7 @@ from cluster.pages import health, status
 from cluster.processes import Cluster, wait_until
 
 from ringleader.cli.app import app
-from ringleader.node.cluster import identity, level
+from ringleader.runtime.datadir import identity, level
 
 KEYS = [f"k{number}" for number in range(50)]
 

@@ -26,7 +26,7 @@ from support.ports import free_ports
 import ringleader
 from ringleader.cli.app import app
 from ringleader.cli.cluster import readdress, settings
-from ringleader.node.peers import secret, visit
+from ringleader.runtime.peers import rpc, secret
 
 NOT_RUN = {
     r"(sudo )?apt-get |pip |python3? -m (venv|pip) |export RINGLEADER_PURE": "it installs software",
@@ -226,7 +226,7 @@ def test_the_commands_of_a_page_run(page, reader):
     ],
 )
 def test_join_at_a_wrong_port_says_which_to_use(offset, words, reader, monkeypatch):
-    monkeypatch.setattr(visit, "PEER_HANDSHAKE_SECONDS", 0.2)
+    monkeypatch.setattr(rpc, "PEER_HANDSHAKE_SECONDS", 0.2)
     address = f"127.0.0.1:{reader.port + offset}"
     result = reader.invoke("join", address, "--secret", secret.new(), "--dir", "newcomer")
     assert result.exit_code == 2

@@ -12,8 +12,8 @@ from cluster.processes import wait_until
 from support.ports import free_ports
 
 from ringleader.cli.app import app
-from ringleader.node.elastic.effective import last_map
-from ringleader.node.elastic.map import EMPTY, Map
+from ringleader.runtime.membership.map.cluster_map import EMPTY, Map
+from ringleader.runtime.membership.map.effective import last_map
 
 
 def map_of(cluster: CellCluster, name: str) -> Map:

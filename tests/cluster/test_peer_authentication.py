@@ -16,7 +16,7 @@ from cluster.history import Load
 from cluster.processes import Cluster, Connection, Node, wait_until
 
 from ringleader.cli.app import app
-from ringleader.node.elastic.effective import last_map
+from ringleader.runtime.membership.map.effective import last_map
 
 pytestmark = pytest.mark.soak
 

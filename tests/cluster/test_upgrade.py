@@ -14,7 +14,7 @@ from cluster.processes import Cluster, wait_until
 from cluster.releases import FIRST, FOURTH, THIRD, release
 
 from ringleader.cli.app import app
-from ringleader.node.cluster.level import MAPPED, NEWEST
+from ringleader.runtime.datadir.level import MAPPED, NEWEST
 
 
 def upgrade(cluster: Cluster, *options: str) -> tuple[int, str]:

@@ -24,12 +24,12 @@ from typing import Any, NamedTuple
 import msgspec
 
 from ringleader.cli import main
-from ringleader.node.elastic.agent import Agent
-from ringleader.node.elastic.coordinator import Coordinator
-from ringleader.node.elastic.map import MAP_GROUP, Group, Map, Move, Step
-from ringleader.node.elastic.mapgroup import map_of
-from ringleader.node.elastic.member import Member, leads
-from ringleader.node.elastic.replicas import Replicas
+from ringleader.runtime.membership.agent import Agent
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Group, Map, Move, Step
+from ringleader.runtime.membership.map.editor import map_of
+from ringleader.runtime.membership.moves.coordinator import Coordinator
+from ringleader.runtime.membership.moves.leader import Member, leads
+from ringleader.runtime.membership.moves.local_replicas import Replicas
 
 ROLES = ("coordinator", "source", "target", "leader")
 #: A little after a step has begun, its messages and writes are on their way.

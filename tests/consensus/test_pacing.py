@@ -16,8 +16,8 @@ from ringleader import limits
 from ringleader.consensus import paxos, raft
 from ringleader.consensus.driver import Driver
 from ringleader.consensus.log import ENTRY_BYTES, Log
-from ringleader.node.monitor.metrics import resident_bytes
-from ringleader.node.shards.pacer import LoopPacer
+from ringleader.runtime.base.pacer import LoopPacer
+from ringleader.runtime.monitor.metrics import resident_bytes
 from ringleader.sim.clock import Clock
 from ringleader.sim.disk import SimDisk
 from ringleader.sim.profiles import SYNC_NVME

@@ -10,7 +10,7 @@ from contextlib import nullcontext
 from functools import partial
 
 import pytest
-from cell.lone import Client, Lone
+from services.locks.lone import Client, Lone
 
 from ringleader import errors
 from ringleader.locks import options, wire

@@ -8,8 +8,8 @@ import hiredis
 from node.fake_router import FakeRouter
 from support.resp import encoded
 
-from ringleader.node.redis.service import Service
-from ringleader.node.redis.session import Session
+from ringleader.services.store.redis.session import Session
+from ringleader.services.store.redis.state import Service
 
 
 class Error(str):

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 from unittest import mock
 
-from ringleader.node.redis.server import Connection
+from ringleader.services.store.redis.server import Connection
 
 
 class FakeLoop:

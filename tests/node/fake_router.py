@@ -5,13 +5,20 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from ringleader.node.cluster.level import NEWEST, Level
-from ringleader.node.cluster.slots import shard_ranges, shard_table
-from ringleader.node.replies import Reply, ReplyError
-from ringleader.node.shards.routing import PENDING, NodeView, Origin, ShardView, Topology, Waiting
-from ringleader.node.store.commands import Command, find
-from ringleader.node.store.store import Store, encode_batch
-from ringleader.node.work import Work
+from ringleader.runtime.base.replies import Reply, ReplyError
+from ringleader.runtime.base.scheduler import Work
+from ringleader.runtime.config.slots import shard_ranges, shard_table
+from ringleader.runtime.datadir.level import NEWEST, Level
+from ringleader.runtime.groups.routing import (
+    PENDING,
+    NodeView,
+    Origin,
+    ShardView,
+    Topology,
+    Waiting,
+)
+from ringleader.services.store.machine.commands import Command, find
+from ringleader.services.store.machine.store import Store, encode_batch
 
 NOW_MS = 1_700_000_000_000
 

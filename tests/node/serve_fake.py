@@ -13,7 +13,7 @@ sys.path.insert(0, str(Path(__file__).parents[1]))
 
 from node.fake_router import FakeRouter
 
-from ringleader.node.redis.server import ClientSettings, Server
+from ringleader.services.store.redis.server import ClientSettings, Server
 
 
 async def main(port: int, deferred: bool) -> None:

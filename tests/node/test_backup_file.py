@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from ringleader.cell.machine import Machine
 from ringleader.cli.cluster.backup import writing
 from ringleader.consensus.driver import Recovered
 from ringleader.consensus.log import Log
@@ -18,9 +17,10 @@ from ringleader.limits import CELL_GROUP
 from ringleader.node.backup.file import Backup
 from ringleader.node.backup.restore import renewed_cell, restore
 from ringleader.node.backup.salvage import replay, salvage
-from ringleader.node.cluster.config import ClusterConfig
-from ringleader.node.cluster.parse import parse_config
-from ringleader.node.store.store import Store
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.parse import parse_config
+from ringleader.services.locks.machine import Machine
+from ringleader.services.store.machine.store import Store
 
 #: Two shards with one key each, and a cell.
 FROZEN = Path(__file__).parent.parent / "vectors" / "backup-1.bin"

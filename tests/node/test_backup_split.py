@@ -19,13 +19,13 @@ from ringleader.node.backup.file import Backup
 from ringleader.node.backup.gather import Halves
 from ringleader.node.backup.restore import restore
 from ringleader.node.backup.salvage import Known, salvage
-from ringleader.node.cluster import outline
-from ringleader.node.cluster.outline import Place
-from ringleader.node.cluster.slots import slot_of
-from ringleader.node.elastic.newborn import Newborn
-from ringleader.node.store import halves
-from ringleader.node.store.snapshots import State
-from ringleader.node.store.store import Store
+from ringleader.runtime.config import outline
+from ringleader.runtime.config.outline import Place
+from ringleader.runtime.config.slots import slot_of
+from ringleader.services.store.machine import halves
+from ringleader.services.store.machine.snapshots import State
+from ringleader.services.store.machine.store import Store
+from ringleader.services.store.split_log import Newborn
 from ringleader.storage.directory import Directory
 from ringleader.storage.wal import Wal
 

@@ -15,14 +15,14 @@ from node.test_long_requests import Client, cluster
 from support import node_group
 
 from ringleader.errors import FormatError
-from ringleader.node import replies, streams
-from ringleader.node.replies import NULL_ARRAY, ReplyError
-from ringleader.node.shards import reads, relay
-from ringleader.node.shards.routing import PENDING
-from ringleader.node.store import slices
-from ringleader.node.store.internal import exec_args
-from ringleader.node.store.store import Store, encode_batch
-from ringleader.node.work import Work
+from ringleader.runtime.base import replies, streams
+from ringleader.runtime.base.replies import NULL_ARRAY, ReplyError
+from ringleader.runtime.base.scheduler import Work
+from ringleader.runtime.groups import reads, relay
+from ringleader.runtime.groups.routing import PENDING
+from ringleader.services.store.machine import slices
+from ringleader.services.store.machine.internal import exec_args
+from ringleader.services.store.machine.store import Store, encode_batch
 
 PAIRS = [item for at in range(300) for item in (b"{t}%d" % at, b"value")]
 SCAN = [b"SCAN", b"0", b"COUNT", b"300"]

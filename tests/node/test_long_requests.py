@@ -16,13 +16,13 @@ from support.resp import encoded
 
 from ringleader.errors import FormatError
 from ringleader.limits import STREAM_IDLE_SECONDS, STREAM_PULLS_AHEAD
-from ringleader.node import replies
-from ringleader.node.cluster.level import Level
-from ringleader.node.redis.server import ClientSettings, Connection, Server
-from ringleader.node.redis.service import Service
-from ringleader.node.redis.session import Session
-from ringleader.node.streams import Listing, bytes_of
-from ringleader.node.work import Work
+from ringleader.runtime.base import replies
+from ringleader.runtime.base.scheduler import Work
+from ringleader.runtime.base.streams import Listing, bytes_of
+from ringleader.runtime.datadir.level import Level
+from ringleader.services.store.redis.server import ClientSettings, Connection, Server
+from ringleader.services.store.redis.session import Session
+from ringleader.services.store.redis.state import Service
 
 FIELDS = {b"%d" % at: b"%01000d" % at for at in range(6000)}
 PAIRS = [item for pair in FIELDS.items() for item in pair]

@@ -20,17 +20,17 @@ from ringleader.consensus.driver import Outcome
 from ringleader.consensus.membership import Membership
 from ringleader.consensus.ready import HardState, Ready
 from ringleader.errors import IdentityError, LogDamagedError, SettingError, StorageError
-from ringleader.node.cluster import checked, identity
-from ringleader.node.cluster.about import About
-from ringleader.node.cluster.config import ClusterConfig
-from ringleader.node.cluster.parse import parse_config
-from ringleader.node.cluster.refetch import Refetch
 from ringleader.node.node import Node, encode_claims
-from ringleader.node.peers.codec import Request, Response
-from ringleader.node.replies import pack
-from ringleader.node.shards import rejoin
-from ringleader.node.shards.rejoin import DONE, JOIN, LEAVE, WAIT
-from ringleader.node.standby import Standby
+from ringleader.runtime.base.replies import pack
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.datadir import checksummed, identity
+from ringleader.runtime.datadir.about import About
+from ringleader.runtime.datadir.refetch import Refetch
+from ringleader.runtime.groups import rejoin
+from ringleader.runtime.groups.rejoin import DONE, JOIN, LEAVE, WAIT
+from ringleader.runtime.peers.codec import Request, Response
+from ringleader.runtime.refetch_wait import Standby
 from ringleader.storage import layout
 from ringleader.storage.directory import Directory, failure
 
@@ -178,14 +178,14 @@ def test_a_first_start_that_ended_early_is_begun_again(
 def test_what_cannot_be_put_on_record_is_not_begun(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    real = checked.write
+    real = checksummed.write
 
     def full(path: Path, fields: dict[str, Any]) -> None:
         if "log" in fields:
             raise OSError(errno.ENOSPC, "No space left on device")
         real(path, fields)
 
-    monkeypatch.setattr(checked, "write", full)
+    monkeypatch.setattr(checksummed, "write", full)
     with pytest.raises(OSError, match="No space left"):
         Life(tmp_path / "n1").run(promise)
 
@@ -270,7 +270,7 @@ def killed_at(monkeypatch: pytest.MonkeyPatch, step: int, is_before: bool) -> No
 
         return change
 
-    monkeypatch.setattr(checked, "write", killing(checked.write))
+    monkeypatch.setattr(checksummed, "write", killing(checksummed.write))
     monkeypatch.setattr(os, "rename", killing(os.rename))
 
 
@@ -412,7 +412,7 @@ def test_a_record_of_the_past_is_refused(used: Path) -> None:
     assert Refetch(used).incarnation == 3
     fields = json.loads(path.read_text("utf-8"))
     del fields["check"]
-    checked.write(path, {**fields, "format": 2})
+    checksummed.write(path, {**fields, "format": 2})
     for refetch in (False, True):
         with pytest.raises(IdentityError, match="has format 2"):
             Life(used, refetch=refetch).run()
@@ -580,7 +580,7 @@ def test_a_cluster_of_before_goes_on_without_protected_mode(tmp_path: Path) -> N
     Life(tmp_path / "n1", refetch=True).run(look)
     fields = identity.read(tmp_path / "n1")
     made_before = {name: fields[name] for name in fields if name not in ("made_at", "check")}
-    checked.write(tmp_path / "n1" / identity.FILE_NAME, made_before)
+    checksummed.write(tmp_path / "n1" / identity.FILE_NAME, made_before)
     Life(tmp_path / "n1").run(look)
     assert protected == [True, True, False]
 

@@ -12,10 +12,10 @@ import pytest
 from cluster.processes import wait_until
 from support.ports import free_ports
 
-from ringleader.node import start
-from ringleader.node.cluster.config import ClusterConfig
-from ringleader.node.cluster.parse import parse_config
 from ringleader.node.node import Node
+from ringleader.runtime import start
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.parse import parse_config
 from ringleader.storage.wal import Wal
 
 KEYS = ("port", "peer_port", "http_port", "locks_port")

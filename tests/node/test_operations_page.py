@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from ringleader.node.cluster.config import Limits, Locks
-from ringleader.node.cluster.parse import load_config, parse_config
-from ringleader.node.monitor.metrics import Metrics
+from ringleader.runtime.config.cluster import Limits, Locks
+from ringleader.runtime.config.parse import load_config, parse_config
+from ringleader.runtime.monitor.metrics import Metrics
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from support.scale import seeds
 
-from ringleader.cellsim.scenario import Cells
-from ringleader.shardsim.scenario import Shards
 from ringleader.sim import runner
 from ringleader.sim.profiles import SECOND
+from ringleader.sim.scenarios.locks.scenario import Cells
+from ringleader.sim.scenarios.store.scenario import Shards
 
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 

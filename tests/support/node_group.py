@@ -11,14 +11,14 @@ from ringleader.consensus.driver import Driver
 from ringleader.consensus.paxos import Config as PaxosConfig
 from ringleader.consensus.paxos import MultiPaxos
 from ringleader.consensus.raft import Config, Raft
-from ringleader.node.peers.codec import Request, Response
-from ringleader.node.peers.peer import Responder
-from ringleader.node.shards.router import Router
-from ringleader.node.shards.routing import PENDING, Origin
-from ringleader.node.shards.shard import Shard
-from ringleader.node.store import commands
-from ringleader.node.store.commands import find
-from ringleader.node.store.store import Store
+from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.router import Router
+from ringleader.runtime.groups.routing import PENDING, Origin
+from ringleader.runtime.peers.codec import Request, Response
+from ringleader.runtime.peers.peer import Responder
+from ringleader.services.store.machine import commands
+from ringleader.services.store.machine.commands import find
+from ringleader.services.store.machine.store import Store
 from ringleader.storage.memory import MemoryStorage
 
 NAMES = ("a", "b", "c")

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from ringleader.node.replies import Reply
-from ringleader.node.store.store import Store, encode_batch
+from ringleader.runtime.base.replies import Reply
+from ringleader.services.store.machine.store import Store, encode_batch
 from support.needs import needs
 from support.resp import as_bytes, encoded
 

@@ -14,27 +14,20 @@ from typing import Any
 import msgspec
 from msgspec import inspect
 
-from ringleader.cell import commands as cell_commands
-from ringleader.cell import machine as cell_machine
-from ringleader.cell import tree as cell_tree
 from ringleader.limits import DISK_ID_BYTES
 from ringleader.node.backup import file as backup_file
-from ringleader.node.cluster import addresses, outline
 from ringleader.node.console import gather as console_gather
 from ringleader.node.console import locks as console_locks
-from ringleader.node.elastic import (
-    changes,
-    door,
-    home,
-    host,
-    joining,
-    kept,
-    messages,
-    report,
-    requests,
-)
-from ringleader.node.elastic import map as cluster_map
-from ringleader.node.peers import admin, codec
+from ringleader.runtime.config import outline
+from ringleader.runtime.datadir import addresses
+from ringleader.runtime.membership import admin_server, joining, report, standalone
+from ringleader.runtime.membership.map import changes, cluster_map, interfaces, map_file
+from ringleader.runtime.membership.moves import messages
+from ringleader.runtime.membership.planner import requests
+from ringleader.runtime.peers import admin, codec
+from ringleader.services.locks import commands as cell_commands
+from ringleader.services.locks import machine as cell_machine
+from ringleader.services.locks import tree as cell_tree
 
 VECTORS = Path(__file__).parents[1] / "vectors" / "wire.json"
 
@@ -46,10 +39,10 @@ MSGPACK: dict[str, Any] = {
     "cluster status": report.Status,
     "cluster map": cluster_map.Map,
     "map change": changes.Change,
-    "map exchange": door._Swap,
+    "map exchange": admin_server._Swap,
     "join request": joining.Application,
     "join reply": joining.Terms | joining.Welcome | joining.Denial,
-    "join settings": home._Settings,
+    "join settings": standalone._Settings,
     "peer hello": codec.Hello,
     "peer ping": codec.Ping,
     "peer pong": codec.Pong,
@@ -66,8 +59,8 @@ MSGPACK: dict[str, Any] = {
 }
 #: The outermost types that are encoded as JSON.
 JSON: dict[str, Any] = {
-    "map file": kept._File,
-    "map file content": host.Kept,
+    "map file": map_file._File,
+    "map file content": interfaces.Kept,
     "addresses file": addresses.Record,
     "admin key file": admin._File,
     "backup manifest": backup_file.Manifest,

@@ -10,10 +10,10 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from cell import frames as f
-from cell.lone import Lone
+from services.locks import frames as f
+from services.locks.lone import Lone
 
-from ringleader.cell import commands as c
+from ringleader.services.locks import commands as c
 
 
 def main() -> None:

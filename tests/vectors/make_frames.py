@@ -16,7 +16,7 @@ from make_log import block, crc32c
 HELLO, MESSAGES, REQUESTS, RESPONSES, PING, PONG, BYE = range(1, 8)
 CHALLENGE, PROOF = 10, 11
 
-SENDER, RECEIVER = "eu-1", "us-1"  # as in tests/node/peers/test_codec.py
+SENDER, RECEIVER = "eu-1", "us-1"  # as in tests/runtime/peers/test_codec.py
 MEMBERSHIP = b"no membership, but bytes"
 BLOCK = block(8, [5, 5], [b"set x 1", b""])
 

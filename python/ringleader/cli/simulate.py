@@ -276,14 +276,14 @@ def _scenario(machine: str) -> Subject | None:
     if machine == "map":
         return None
     if machine == "cell":
-        from ringleader.cellsim.scenario import Cells
+        from ringleader.sim.scenarios.locks.scenario import Cells
 
         return Cells()
     if machine == "cluster":
-        from ringleader.elasticsim.scenario import Elastic
+        from ringleader.sim.scenarios.cluster.scenario import Elastic
 
         return Elastic
-    from ringleader.shardsim.scenario import Shards
+    from ringleader.sim.scenarios.store.scenario import Shards
 
     return Shards()
 

@@ -820,7 +820,7 @@ class CoreBase:
         del self._reads[:answered]
 
     def renew_lease(self, asked: dict[NodeId, int]) -> None:
-        """Leader: count heartbeats sent at these ticks and answered; see `consensus.rest`."""
+        """Leader: count heartbeats sent at these ticks and answered; see `consensus.quiescence`."""
         self._lease_from = max(self._lease_from, self._quorum_round(asked))
 
     def set_priorities(self, priorities: Mapping[NodeId, int]) -> None:

@@ -206,7 +206,7 @@ class Driver:
         self.keep_entries = keep_entries
         self.patience_ticks = patience_ticks
         self.failed: BaseException | None = None
-        #: Set while the group rests and gets no ticks; see `consensus.rest`.
+        #: Set while the group rests and gets no ticks; see `consensus.quiescence`.
         self.on_wake: Callable[[], None] | None = None
         self._pumping = False
         self._unwritten = 0

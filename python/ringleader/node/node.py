@@ -35,45 +35,48 @@ from ringleader.limits import (
     ROUND_TRIP_PERIOD_S,
     SHARD_GATHER_S,
 )
-from ringleader.node import steward, tls, views
+from ringleader.node import views
 from ringleader.node.backup.source import Source
-from ringleader.node.clock import NodeClock
-from ringleader.node.cluster import identity, level, outline
-from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.console import locks as console_locks
 from ringleader.node.console.site import Console
-from ringleader.node.elastic import agent, home
-from ringleader.node.elastic.door import Door
-from ringleader.node.elastic.map import Map
-from ringleader.node.elastic.valve import Valve
-from ringleader.node.groups import Groups
-from ringleader.node.locks import host
-from ringleader.node.monitor import verdict
-from ringleader.node.monitor.health import HealthServer, NodeStatus, ShardStatus, node_state
-from ringleader.node.monitor.leaders import label
-from ringleader.node.monitor.logs import Logger
-from ringleader.node.monitor.metrics import Metrics
-from ringleader.node.monitor.scrub import Scrubber
-from ringleader.node.monitor.state import NodeState, ReplicaStates
-from ringleader.node.observer import Observer
-from ringleader.node.part import Part
-from ringleader.node.peers.auth import Credentials
-from ringleader.node.peers.codec import Request
-from ringleader.node.peers.peer import Responder
-from ringleader.node.peers.peers import Peers
-from ringleader.node.redis.requests import RequestLimits
-from ringleader.node.redis.server import ClientSettings, Server
-from ringleader.node.shards import rejoin, resting
-from ringleader.node.shards.pacer import LoopPacer
-from ringleader.node.shards.repair import Repairs
-from ringleader.node.shards.router import Router
-from ringleader.node.shards.routing import Topology
-from ringleader.node.shards.shard import Shard
-from ringleader.node.start import listen
-from ringleader.node.steward import Steward
-from ringleader.node.store import commands
-from ringleader.node.store.keys import sweeping
-from ringleader.node.work import Work
+from ringleader.runtime import agent_host
+from ringleader.runtime.admission import Part
+from ringleader.runtime.agent_host import Steward
+from ringleader.runtime.base.clock import NodeClock
+from ringleader.runtime.base.pacer import LoopPacer
+from ringleader.runtime.base.scheduler import Work
+from ringleader.runtime.config import outline
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.datadir import identity, level
+from ringleader.runtime.groups import quiescence, rejoin
+from ringleader.runtime.groups.repair import Repairs
+from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.router import Router
+from ringleader.runtime.groups.routing import Topology
+from ringleader.runtime.membership import agent, standalone
+from ringleader.runtime.membership.admin_server import Door
+from ringleader.runtime.membership.map.cluster_map import Map
+from ringleader.runtime.membership.moves.valve import Valve
+from ringleader.runtime.monitor import verdict
+from ringleader.runtime.monitor.health import HealthServer, NodeStatus, ShardStatus, node_state
+from ringleader.runtime.monitor.leaders import label
+from ringleader.runtime.monitor.logs import Logger
+from ringleader.runtime.monitor.metrics import Metrics
+from ringleader.runtime.monitor.scrub import Scrubber
+from ringleader.runtime.monitor.state import NodeState, ReplicaStates
+from ringleader.runtime.net import tls
+from ringleader.runtime.observer import Observer
+from ringleader.runtime.peers.auth import Credentials
+from ringleader.runtime.peers.codec import Request
+from ringleader.runtime.peers.peer import Responder
+from ringleader.runtime.peers.peers import Peers
+from ringleader.runtime.registry import Groups
+from ringleader.runtime.start import listen
+from ringleader.services.locks.hosting import service as host
+from ringleader.services.store.machine import commands
+from ringleader.services.store.machine.keys import sweeping
+from ringleader.services.store.redis.requests import RequestLimits
+from ringleader.services.store.redis.server import ClientSettings, Server
 from ringleader.storage.directory import Directory
 from ringleader.storage.wal import Wal
 
@@ -230,7 +233,7 @@ class Node:
                 self.peers,
                 self.steward.agent,
                 self.contexts.dial,
-                lambda: home.settings(self.loaded, directory),
+                lambda: standalone.settings(self.loaded, directory),
                 self.steward.enter,
             )
             self.valve = Valve(self.peers, self.metrics.write_counts)
@@ -523,11 +526,11 @@ class Node:
     def _on_data(self, peer: str, data: bytes) -> None:
         if data.startswith(host.MARK):
             self.locks.receive(peer, data)
-        elif data.startswith(resting.MARK):
+        elif data.startswith(quiescence.MARK):
             with contextlib.suppress(FormatError):
                 self.groups.resting.receive(peer, data)
             self._schedule_turn()
-        elif data.startswith(steward.MARK):
+        elif data.startswith(agent_host.MARK):
             self.steward.receive(peer, data)
         elif data.startswith(console_locks.MARK):
             self.console.locks.receive(peer, data)

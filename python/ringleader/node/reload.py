@@ -7,14 +7,13 @@ from dataclasses import fields, replace
 from typing import Final
 
 from ringleader.errors import ClusterFileError
-from ringleader.node import certificates
-from ringleader.node.cluster import own
-from ringleader.node.cluster.config import ClusterConfig
-from ringleader.node.cluster.parse import load_config
-from ringleader.node.elastic import home
-from ringleader.node.monitor import logs
 from ringleader.node.node import Node
-from ringleader.node.tls import Contexts
+from ringleader.runtime.config import node_file
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.parse import load_config
+from ringleader.runtime.membership import standalone
+from ringleader.runtime.monitor import certificates, logs
+from ringleader.runtime.net.tls import Contexts
 
 #: The fields of `ClusterConfig` that need no restart.  `auto` is no setting.
 _RELOADED: Final = frozenset(
@@ -43,7 +42,7 @@ class Reloader:
         try:
             self._node.steward.use_tls(config.tls)
             if not config.is_local:
-                own.copy(self._node.directory, config, self._node.name)
+                node_file.copy(self._node.directory, config, self._node.name)
         except OSError as error:
             self._node.logger.warning("cannot save the settings", why=str(error))
 
@@ -86,7 +85,9 @@ class Reloader:
     def _read(self) -> tuple[ClusterConfig, Contexts, certificates.Findings]:
         """All that can fail or take long.  It changes nothing."""
         first = self._first
-        config = home.load(self._node.directory)[0] if first.is_local else load_config(first.path)
+        config = (
+            standalone.load(self._node.directory)[0] if first.is_local else load_config(first.path)
+        )
         config.node(self._node.name)
         config.identity()  # takes long for many shards, and is kept
         # Ports and open connections were set up for one or the other.

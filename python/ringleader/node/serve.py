@@ -13,14 +13,14 @@ from functools import partial
 from pathlib import Path
 
 from ringleader.errors import ClusterFileError, IdentityError
-from ringleader.node import certificates, moved, standby
-from ringleader.node.cluster.config import ClusterConfig
-from ringleader.node.elastic.effective import at_start
-from ringleader.node.monitor import logs
-from ringleader.node.monitor.logs import Logger
 from ringleader.node.node import Node
 from ringleader.node.reload import Reloader
-from ringleader.node.start import progress
+from ringleader.runtime import address_change, refetch_wait
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.membership.map.effective import at_start
+from ringleader.runtime.monitor import certificates, logs
+from ringleader.runtime.monitor.logs import Logger
+from ringleader.runtime.start import progress
 
 if sys.platform != "win32":
     import uvloop
@@ -80,9 +80,9 @@ async def _serve(
         raise ClusterFileError("\n".join(certificate.fatal))
     for warning in (*certificate.faults, *certificate.advice, *now.warnings()):
         logger.warning("advice on the cluster file", advice=warning)
-    if not await moved.wait(config, name, directory, logger, stop, refetch=refetch):
+    if not await address_change.wait(config, name, directory, logger, stop, refetch=refetch):
         return 0
-    if refetch and not await standby.wait(config, name, directory, logger, stop):
+    if refetch and not await refetch_wait.wait(config, name, directory, logger, stop):
         return 0
     while True:
         code = await _run_node(
@@ -126,7 +126,7 @@ async def _run_node(
     if not has_started:
         await node.stop()
         return None
-    moved.record(node)
+    address_change.record(node)
     logger.info(
         "serving",
         host=node.own.host,
@@ -135,7 +135,7 @@ async def _run_node(
         dc=node.dc,
     )
     end = asyncio.Event()
-    moving = asyncio.create_task(moved.until_missed_change(node), name="new address")
+    moving = asyncio.create_task(address_change.until_missed_change(node), name="new address")
     ends = [
         moving,
         asyncio.create_task(stop.wait(), name="stop"),
@@ -174,11 +174,13 @@ async def _start(node: Node) -> bool:
     except OSError as error:
         # Its address may have been corrected while it was down, and nobody can dial it to say so.
         await node.door.ask_around()
-        if await moved.has_saved_new_address(node):
+        if await address_change.has_saved_new_address(node):
             return False
         if not node.config.epoch:
             raise
-        raise type(error)(error.errno, f"{error.strerror}.  {moved.advice(node)}") from error
+        raise type(error)(
+            error.errno, f"{error.strerror}.  {address_change.advice(node)}"
+        ) from error
     return True
 
 

@@ -8,15 +8,15 @@ from collections.abc import Sequence
 from typing import Any
 
 from ringleader import __version__
-from ringleader.node.cluster.config import ClusterConfig
-from ringleader.node.monitor.health import ShardStatus, known_lag
-from ringleader.node.monitor.metrics import resident_bytes
-from ringleader.node.monitor.state import cause
-from ringleader.node.peers.peers import Peers
-from ringleader.node.redis.service import Service
-from ringleader.node.shards.router import Router
-from ringleader.node.shards.routing import NodeView, ShardView, Topology
-from ringleader.node.shards.shard import Shard
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.router import Router
+from ringleader.runtime.groups.routing import NodeView, ShardView, Topology
+from ringleader.runtime.monitor.health import ShardStatus, known_lag
+from ringleader.runtime.monitor.metrics import resident_bytes
+from ringleader.runtime.monitor.state import cause
+from ringleader.runtime.peers.peers import Peers
+from ringleader.services.store.redis.state import Service
 from ringleader.storage.wal import Wal
 
 

@@ -19,6 +19,7 @@ leases and pre-vote on or off, and for Multi-Paxos the quorums. Each client has 
 progress at a time.
 
 Tests show that each invariant fires, and give the linearizability checker wrong histories.
-`tests/node/shard_mutants.py` injects bugs into shards and stores. `tests/transcripts/` holds exact
+`tests/sim/scenarios/store/shard_mutants.py` injects bugs into shards and stores.
+`tests/transcripts/` holds exact
 message orders for special cases.
 """

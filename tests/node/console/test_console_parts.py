@@ -14,14 +14,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringleader.cell.survey import Survey
-from ringleader.node.cluster.config import Tls
-from ringleader.node.cluster.parse import parse_config
 from ringleader.node.console import access, gather, locks, overview, site
 from ringleader.node.console.pace import Pace, Shared
-from ringleader.node.elastic.goal import finish
-from ringleader.node.monitor.health import Request
-from ringleader.node.work import Work
+from ringleader.runtime.base.scheduler import Work
+from ringleader.runtime.config.cluster import Tls
+from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.membership.planner.goal import finish
+from ringleader.runtime.monitor.health import Request
+from ringleader.services.locks.listing import Survey
 
 NODES = [{"name": name, "host": f"{name}.example"} for name in "abc"]
 CONFIG = parse_config({"name": "t", "shards": 512, "replicas": 3, "nodes": NODES})

@@ -25,7 +25,7 @@ from ringleader.limits import CELL_GROUP
 if TYPE_CHECKING:
     from ringleader.node.backup.file import Backup, Report, Writer
     from ringleader.node.backup.salvage import Known
-    from ringleader.node.cluster.config import ClusterConfig
+    from ringleader.runtime.config.cluster import ClusterConfig
 
 PRICE = (
     "Acknowledged writes that only the missing nodes held are lost for good, and writes that were "
@@ -173,7 +173,7 @@ def restore(
     """
     from ringleader.node.backup import restore as restoring
     from ringleader.node.backup.file import Backup
-    from ringleader.node.cluster.parse import load_config
+    from ringleader.runtime.config.parse import load_config
     from ringleader.storage import durable
 
     config, saved = load_config(file, secrets=False), Backup(path)
@@ -221,12 +221,12 @@ def _check_free(path: Path) -> None:
 def read_map(directory: Path) -> Known | None:
     """What a salvage needs of a directory's cluster map."""
     from ringleader.node.backup.salvage import Known
-    from ringleader.node.cluster import identity, lives
-    from ringleader.node.cluster.outline import Place
-    from ringleader.node.elastic import kept
-    from ringleader.node.elastic.map import MAP_GROUP
+    from ringleader.runtime.config.outline import Place
+    from ringleader.runtime.datadir import identity, replica_ids
+    from ringleader.runtime.membership.map import map_file
+    from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
 
-    if (state := kept.read(directory)) is None or (map := state.map) is None:
+    if (state := map_file.read(directory)) is None or (map := state.map) is None:
         return None
     name = identity.read(directory)["node"]
     places = {
@@ -240,13 +240,15 @@ def read_map(directory: Path) -> Known | None:
         it.number: [each.member for each in map.routed(it.number).groups[it.number].replicas]
         for it, _ in map.moves()
     }
-    members = {n: lives.member(name, it.life) for n, it in state.held.items() if not it.is_out}
+    members = {
+        n: replica_ids.member(name, it.life) for n, it in state.held.items() if not it.is_out
+    }
     return Known(map.epoch, map.head.admin_key, places, coming, members)
 
 
 def _client_config(file: str) -> ClusterConfig:
     """The cluster with its passwords.  A node's certificate and key need not be on this machine."""
-    from ringleader.node.cluster.parse import load_config, parse_config
+    from ringleader.runtime.config.parse import load_config, parse_config
 
     public = load_config(file, secrets=False)
     given = tomllib.loads(decoded(Path(file).read_bytes()))

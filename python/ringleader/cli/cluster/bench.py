@@ -21,7 +21,7 @@ from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.cluster.options import cluster_directory, config_option, dir_option
 from ringleader.cli.progress import working
 from ringleader.errors import RingleaderError, nearest
-from ringleader.node.cluster import child
+from ringleader.node import child
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -159,7 +159,7 @@ def bench(
     directory = cluster_directory(directory, file, {"--at": addresses or None}, required=False)
     from ringleader.cli.cluster.load import Plan
     from ringleader.cli.tables import console
-    from ringleader.node.cluster.password import plain_text
+    from ringleader.runtime.config.password import plain_text
 
     nodes, password, their_ca = _nodes(addresses, directory, file)
     if password_env is not None:

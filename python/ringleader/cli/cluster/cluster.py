@@ -42,9 +42,9 @@ def _errand(declared: Callable[[], None]) -> click.Command:
     @json_option
     @functools.wraps(declared)
     def command(**given: Any) -> None:
-        from ringleader.cli.cluster import errands
+        from ringleader.cli.cluster import admin_commands
 
-        if not errands.run(name, **given):
+        if not admin_commands.run(name, **given):
             click.get_current_context().exit(EXIT_NOT_YET)
 
     return command

@@ -35,9 +35,9 @@ from ringleader.cli.files.atomic import signals_unwind
 from ringleader.cli.progress import working
 from ringleader.errors import LocalClusterError
 from ringleader.hashing import redis_slot
-from ringleader.node.cluster import local
-from ringleader.node.cluster.config import ClusterConfig
-from ringleader.node.monitor.watch import is_serving, watch
+from ringleader.node import local
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.monitor.watch import is_serving, watch
 
 DCS = ("eu", "us", "ap")
 HOME = "eu"  #: the leaders' datacenter, which is killed

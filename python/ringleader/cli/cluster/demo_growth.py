@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import time
 
-from ringleader.cli.cluster.wishing import Errand, NotYet
+from ringleader.cli.cluster.admin_client import Errand, NotYet
 from ringleader.cli.progress import working
 from ringleader.errors import LocalClusterError
-from ringleader.node.cluster.local import LocalCluster
-from ringleader.node.elastic.requests import Add
-from ringleader.node.peers import secret
+from ringleader.node.local import LocalCluster
+from ringleader.runtime.membership.planner.requests import Add
+from ringleader.runtime.peers import secret
 
 GROW_SECONDS = 120.0
 POLL_SECONDS = 0.2

@@ -11,9 +11,9 @@ from ringleader.cli.cluster.resp import Connection, RespError, in_words, tls
 from ringleader.errors import FormatError, SettingError, StorageError
 from ringleader.limits import CELL_GROUP
 from ringleader.node.backup.file import Report, Writer, name_of
-from ringleader.node.cluster import outline
-from ringleader.node.cluster.config import ClusterConfig, NodeConfig
-from ringleader.node.cluster.layout import ShardLayout
+from ringleader.runtime.config import outline
+from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
+from ringleader.runtime.config.layout import ShardLayout
 
 _PAUSE_S = 0.2
 _LOOK_S = 3.0

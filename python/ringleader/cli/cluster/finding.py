@@ -5,12 +5,14 @@ from __future__ import annotations
 from pathlib import Path
 
 from ringleader.errors import RefusedError
-from ringleader.node.cluster import addresses, identity, local
-from ringleader.node.cluster.config import ClusterConfig
-from ringleader.node.cluster.parse import load_config
-from ringleader.node.elastic import home, relocation
-from ringleader.node.elastic.effective import effective, last_map
-from ringleader.node.peers import admin
+from ringleader.node import local
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.parse import load_config
+from ringleader.runtime.datadir import addresses, identity
+from ringleader.runtime.membership import standalone
+from ringleader.runtime.membership.map import relocation
+from ringleader.runtime.membership.map.effective import effective, last_map
+from ringleader.runtime.peers import admin
 
 
 def cluster_of(
@@ -32,7 +34,7 @@ def cluster_of(
             )
         if not only_looks:
             addresses.check_in_place(folder)
-        config, name = home.load(folder, secrets=secrets)
+        config, name = standalone.load(folder, secrets=secrets)
         if not only_looks:
             _check_map_has_followed(config, name, folder)
         return config
@@ -92,5 +94,5 @@ def _check_same_place(config: ClusterConfig, directory: Path) -> None:
 
 def as_it_is(config: ClusterConfig) -> ClusterConfig:
     """A local cluster after all changes.  Its file says only how it began."""
-    map = home.newest_map(config)
+    map = standalone.newest_map(config)
     return effective(config, map) if map else config

@@ -14,8 +14,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ringleader.errors import RingleaderError
-from ringleader.node.cluster import local
-from ringleader.node.cluster.config import ClusterConfig
+from ringleader.node import local
+from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.storage import durable
 
 #: Each path, and for a file its size and the time of its last change.

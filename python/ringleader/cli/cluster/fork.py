@@ -23,7 +23,7 @@ from ringleader.limits import CELL_GROUP
 
 if TYPE_CHECKING:
     from ringleader.node.backup.file import Backup, Report
-    from ringleader.node.cluster.config import ClusterConfig
+    from ringleader.runtime.config.cluster import ClusterConfig
 
 
 @click.command()
@@ -59,9 +59,9 @@ def fork(
 
     To copy a running cluster, use `ringleader backup` and `ringleader restore` instead.
     """
-    from ringleader.node.cluster import identity
-    from ringleader.node.cluster.parse import load_config
-    from ringleader.node.cluster.tables import listed
+    from ringleader.runtime.config.parse import load_config
+    from ringleader.runtime.config.tables import listed
+    from ringleader.runtime.datadir import identity
     from ringleader.storage import durable
 
     config = load_config(file, secrets=False)
@@ -105,7 +105,7 @@ def _check_directories(
     config: ClusterConfig, replaced: Sequence[Path], kept: Sequence[Path]
 ) -> None:
     """Refuse if there is no copy, or if a new node's directory holds something else."""
-    from ringleader.node.cluster import identity
+    from ringleader.runtime.datadir import identity
 
     if not replaced and not kept:
         raise SettingError(
@@ -119,9 +119,9 @@ def _check_directories(
 
 def _check_addresses(config: ClusterConfig, copies: Sequence[Path]) -> None:
     """Refuse a cluster file that may be the original's."""
-    from ringleader.node.cluster import addresses
-    from ringleader.node.elastic.effective import last_map
-    from ringleader.node.elastic.relocation import addresses_of
+    from ringleader.runtime.datadir import addresses
+    from ringleader.runtime.membership.map.effective import last_map
+    from ringleader.runtime.membership.map.relocation import addresses_of
 
     new = {address: name for name, address in addresses_of(config.nodes).items()}
     for directory in copies:
@@ -172,7 +172,7 @@ def _install(config: ClusterConfig, replaced: Sequence[Path], work: Path) -> Non
     The directories themselves stay, because they may be links or mount points.  Each loses its
     identity first and gets the new one last, so that no node starts on a mixture.
     """
-    from ringleader.node.cluster import identity
+    from ringleader.runtime.datadir import identity
     from ringleader.storage import durable
     from ringleader.storage.directory import locked
 
@@ -205,7 +205,7 @@ def _install(config: ClusterConfig, replaced: Sequence[Path], work: Path) -> Non
 
 
 def _empty(directory: Path) -> None:
-    from ringleader.node.cluster import identity
+    from ringleader.runtime.datadir import identity
 
     for name in identity.contents(directory):
         path = directory / name
@@ -217,7 +217,7 @@ def _empty(directory: Path) -> None:
 
 def _move(source: Path, target: Path) -> None:
     """Move the content of a directory durably, also to another file system."""
-    from ringleader.node.cluster import identity
+    from ringleader.runtime.datadir import identity
     from ringleader.storage import durable
 
     def copy(old: str, new: str) -> None:

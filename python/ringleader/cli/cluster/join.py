@@ -14,8 +14,8 @@ from ringleader.cli.progress import working
 from ringleader.errors import RefusedError, SettingError, UnreachableError
 
 if TYPE_CHECKING:
-    from ringleader.node.cluster.config import Tls
-    from ringleader.node.elastic.joining import Newcomer, Terms
+    from ringleader.runtime.config.cluster import Tls
+    from ringleader.runtime.membership.joining import Newcomer, Terms
 
 _PORT = click.IntRange(1, 65_535)
 _FILE = click.Path(exists=True, dir_okay=False)
@@ -74,12 +74,12 @@ def join(
     """
     if bool(cert) != bool(key) or (ca and not cert):
         raise click.UsageError("TLS needs both --cert and --key.")
-    from ringleader.node.cluster.config import Tls
-    from ringleader.node.elastic import home
-    from ringleader.node.peers.secret import key_of
+    from ringleader.runtime.config.cluster import Tls
+    from ringleader.runtime.membership import standalone
+    from ringleader.runtime.peers.secret import key_of
 
     shared, folder = key_of(secret), Path(directory)
-    if home.has_joined(folder, shared):
+    if standalone.has_joined(folder, shared):
         click.echo(f"{folder} has joined already: it keeps its addresses and settings")
     else:
         # Links stay links: a renewal may point them elsewhere.
@@ -121,10 +121,10 @@ def _join(
     ports: dict[str, int],
     tls: Tls,
 ) -> None:
-    from ringleader.node import certificates
-    from ringleader.node.cluster.config import ClusterConfig, NodeConfig
-    from ringleader.node.elastic import home, joining
-    from ringleader.node.elastic.map import decode
+    from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
+    from ringleader.runtime.membership import joining, standalone
+    from ringleader.runtime.membership.map.cluster_map import decode
+    from ringleader.runtime.monitor import certificates
     from ringleader.storage import durable
 
     if host in ("0.0.0.0", "::"):
@@ -146,7 +146,7 @@ def _join(
     with durable.removed_if_empty(folder), working("joining"):
         welcome = newcomer.apply(folder, host, ports)
     map = decode(welcome.map)
-    home.settle(folder, name, key, map, welcome.settings, tls, bind)
+    standalone.settle(folder, name, key, map, welcome.settings, tls, bind)
     count = sum(name in shard.goal for shard in map.shards)
     coming = "1 shard is on its way" if count == 1 else f"{count} shards are on their way"
     click.echo(f"{name} joined {map.head.name} at epoch {map.epoch}; {coming}")

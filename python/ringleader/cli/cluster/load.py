@@ -29,7 +29,7 @@ import numpy as np
 from ringleader.cli.cluster.histogram import Histogram
 from ringleader.cli.cluster.pipelines import Address, Owners, Pipeline, key_of, pipelines
 from ringleader.cli.cluster.resp import Command, RespError, in_words, packed, tls
-from ringleader.node.cluster.slots import SLOTS
+from ringleader.runtime.config.slots import SLOTS
 
 #: What a client can do: a write, a linearizable read, a read that may be stale.
 KINDS = ("set", "get", "readonly")

@@ -14,8 +14,8 @@ from ringleader.cli.as_json import json_option, print_json
 from ringleader.errors import IdentityError, SettingError
 
 if TYPE_CHECKING:
-    from ringleader.node.cluster.addresses import Overrides
-    from ringleader.node.elastic.map import Map
+    from ringleader.runtime.datadir.addresses import Overrides
+    from ringleader.runtime.membership.map.cluster_map import Map
 
 #: By node, the fields of its address that were given.
 _Given = dict[str, dict[str, Any]]
@@ -49,9 +49,9 @@ def readdress(words: Sequence[str], directory: Path, as_json: bool) -> None:
 
     Never use this on a copy of a cluster that still exists: use `ringleader fork`.
     """
-    from ringleader.node.cluster import addresses, identity
-    from ringleader.node.elastic import relocation
-    from ringleader.node.elastic.effective import last_map
+    from ringleader.runtime.datadir import addresses, identity
+    from ringleader.runtime.membership.map import relocation
+    from ringleader.runtime.membership.map.effective import last_map
     from ringleader.storage.directory import locked
 
     given = _parsed(words)
@@ -104,7 +104,7 @@ def readdress(words: Sequence[str], directory: Path, as_json: bool) -> None:
 
 def _parsed(words: Sequence[str]) -> _Given:
     from ringleader.cli.cluster import settings
-    from ringleader.node.elastic.effective import ADDRESS
+    from ringleader.runtime.membership.map.effective import ADDRESS
 
     keys = [key.replace("_", "-") for key in ADDRESS]
     lists: dict[str, list[str]] = {}
@@ -130,16 +130,17 @@ def _parsed(words: Sequence[str]) -> _Given:
 
 def _overrides(map: Map, earlier: Overrides, given: _Given) -> Overrides:
     """Return the earlier overrides with the given ones, after the checks of `cluster set`."""
-    from ringleader.node.elastic import refusals, relocation
+    from ringleader.runtime.membership.map import relocation
+    from ringleader.runtime.membership.planner import validate
 
     overrides = relocation.in_force(earlier, map)
     for name, fields in given.items():
-        node = refusals.known(map, name)
-        for key in refusals.PORTS:
-            refusals.within(key, fields.get(key), int(key != "second_port"), 65_535)
+        node = validate.known(map, name)
+        for key in validate.PORTS:
+            validate.within(key, fields.get(key), int(key != "second_port"), 65_535)
         pairs = overrides.get(name, {}) | {k: (getattr(node, k), v) for k, v in fields.items()}
         overrides[name] = {key: (old, new) for key, (old, new) in pairs.items() if old != new}
     after = relocation.overridden(map, overrides)
     for name in given:
-        refusals.check_address(after, after.nodes[name])
+        validate.check_address(after, after.nodes[name])
     return relocation.in_force(overrides, map)

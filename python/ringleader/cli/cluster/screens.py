@@ -11,10 +11,10 @@ from rich.text import Text
 
 from ringleader.cli.rings.amounts import bytes_in_words, seconds_in_words
 from ringleader.cli.tables import TABLE_STYLE
-from ringleader.node.elastic.forecast import MOVE_SECONDS
-from ringleader.node.elastic.map import MAP_GROUP, Policy, title
-from ringleader.node.elastic.report import JobStatus, MoveStatus, NodeStatus, Status
-from ringleader.node.elastic.requests import Plan, Planned, Survives
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Policy, title
+from ringleader.runtime.membership.planner.forecast import MOVE_SECONDS
+from ringleader.runtime.membership.planner.requests import Plan, Planned, Survives
+from ringleader.runtime.membership.report import JobStatus, MoveStatus, NodeStatus, Status
 
 BAR_WIDTH: Final = 16
 #: Moves listed under a job, beside those that are stuck.  --json has all.

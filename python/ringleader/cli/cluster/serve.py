@@ -19,7 +19,7 @@ from ringleader.cli.cluster.options import DEFAULT_HELP, cluster_directory
 from ringleader.errors import ClusterFileError
 
 if TYPE_CHECKING:
-    from ringleader.node.cluster.config import ClusterConfig
+    from ringleader.runtime.config.cluster import ClusterConfig
 
 #: Open files besides connections: the log, snapshots, ports, and Python's own.
 OTHER_FILES = 256
@@ -90,10 +90,10 @@ def serve(
         raise click.UsageError(
             "Give only one: --refetch is for a node that held data, --new for one that never did."
         )
-    from ringleader.node import certificates
-    from ringleader.node.cluster import identity
-    from ringleader.node.cluster.charter import Charter
-    from ringleader.node.elastic.effective import at_start, last_map, overruled
+    from ringleader.runtime.datadir import identity
+    from ringleader.runtime.membership.map.effective import at_start, last_map, overruled
+    from ringleader.runtime.monitor import certificates
+    from ringleader.services.locks.hosting.membership import Charter
 
     config, name, data = _node(file, name, directory)
     if check:
@@ -140,9 +140,10 @@ def _node(
     file: str | None, name: str | None, directory: str | None
 ) -> tuple[ClusterConfig, str, Path]:
     """The cluster, the node's name and its data directory, from the flags that were given."""
-    from ringleader.node.cluster import identity, local
-    from ringleader.node.cluster.parse import load_config
-    from ringleader.node.elastic import home
+    from ringleader.node import local
+    from ringleader.runtime.config.parse import load_config
+    from ringleader.runtime.datadir import identity
+    from ringleader.runtime.membership import standalone
 
     if file is None:
         folder = Path(cluster_directory(directory, None) or "")
@@ -151,14 +152,14 @@ def _node(
     if file is not None:
         config = load_config(file)
         if name is None:
-            names = ", ".join(home.residents(config))
+            names = ", ".join(standalone.residents(config))
             raise click.UsageError(f"Give --node with one of the nodes of {file}: {names}.")
         folder = config.directory(name) if directory is None else Path(directory)
         is_founder = any(node.name == name for node in config.nodes)
-        if is_founder or directory is not None or name not in home.residents(config):
+        if is_founder or directory is not None or name not in standalone.residents(config):
             config.node(name)
             return config, name, folder
-    config, own = home.load(folder)
+    config, own = standalone.load(folder)
     if name not in (None, own):
         raise click.UsageError(f"{folder} is the directory of {own}, not of {name}.")
     config.node(own)

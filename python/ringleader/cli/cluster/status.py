@@ -64,8 +64,8 @@ def status(
     import asyncio
 
     from ringleader.cli.cluster.finding import cluster_of
-    from ringleader.node.cluster import local
-    from ringleader.node.monitor.watch import is_serving, problems, watch
+    from ringleader.node import local
+    from ringleader.runtime.monitor.watch import is_serving, problems, watch
 
     directory = cluster_directory(directory, file)
     config = cluster_of(directory, file, only_looks=True)
@@ -90,7 +90,7 @@ def status(
 
 def show(out: Console, seen: dict[str, Any]) -> None:
     """Print the result of `watch`, beginning with what is wrong."""
-    from ringleader.node.monitor.watch import problems
+    from ringleader.runtime.monitor.watch import problems
 
     lines = [(words, "red") for words in problems(seen)]
     for node in seen["nodes"]:

@@ -29,8 +29,8 @@ if TYPE_CHECKING:
 
     from ringleader.cli.cluster.first_start import Start
     from ringleader.cli.cluster.resp import Connection
-    from ringleader.node.cluster.config import ClusterConfig
-    from ringleader.node.cluster.local import LocalCluster
+    from ringleader.node.local import LocalCluster
+    from ringleader.runtime.config.cluster import ClusterConfig
 
 START_SECONDS = 60.0
 REFRESH_SECONDS = 1.0
@@ -122,14 +122,14 @@ def up(directory: str | None, as_json: bool, **given: Any) -> None:
     """
     from ringleader.cli.cluster.first_start import Start
     from ringleader.cli.tables import console
-    from ringleader.node.cluster import local
-    from ringleader.node.elastic import home
+    from ringleader.node import local
+    from ringleader.runtime.membership import standalone
 
     out = console(stderr=as_json)
     folder = _folder(out, directory)
     start = Start(folder)
     with _terminated(), start.prepared(local.Options(**given)) as config:
-        if not (names := home.residents(config)):
+        if not (names := standalone.residents(config)):
             raise RefusedError(f"{folder}: its nodes were removed: start others by `serve --dir`")
         with local.LocalCluster(config, folder, names) as cluster:
             try:
@@ -193,7 +193,7 @@ class _terminated(contextlib.ContextDecorator):
 async def _run(out: Console, cluster: LocalCluster, start: Start, as_json: bool) -> int:
     """Wait until the cluster is ready, then show its status until interrupted."""
     from ringleader.cli.cluster.finding import as_it_is
-    from ringleader.node.monitor.watch import is_serving, problems, watch
+    from ringleader.runtime.monitor.watch import is_serving, problems, watch
 
     config = as_it_is(cluster.config)
     begun = time.monotonic()
@@ -254,7 +254,7 @@ async def _watch(out: Console, cluster: LocalCluster, start: Start, seen: dict[s
     from rich.live import Live
 
     from ringleader.cli.cluster.finding import as_it_is
-    from ringleader.node.monitor.watch import is_serving, watch
+    from ringleader.runtime.monitor.watch import is_serving, watch
 
     told: set[str] = set()
     was_ready = is_serving(seen)

@@ -20,7 +20,7 @@ from ringleader.cli.progress import working
 from ringleader.errors import RingleaderError
 
 if TYPE_CHECKING:
-    from ringleader.node.cluster.config import ClusterConfig, NodeConfig
+    from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 
 #: Nodes announce a new level to each other at once, but a busy machine may answer late.
 SPREAD_SECONDS = 10.0
@@ -49,7 +49,7 @@ def upgrade(
     finish = finish and not dry_run
     from ringleader.cli.cluster.finding import cluster_of
     from ringleader.cli.tables import console
-    from ringleader.node.monitor.watch import watch
+    from ringleader.runtime.monitor.watch import watch
 
     with refusals(as_json=as_json), working("asking the nodes"):
         config = cluster_of(cluster_directory(directory, file), file, secrets=finish)
@@ -81,7 +81,7 @@ def upgrade(
 
 def next_to_restart(seen: dict[str, Any], newest: int) -> str | None:
     """The node of an older level that leads least, if no group is a leader or a voter short."""
-    from ringleader.node.monitor.watch import is_serving
+    from ringleader.runtime.monitor.watch import is_serving
 
     if not is_serving(seen):
         return None
@@ -130,7 +130,7 @@ async def _finish(config: ClusterConfig, level: int) -> list[str]:
         RingleaderError: the node refused.
         OSError: no node can be reached.
     """
-    from ringleader.node.monitor.watch import watch
+    from ringleader.runtime.monitor.watch import watch
 
     error: OSError = OSError("the cluster has no nodes")
     for node in config.nodes:

@@ -1,4 +1,4 @@
-"""The client's half of invalidating caches: rules C4 and C5 of `cell.caches`."""
+"""The client's half of invalidating caches: rules C4 and C5 of `services.locks.caches`."""
 
 from __future__ import annotations
 

@@ -17,12 +17,12 @@ from msgspec import Meta
 from ringleader.consensus.ready import SnapshotSource
 from ringleader.errors import FormatError, StorageError, VersionError
 from ringleader.limits import BACKUP_MANIFEST_BYTES_MAX, BACKUP_PIECE_BYTES, CELL_GROUP, SHARDS_MAX
-from ringleader.node.cluster.layout import ShardLayout
-from ringleader.node.cluster.level import NEWEST
-from ringleader.node.cluster.slots import shard_ranges, tiles
-from ringleader.node.locks.group import CellMachine
-from ringleader.node.store.keys import sweeping
-from ringleader.node.store.store import Store
+from ringleader.runtime.config.layout import ShardLayout
+from ringleader.runtime.config.slots import shard_ranges, tiles
+from ringleader.runtime.datadir.level import NEWEST
+from ringleader.services.locks.hosting.group import CellMachine
+from ringleader.services.store.machine.keys import sweeping
+from ringleader.services.store.machine.store import Store
 from ringleader.storage.directory import FileReader
 
 MAGIC: Final = b"RLBACKUP"

@@ -11,10 +11,10 @@ from collections.abc import Iterable
 from ringleader.kernels import keyspace
 from ringleader.limits import STORE_STEP_BYTES, STORE_STEP_ITEMS
 from ringleader.node.backup.file import Backup, new_store
-from ringleader.node.cluster.layout import ShardLayout
-from ringleader.node.cluster.slots import shard_ranges
-from ringleader.node.store.snapshots import State
-from ringleader.node.store.store import Store
+from ringleader.runtime.config.layout import ShardLayout
+from ringleader.runtime.config.slots import shard_ranges
+from ringleader.services.store.machine.snapshots import State
+from ringleader.services.store.machine.store import Store
 
 
 def gathered(slots: range, stores: Iterable[Store | State]) -> Store:

@@ -17,8 +17,6 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
-from ringleader.cell import commands
-from ringleader.cell.machine import Machine, Recorded
 from ringleader.consensus.membership import Membership
 from ringleader.consensus.paxos.ballot import next_ballot
 from ringleader.consensus.ready import (
@@ -33,8 +31,10 @@ from ringleader.errors import OutputExists, SettingError
 from ringleader.limits import BACKUP_PIECE_BYTES, CELL_GROUP, RESTORE_AGE_S_MAX, RESTORE_SKEW_S_MAX
 from ringleader.node.backup.file import Backup, Report, pieces
 from ringleader.node.backup.gather import from_backup
-from ringleader.node.cluster import identity
-from ringleader.node.cluster.config import ClusterConfig
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.datadir import identity
+from ringleader.services.locks import commands
+from ringleader.services.locks.machine import Machine, Recorded
 from ringleader.storage import durable, examine
 from ringleader.storage.directory import Directory
 from ringleader.storage.snapshot import Received

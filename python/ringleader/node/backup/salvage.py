@@ -27,12 +27,12 @@ from ringleader.errors import (
 from ringleader.limits import CELL_GROUP, SHARDS_MAX
 from ringleader.node.backup.file import Backup, Report, Writer, machine_of, name_of
 from ringleader.node.backup.gather import Halves, from_backup
-from ringleader.node.cluster import identity
-from ringleader.node.cluster.lives import node_of
-from ringleader.node.cluster.outline import Place
-from ringleader.node.cluster.refetch import Refetch
-from ringleader.node.cluster.slots import shard_ranges
-from ringleader.node.store.store import Store
+from ringleader.runtime.config.outline import Place
+from ringleader.runtime.config.slots import shard_ranges
+from ringleader.runtime.datadir import identity
+from ringleader.runtime.datadir.refetch import Refetch
+from ringleader.runtime.datadir.replica_ids import node_of
+from ringleader.services.store.machine.store import Store
 from ringleader.storage.directory import locked
 from ringleader.storage.examine import ExaminedDisk
 from ringleader.storage.recovery import Recovery

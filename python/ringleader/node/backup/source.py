@@ -18,16 +18,16 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
-from ringleader.cell.service import Cell
-from ringleader.cell.tree import CONFIG
 from ringleader.limits import BACKUP_IDLE_S, BACKUP_PIECE_BYTES, BACKUPS_MAX, CELL_GROUP
 from ringleader.node.backup.file import name_of
-from ringleader.node.cluster import outline
-from ringleader.node.cluster.config import ClusterConfig
-from ringleader.node.locks.host import Host
-from ringleader.node.replies import CommandError, Reply, ReplyError
-from ringleader.node.shards.routing import PENDING, Origin, Waiting
-from ringleader.node.shards.shard import Shard
+from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
+from ringleader.runtime.config import outline
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.routing import PENDING, Origin, Waiting
+from ringleader.services.locks.cell import Cell
+from ringleader.services.locks.hosting.service import Host
+from ringleader.services.locks.tree import CONFIG
 
 
 class _Transfer:

@@ -8,9 +8,9 @@ from collections.abc import Callable
 from typing import Final, Literal, NamedTuple
 from urllib.parse import unquote_to_bytes
 
-from ringleader.node.accept import host_of, is_from_here
-from ringleader.node.console.host import Host
-from ringleader.node.monitor.health import Request
+from ringleader.node.console.interfaces import Host
+from ringleader.runtime.monitor.health import Request
+from ringleader.runtime.net.listener import host_of, is_from_here
 
 #: An address may guess so often at once, and then once in `GUESS_S`.
 GUESSES: Final = 5

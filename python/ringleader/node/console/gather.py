@@ -17,12 +17,12 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 import msgspec
 
-from ringleader.node.cluster.config import NodeConfig
-from ringleader.node.console.host import Host
+from ringleader.node.console.interfaces import Host
 from ringleader.node.console.pace import Pace, Shared, Steps
-from ringleader.node.monitor.health import LocksStatus, NodeStatus, ShardStatus
-from ringleader.node.monitor.state import ReplicaStates
-from ringleader.node.monitor.watch import page_of
+from ringleader.runtime.config.cluster import NodeConfig
+from ringleader.runtime.monitor.health import LocksStatus, NodeStatus, ShardStatus
+from ringleader.runtime.monitor.state import ReplicaStates
+from ringleader.runtime.monitor.watch import page_of
 
 T = TypeVar("T")
 

@@ -6,13 +6,13 @@ import asyncio
 import time
 from typing import Any, Final
 
-from ringleader.cell.survey import text
-from ringleader.node.cluster.slots import slot_of
-from ringleader.node.console.host import Host
+from ringleader.node.console.interfaces import Host
 from ringleader.node.console.pace import Unavailable
-from ringleader.node.replies import ReplyError
-from ringleader.node.shards.routing import PENDING, Origin
-from ringleader.node.store.commands import COMMANDS
+from ringleader.runtime.base.replies import ReplyError
+from ringleader.runtime.config.slots import slot_of
+from ringleader.runtime.groups.routing import PENDING, Origin
+from ringleader.services.locks.listing import text
+from ringleader.services.store.machine.commands import COMMANDS
 
 VALUE_BYTES_SHOWN: Final = 1024
 READ_S: Final = 3.0

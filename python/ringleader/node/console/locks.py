@@ -13,9 +13,9 @@ from typing import Annotated, Final
 
 import msgspec
 
-from ringleader.cell.survey import Survey, survey
-from ringleader.node.console.host import Host
+from ringleader.node.console.interfaces import Host
 from ringleader.node.console.pace import Pace, Shared, Unavailable
+from ringleader.services.locks.listing import Survey, survey
 
 #: Begins the node data of consoles.
 MARK: Final = b"c"

@@ -10,12 +10,12 @@ from typing import Any, Final
 
 import msgspec
 
-from ringleader.node.cluster import names
-from ringleader.node.console.host import Host
+from ringleader.node.console.interfaces import Host
 from ringleader.node.console.pace import Unavailable
-from ringleader.node.elastic.map import title
-from ringleader.node.elastic.report import Status
-from ringleader.node.elastic.requests import Add, Reply, Request
+from ringleader.runtime.config import names
+from ringleader.runtime.membership.map.cluster_map import title
+from ringleader.runtime.membership.planner.requests import Add, Reply, Request
+from ringleader.runtime.membership.report import Status
 
 MOVES_SHOWN: Final = 100
 JOBS_SHOWN: Final = 10

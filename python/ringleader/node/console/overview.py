@@ -9,15 +9,15 @@ from itertools import zip_longest
 from typing import Any, Final
 
 from ringleader.limits import SHARDS_MAX
-from ringleader.node.cluster.config import ClusterConfig
 from ringleader.node.console import moves
 from ringleader.node.console.gather import LATE, Gatherer, Source, Traffic
-from ringleader.node.console.host import Host
+from ringleader.node.console.interfaces import Host
 from ringleader.node.console.pace import Pace, Steps
-from ringleader.node.elastic.report import Status
-from ringleader.node.monitor import watch
-from ringleader.node.monitor.health import NodeStatus
-from ringleader.node.monitor.verdict import listed, titles
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.membership.report import Status
+from ringleader.runtime.monitor import watch
+from ringleader.runtime.monitor.health import NodeStatus
+from ringleader.runtime.monitor.verdict import listed, titles
 
 #: Those in trouble come first.
 SHARDS_SHOWN: Final = 64

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Coroutine, Generator, Iterator
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
-from ringleader.node.work import Work
+from ringleader.runtime.base.scheduler import Work
 
 T = TypeVar("T")
 #: Yields often.  `Pace` makes steps of that.

@@ -26,11 +26,11 @@ import msgspec
 from ringleader.limits import HTTP_SECONDS_MAX
 from ringleader.node.console import gather, keys, moves
 from ringleader.node.console.access import Access
-from ringleader.node.console.host import Host
+from ringleader.node.console.interfaces import Host
 from ringleader.node.console.locks import Locks
 from ringleader.node.console.overview import Overview
 from ringleader.node.console.pace import Pace, Shared, Unavailable
-from ringleader.node.monitor.health import JSON, Answer, Request
+from ringleader.runtime.monitor.health import JSON, Answer, Request
 
 QUERY: Final = "ringleader-query"
 KEEP_S: Final = 0.5

@@ -1,0 +1,231 @@
+"""Takes a wish to a cluster, prints the plan, and watches the work."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import click
+import msgspec
+from rich.text import Text
+
+from ringleader.cli.cluster import screens
+from ringleader.cli.progress import Bar, working
+from ringleader.cli.tables import console
+from ringleader.errors import RefusedError, SettingError, UnreachableError
+from ringleader.node import local
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.datadir import addresses, identity, level
+from ringleader.runtime.membership.planner import admin_key
+from ringleader.runtime.membership.planner.requests import (
+    Cancel,
+    Drain,
+    Pause,
+    Plan,
+    Reply,
+    Request,
+    Split,
+    Wish,
+)
+from ringleader.runtime.membership.report import Status
+from ringleader.runtime.peers import admin
+
+POLL_S: Final = 0.25
+#: How long the cluster may take to find a coordinator.
+COORDINATOR_S: Final = 10.0
+#: How long the watching goes on without a coordinator's answer.
+SILENCE_S: Final = 60.0
+#: Where there is no bar, progress is printed this often.
+PRINT_S: Final = 5.0
+
+_T = TypeVar("_T")
+#: What is still to happen, as lines to show; none when it has happened.
+Pending = Callable[[Status], list[Text]]
+
+
+class NotYet(Exception):
+    """The command ends before its wish has come true."""
+
+
+def local_cluster(directory: Path) -> ClusterConfig | None:
+    """The cluster file, if this is a directory of `ringleader up`."""
+    if (directory / admin.FILE_NAME).exists() or not (directory / local.FILE_NAME).exists():
+        return None
+    return local.found(directory)
+
+
+def _with_key(directory: Path) -> Path:
+    """The directory itself; for that of `ringleader up`, the node's with the newest addresses."""
+    config = local_cluster(directory)
+    keys = list(Path(config.data_dir).glob(f"*/{admin.FILE_NAME}")) if config else []
+    return max(keys, key=lambda path: path.stat().st_mtime).parent if keys else directory
+
+
+def _await_key(directory: Path) -> None:
+    """A node writes its key soon after `upgrade --finish`, with the first map."""
+    until = time.monotonic() + COORDINATOR_S
+    while not (directory / admin.FILE_NAME).exists() and (directory / identity.FILE_NAME).exists():
+        if identity.level(directory).in_force < level.MAPPED:
+            return
+        if time.monotonic() > until:
+            raise NotYet(f"{directory} has no {admin.FILE_NAME} yet: see `ringleader status`")
+        time.sleep(POLL_S)
+
+
+class Errand:
+    """One run of a command.
+
+    Attributes:
+        result: what --json prints at the end.
+        seen: the last status.
+        wait_s: how long to watch.
+        new_key: the admin key that this command is putting in force, or b"".
+    """
+
+    def __init__(self, directory: str, *, as_json: bool, dry_run: bool = False) -> None:
+        self.dry_run = dry_run
+        self.result: dict[str, Any] = {}
+        self.seen = Status()
+        self.out = console()
+        self.out.quiet = as_json
+        self.directory = Path(directory)
+        self.wait_s = math.inf
+        self.new_key = b""
+        self._epoch = 0
+
+    def say(self, words: str, style: str = "") -> None:
+        """Print a line without breaking it, so that it can be copied."""
+        self.out.print(words, style=style, soft_wrap=True)
+
+    def _ask(self, request: Request, kind: type[_T]) -> _T:
+        try:
+            data = msgspec.msgpack.encode(request)
+        except (OverflowError, UnicodeError):
+            raise SettingError("a number is too large, or a name is not valid text") from None
+        if not self.directory.is_dir():
+            raise RefusedError(f"{self.directory}: no such directory: give a node's with --dir")
+        _await_key(self.directory)
+        addresses.check_in_place(_with_key(self.directory))
+        try:
+            reply = self._send(data, is_watching=request.wish is None and self._epoch > 0)
+            return msgspec.msgpack.decode(reply, type=kind)
+        except UnreachableError as error:
+            raise NotYet(str(error)) from None
+        except msgspec.DecodeError as error:
+            raise NotYet(f"cannot read the answer ({error}): use the nodes' release") from None
+
+    def _send(self, data: bytes, *, is_watching: bool) -> bytes:
+        found, purposes = _with_key(self.directory), [admin.PURPOSE]
+        if is_watching:  # older releases do not know that purpose
+            purposes.insert(0 if self.seen.level >= admin_key.LEVEL else 1, admin.WATCH)
+        try:
+            return admin.ask(found, data, new_key=self.new_key, purposes=purposes)
+        except RefusedError:
+            if _with_key(self.directory) == found:
+                raise
+        return self._send(data, is_watching=is_watching)  # another node has written a newer key
+
+    def status(self) -> Status:
+        """Ask for the status."""
+        self.seen = self._ask(Request(), Status)
+        return self.seen
+
+    def wish(self, wish: Wish, would: str = "") -> Plan:
+        """Make a wish, and print its plan.
+
+        Args:
+            would: what it does beside moves, for a dry run to say.
+
+        Raises:
+            RefusedError: nothing has changed.
+            NotYet: it is unknown whether the wish arrived.
+        """
+        until = time.monotonic() + COORDINATOR_S
+        with working("waiting for a coordinator", seconds=COORDINATOR_S, at_most=True):
+            while (reply := self._ask(Request(wish, self.dry_run), Reply)).outcome == "later":
+                if time.monotonic() > until:
+                    raise NotYet(f"{reply.reason}.  It is safe to run the command again")
+                time.sleep(POLL_S)
+        if reply.outcome == "refused":
+            raise RefusedError(reply.reason)
+        plan, self._epoch = reply.plan, reply.epoch
+        self.result |= {"dry_run": self.dry_run, "epoch": reply.epoch, "plan": plan}
+        if self.dry_run and would:
+            self.say(f"this would {would}" if plan.changes else "this is so already")
+        if not isinstance(wish, Drain | Pause | Cancel | Split):  # their moves are other jobs'
+            if self.dry_run and plan.moves:
+                self.out.print(screens.plan_table(plan), "")
+            for line in screens.plan_lines(plan):
+                self.say(line)
+        for note in plan.notes:
+            self.say(f"note: {note}", "yellow")
+        return plan
+
+    def watch(self, pending: Pending = lambda status: []) -> Status:
+        """Show what is pending until nothing is, by a coordinator that knows of the wish.
+
+        Raises:
+            NotYet: the time to wait is over, or the cluster has stopped answering.
+        """
+        if self.dry_run:
+            return self.seen
+        try:
+            with working("asking the cluster") as bar:
+                return self._watch(pending, bar)
+        except KeyboardInterrupt:
+            click.echo("The work goes on: see `ringleader cluster status`.", err=True)
+            raise
+
+    def _watch(self, pending: Pending, bar: Bar) -> Status:
+        heard = printed = began = time.monotonic()
+        while True:
+            if self._is_heard():
+                heard, lines = time.monotonic(), pending(self.seen)
+                if not lines:
+                    return self.seen
+            else:
+                lines = [Text("waiting for a coordinator")]
+            now = time.monotonic()
+            if now - heard > SILENCE_S:
+                raise NotYet(self._silence)
+            if now - began >= self.wait_s:
+                raise NotYet("the work goes on: see `ringleader cluster status`")
+            bar.instead = Text("\n").join(lines)  # with the coordinator's estimate of the time left
+            if not bar.is_shown and now - printed >= PRINT_S:
+                printed = now
+                self.out.print(*lines, sep="\n")
+            time.sleep(POLL_S)
+
+    def _is_heard(self) -> bool:
+        self._silence = "no coordinator answers: the work goes on when there is one"
+        try:
+            return bool(self.status().coordinator) and self.seen.epoch >= self._epoch
+        except RefusedError as error:  # the wish is made: this is no refusal of it
+            self._silence = f"the work goes on, but cannot be watched: {error}"
+            return False
+        except (NotYet, OSError):
+            return False
+
+    def follow(self, id: int) -> None:
+        """Watch a job to its end; 0: there is none.
+
+        Raises:
+            NotYet: as in `watch`, or the job is paused, was cancelled, or fell short.
+        """
+
+        def pending(status: Status) -> list[Text]:
+            job = self.result["job"] = next((job for job in status.jobs if job.id == id), None)
+            if job is None:
+                return []
+            if job.state == "running" and status.policy.paused:
+                raise NotYet(f"job {id} is paused")
+            if job.state == "running":
+                return screens.job_lines(status, job)
+            if job.state == "cancelled" or job.note:
+                raise NotYet(f"job {id}: {job.note or 'it was cancelled'}")
+            return []
+
+        self.watch(pending)

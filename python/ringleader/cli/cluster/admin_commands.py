@@ -1,0 +1,271 @@
+"""What each command of `ringleader cluster` wishes and waits for.  Each returns its last line."""
+
+from __future__ import annotations
+
+import itertools
+import math
+import secrets
+import shlex
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+import click
+import msgspec
+from rich.text import Text
+
+from ringleader.cli.cluster import screens, settings
+from ringleader.cli.cluster.admin_client import POLL_S, Errand, NotYet, local_cluster
+from ringleader.cli.cluster.finding import key_directory
+from ringleader.cli.cluster.options import cluster_directory, refusals
+from ringleader.cli.cluster.screens import about, counted
+from ringleader.runtime.membership.planner import admin_key, requests
+from ringleader.runtime.membership.planner.decide import INVITATION_MS
+from ringleader.runtime.membership.report import Status
+from ringleader.runtime.peers import admin, secret
+
+#: How long replicas get to catch up and to report, before a stop is called unsafe.
+CATCH_UP_S: Final = 10.0
+
+
+def run(
+    command: str,
+    directory: str | None,
+    file: str | None,
+    as_json: bool,
+    dry_run: bool = False,
+    wait: str = "",
+    **given: Any,
+) -> bool:
+    """Run a command.  Returns whether it is done."""
+    with refusals(as_json=as_json):
+        found = key_directory(cluster_directory(directory, file), file)
+    errand = Errand(found, as_json=as_json, dry_run=dry_run)
+    try:
+        with refusals(as_json=as_json):
+            errand.wait_s = settings.seconds("--wait", wait) if wait else math.inf
+            last = _COMMANDS[command](errand, **given)
+        outcome, words = "done", "dry run: nothing was changed" if dry_run else last
+        if words:
+            errand.say(words)
+    except NotYet as error:
+        outcome, words = "not yet", str(error)
+        if words:
+            click.echo(f"Not done: {words}", err=True)
+    if as_json:
+        result = msgspec.json.encode({"outcome": outcome, "message": words, **errand.result})
+        click.echo(msgspec.json.format(result).decode())
+    return outcome == "done"
+
+
+def _status(errand: Errand, watch: bool) -> str:
+    def pending(status: Status) -> list[Text]:
+        running = [job for job in status.jobs if job.state == "running"]
+        lines = [line for job in running for line in screens.job_lines(status, job)]
+        return lines or screens.move_lines(status.moves)
+
+    if not errand.status().epoch:
+        raise NotYet("; ".join(errand.seen.problems))
+    status = errand.watch(pending) if watch else errand.seen
+    errand.result |= msgspec.structs.asdict(status)
+    errand.result["policy"] = msgspec.structs.asdict(status.policy)  # with its defaults
+    for part in screens.status_screen(status):
+        errand.out.print(part)
+    if status.problems:
+        raise NotYet
+    return ""
+
+
+def _add(errand: Errand, name: str, dc: str | None, zone: str, weight: float) -> str:
+    made = secret.new()
+    errand.wish(requests.Add(name, secret.key_of(made), dc, zone, weight))
+    return _invitation(errand, name, made)
+
+
+def _invitation(errand: Errand, name: str, made: str, leaving: str = "") -> str:
+    if errand.dry_run:
+        return ""
+    status = errand.status()
+    node = min(status.nodes, key=lambda n: (n.state == "down", n.state != "up", n.name == leaving))
+    address = f"{f'[{node.host}]' if ':' in node.host else node.host}:{node.peer_port}"
+    errand.result |= {"address": address, "secret": made}
+    where, options = "on the new machine", ["--dir", name]
+    if config := local_cluster(errand.directory):  # there, the next `up` finds the node
+        port = max(each.port for each in status.nodes) + len(status.invited)
+        options = ["--dir", str(config.directory(name).absolute()), "--port", str(port)]
+        where = "in another terminal"
+    errand.say(f"{where}, within {about(INVITATION_MS / 1000)}:")
+    return shlex.join(["ringleader", "join", address, "--secret", made, *options])
+
+
+def _set(errand: Errand, words: Sequence[str]) -> str:
+    wish = settings.wish_of(words)
+    plan = errand.wish(wish, f"set {' '.join(words)}")
+    placing = ("replicas", "cell_replicas", "weight", "dc", "zone")
+    if any(getattr(wish, key, None) is not None for key in placing):
+        _follow_all(errand, plan.job)
+    return f"{'set' if plan.changes or plan.job else 'already set'}: {' '.join(words)}"
+
+
+def _drain(errand: Errand, node: str, time: str) -> str:
+    def pending(status: Status) -> list[Text]:
+        found = next((each for each in status.nodes if each.name == node), None)
+        if found is None or not (found.leads or found.leads_services):
+            return []
+        if found.state in ("up", "joining"):
+            raise NotYet(f"the drain has ended, and {node} leads")
+        led = counted(found.leads, "shard") if found.leads else "the map or the lock service"
+        return [Text(f"{node} still leads {led}")]
+
+    seconds = settings.seconds("--for", time)
+    would = f"keep leads and repair from {node} for {about(seconds)}"
+    plan = errand.wish(requests.Drain(node, seconds), would if seconds else f"let {node} lead")
+    if not seconds:
+        return f"{node} may lead again"
+    errand.watch(pending)
+    if errand.seen.unchecked is None and plan.notes and not errand.dry_run:
+        # A coordinator of an older release gives its verdict only as a note.
+        raise NotYet(f"{node} leads nothing, but it is not safe to stop")
+    done = f"{node} leads nothing for {about(seconds)}"
+    return _verdict(errand, node, done, "stop it when you like", "it is not safe to stop")
+
+
+def _verdict(errand: Errand, node: str, done: str, safe: str, unsafe: str) -> str:
+    """Return the last line of a command after which the operator stops a node.
+
+    Raises:
+        NotYet: some group would have no up-to-date majority without the node.
+    """
+    polls = itertools.count()
+
+    def risks(status: Status) -> tuple[str, ...]:
+        return next((it for it in status.nodes if it.name == node), status).stop_risks
+
+    def pending(status: Status) -> list[Text]:
+        is_late = next(polls) * POLL_S >= min(CATCH_UP_S, errand.wait_s / 2)
+        if is_late or not risks(status):
+            return []
+        return [Text(f"waiting for every group to have an up-to-date majority without {node}")]
+
+    if errand.dry_run:
+        return ""
+    status = errand.watch(pending)
+    errand.result["stop_risks"] = found = risks(status)
+    if found:
+        for words in found:
+            errand.say(words, "red")
+        raise NotYet(f"{done}, but {unsafe}.  See `ringleader cluster status`")
+    others = (name for name in status.unchecked or () if name != node)
+    if older := status.coordinator if status.unchecked is None else ", ".join(others):
+        return (
+            f"{done}.  The release on {older} cannot tell whether all replicas are up to date: "
+            f"run `ringleader status --check` before you stop {node}"
+        )
+    return f"{done}: {safe}"
+
+
+def _has_copy_of_key(errand: Errand) -> bool:
+    return admin.is_copy(errand.directory) and (errand.directory / admin.FILE_NAME).exists()
+
+
+def _removed(errand: Errand, node: str, done: str) -> str:
+    if _has_copy_of_key(errand) and errand.seen.level >= admin_key.LEVEL and not errand.dry_run:
+        again = f"copy {admin.FILE_NAME} from a node to {errand.directory} again"
+        errand.say(f"note: a removal changes the admin key: {again}", "yellow")
+    return _verdict(errand, node, done, "its machine may go", "keep its machine for now")
+
+
+def _remove(errand: Errand, node: str, gone: bool) -> str:
+    plan = errand.wish(requests.Remove(node, gone))
+    if not plan.job:
+        return f"{node} is {'no longer invited' if plan.changes else 'removed already'}"
+    errand.follow(plan.job)
+    return _removed(errand, node, f"{node} is removed")
+
+
+def _replace(errand: Errand, old: str, new: str) -> str:
+    made = secret.new()
+    plan = errand.wish(requests.Replace(old, new, secret.key_of(made)))
+    if plan.invited:
+        return _invitation(errand, new, made, leaving=old)
+    errand.follow(plan.job)
+    how = f"replaced by {new}" if plan.job else "removed already"
+    return _removed(errand, old, f"{old} is {how}")
+
+
+def _rebalance(errand: Errand) -> str:
+    plan = errand.wish(requests.Rebalance())
+    if not plan.moves and not plan.changes:
+        return "already there: nothing moves"
+    if errand.dry_run:
+        return "`ringleader cluster rebalance` does this" if plan.changes else "this is under way"
+    _follow_all(errand, plan.job)
+    return "the cluster is balanced"
+
+
+def _follow_all(errand: Errand, own: int) -> None:
+    """Watch a job, and the earlier ones: they may do a part of its work, or all."""
+    running = {job.id for job in errand.watch().jobs if job.state == "running"}
+    for id in sorted(running | {own}):
+        errand.follow(id)
+
+
+def _plan(errand: Errand) -> str:
+    errand.dry_run = True
+    return _rebalance(errand)
+
+
+def _pause(errand: Errand) -> str:
+    errand.wish(requests.Pause(), "halt all moves, splits and repairs")
+    halted = [move for move in errand.watch().moves if move.step != "waits"]
+    for line in screens.move_lines(halted):
+        errand.out.print(line)
+    return f"paused: {counted(len(halted), 'move')} halted" if halted else "paused: no move begins"
+
+
+def _resume(errand: Errand) -> str:
+    plan = errand.wish(requests.Resume(), "end the pause")
+    return "resumed" if plan.changes else "it was not paused"
+
+
+def _cancel(errand: Errand, job: int) -> str:
+    errand.wish(requests.Cancel(job), f"end job {job}, and drop its copies under way")
+    status = errand.watch(lambda now: screens.move_lines([m for m in now.moves if m.job == job]))
+    found = errand.result["job"] = next((each for each in status.jobs if each.id == job), None)
+    if found and found.kind == "split":
+        return f"job {job} cancelled at {counted(status.shards, 'shard')}"
+    if found and found.moves_done:
+        return (
+            f"job {job} cancelled after {counted(found.moves_done, 'move')}: what has moved stays"
+        )
+    return f"job {job} cancelled: nothing has moved"
+
+
+def _split(errand: Errand, shards: int) -> str:
+    before = counted(errand.status().shards, "shard")
+    would = f"split {before} into {shards}, one at a time; no data leaves its node"
+    plan = errand.wish(requests.Split(shards), would)
+    if not plan.job:
+        return f"already there: {counted(shards, 'shard')}"
+    errand.follow(plan.job)
+    return f"there are {shards} shards now"
+
+
+def _rotate_key(errand: Errand) -> str:
+    errand.new_key = key = secrets.token_bytes(admin_key.KEY_BYTES)
+    errand.wish(requests.RotateKey(key), "replace the admin key, and end all copies of it")
+    if errand.dry_run or not _has_copy_of_key(errand):
+        return f"the admin key is replaced: copies of {admin.FILE_NAME} no longer work"
+    file = errand.directory / admin.FILE_NAME
+    try:
+        admin.replace_key(errand.directory, key)
+    except OSError as error:
+        why = f"{file} cannot be written ({error.strerror})"
+        raise NotYet(f"the admin key is replaced, but {why}: copy it from a node") from None
+    return f"the admin key is replaced, also in {file}: other copies no longer work"
+
+
+_COMMANDS: dict[str, Callable[..., str]] = {
+    "status": _status, "add": _add, "set": _set, "drain": _drain, "remove": _remove,
+    "replace": _replace, "rebalance": _rebalance, "plan": _plan, "pause": _pause,
+    "resume": _resume, "cancel": _cancel, "split": _split, "rotate-key": _rotate_key,
+}  # fmt: skip

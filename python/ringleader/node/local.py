@@ -1,0 +1,489 @@
+"""A whole cluster on this machine: one process per node, and all data in one directory.
+
+DIR/cluster.toml    written at the first start, read at later ones
+DIR/data/NODE/      the node's data
+DIR/logs/NODE.log   the node's output
+DIR/up.json         the running processes
+DIR/up.lock         locked by the process that runs the cluster
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+import time
+import tomllib
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from itertools import combinations
+from pathlib import Path
+from typing import IO
+
+from ringleader import limits
+from ringleader.errors import ClusterFileError, LocalClusterError
+from ringleader.node import child, logtail
+from ringleader.placement import Replicas
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.parse import load_config, parse_config
+from ringleader.runtime.config.tables import toml, toml_key
+from ringleader.storage import durable
+
+FILE_NAME = "cluster.toml"
+LOCK_NAME = "up.lock"
+HOST = "127.0.0.1"
+DCS = ("eu", "us", "ap")
+SHARDS = 6
+REPLICAS = 3
+BASE_PORT = 7000
+#: Round trips in ms that `--wan` simulates between these datacenters, and between all others.
+WAN_MS = {frozenset(("eu", "us")): 80, frozenset(("us", "ap")): 150, frozenset(("eu", "ap")): 180}
+OTHER_WAN_MS = 100
+
+#: Seconds that nodes get to stop after SIGTERM, and then after SIGKILL.
+STOP_SECONDS = 15.0
+KILL_SECONDS = 5.0
+
+
+@dataclass(frozen=True, kw_only=True)
+class Options:
+    """The wanted cluster.  None: keep the existing value, or use the default in a new cluster.
+
+    Attributes:
+        dcs: names of the datacenters.
+        nodes_per_dc: nodes in each datacenter.
+        replicas: "3", or "eu=2,us=1".
+        shards, consensus: as in the cluster file.
+        leaders: preferred datacenters for leaders.
+        base_port: port of the first node.  The other nodes follow; peer ports are 100 higher, HTTP
+            ports 200 higher, those of the lock service 300 higher.
+        wan: "default", or round trips such as "eu-us=80,us-ap=150,eu-ap=180".
+    """
+
+    dcs: Sequence[str] | None = None
+    nodes_per_dc: int | None = None
+    replicas: str | None = None
+    shards: int | None = None
+    consensus: str | None = None
+    leaders: Sequence[str] | None = None
+    base_port: int | None = None
+    wan: str | None = None
+
+
+def prepared(directory: Path, options: Options) -> ClusterConfig:
+    """The cluster in this directory: the existing one, or a new one with these options.
+
+    Raises:
+        LocalClusterError: the existing cluster contradicts the options.
+        ClusterFileError: the options are not possible; nothing was written.
+    """
+    path = directory / FILE_NAME
+    text = written(options)
+    if path.exists():
+        config = load_config(path)
+        _check_same(config, options, directory)
+        return config
+    config = planned(directory, options)
+    durable.make_directory(directory)
+    durable.replace(path, text.encode())
+    return config
+
+
+def planned(directory: Path, options: Options) -> ClusterConfig:
+    """The new cluster that these options describe.  Writes nothing, and raises as `prepared`."""
+    return parse_config(tomllib.loads(written(options)), path=str(directory / FILE_NAME))
+
+
+def log_path(directory: Path, name: str) -> Path:
+    """The file with a node's output."""
+    return directory / "logs" / f"{name}.log"
+
+
+def tighten(directory: Path) -> list[str]:
+    """Make the files of `up` accessible only to their owner; see `durable.tighten`.  The directory
+    itself and other files in it keep their permissions."""
+    files = (directory / name for name in (FILE_NAME, "up.json", LOCK_NAME))
+    return durable.tighten((*files, *durable.everything(directory / "logs")))
+
+
+def written(options: Options) -> str:
+    """The cluster file for these options.
+
+    Raises:
+        LocalClusterError: an option is invalid.
+    """
+    dcs = list(options.dcs or DCS)
+    per_dc = options.nodes_per_dc or 1
+    base = options.base_port or BASE_PORT
+    replicas = Replicas.parse(options.replicas or str(min(REPLICAS, len(dcs) * per_dc)))
+    count = replicas.total if replicas.by_dc is None else dict(replicas.by_dc)
+    apart = 100 * -(-len(dcs) * per_dc // 100)
+    lines = [
+        "# Written by `ringleader up`, which reads it at every later start.",
+        'name = "local"',
+        f"consensus = {toml(options.consensus or 'raft')}",
+        f"shards = {SHARDS if options.shards is None else options.shards}",
+        f"replicas = {toml(count)}",
+        f"leaders = {toml(list(options.leaders or []))}",
+    ]
+    if options.wan is not None:
+        lines += ["", "[wan]  # round trips in ms, simulated by the nodes"]
+        for pair, value in sorted(parsed_wan(options.wan, dcs).items(), key=lambda x: sorted(x[0])):
+            lines.append(f"{'.'.join(map(toml_key, sorted(pair, key=dcs.index)))} = {value:g}")
+    lines += ["", "[locks]  # the lock service"]
+    names = [(dc, number) for dc in dcs for number in range(1, per_dc + 1)]
+    for at, (dc, number) in enumerate(names):
+        lines += [
+            "",
+            "[[nodes]]",
+            f"name = {toml(f'{dc}-{number}')}",
+            f"dc = {toml(dc)}",
+            f"zone = {toml(f'{dc}-{(number - 1) % 3 + 1}')}",
+            f"host = {toml(HOST)}",
+            f"port = {base + at}",
+            f"peer_port = {base + apart + at}",
+            f"http_port = {base + 2 * apart + at}",
+            f"locks_port = {base + 3 * apart + at}",
+            f"second_port = {base + 4 * apart + at}",
+        ]
+    return "\n".join(lines) + "\n"
+
+
+def parsed_wan(text: str, dcs: Sequence[str]) -> dict[frozenset[str], float]:
+    """Round trips between datacenters from "default" or "eu-us=80,us-ap=150".
+
+    Raises:
+        LocalClusterError: the text is invalid, or names an unknown pair.
+    """
+    pairs = {"-".join(pair): frozenset(pair) for pair in combinations(dcs, 2)}
+    pairs |= {"-".join(reversed(name)): frozenset(name) for name in combinations(dcs, 2)}
+    found: dict[frozenset[str], float] = {}
+    if text == "default":
+        return {pair: float(WAN_MS.get(pair, OTHER_WAN_MS)) for pair in pairs.values()}
+    for part in text.split(","):
+        name, _, number = (each.strip() for each in part.partition("="))
+        if name not in pairs:
+            known = ", ".join("-".join(pair) for pair in combinations(dcs, 2)) or "none"
+            raise LocalClusterError(
+                f"--wan {text}: unknown pair of datacenters {name!r}; the pairs are {known}, each "
+                "with a round trip in ms, such as eu-us=80"
+            )
+        try:
+            found[pairs[name]] = float(number)
+        except ValueError:
+            raise LocalClusterError(f"--wan {text}: {number!r} is not a number of ms") from None
+    missing = sorted({"-".join(sorted(pair)) for pair in pairs.values() if pair not in found})
+    if missing:
+        raise LocalClusterError(f"--wan {text}: no round trip for {', '.join(missing)}")
+    return found
+
+
+def _check_same(config: ClusterConfig, options: Options, directory: Path) -> None:
+    """Refuse options that contradict the file."""
+    file = directory / FILE_NAME
+    there = {
+        "dcs": ",".join(config.dcs),
+        "nodes-per-dc": str(max(sum(n.dc == dc for n in config.nodes) for dc in config.dcs)),
+        "replicas": _replicas_text(config.replicas),
+        "shards": str(config.shards),
+        "consensus": config.consensus,
+        "leaders": ",".join(config.leaders),
+        "base-port": str(config.nodes[0].port),
+        "wan": _wan_text(config.wan),
+    }
+    asked = {
+        "dcs": None if options.dcs is None else ",".join(options.dcs),
+        "nodes-per-dc": _text(options.nodes_per_dc),
+        "replicas": options.replicas and _replicas_text(_count(Replicas.parse(options.replicas))),
+        "shards": _text(options.shards),
+        "consensus": options.consensus,
+        "leaders": None if options.leaders is None else ",".join(options.leaders),
+        "base-port": _text(options.base_port),
+        "wan": options.wan and _wan_text(parsed_wan(options.wan, config.dcs)),
+    }
+    may_change = {"leaders", "base-port", "wan"}
+    for option, wanted in asked.items():
+        if wanted is None or wanted == there[option]:
+            continue
+        raise LocalClusterError(
+            f"{directory}: the existing cluster has {option} {there[option] or '(none)'}, not "
+            f"{wanted}: leave out --{option}, "
+            + (f"change it in {file}" if option in may_change else "choose another --dir")
+            + (", or remove the directory with all its data")
+        )
+
+
+def _text(value: int | None) -> str | None:
+    return None if value is None else str(value)
+
+
+def _count(policy: Replicas) -> int | Mapping[str, int]:
+    return policy.total if policy.by_dc is None else policy.by_dc
+
+
+def _replicas_text(replicas: int | Mapping[str, int]) -> str:
+    if isinstance(replicas, int):
+        return str(replicas)
+    return ",".join(f"{dc}={count}" for dc, count in sorted(replicas.items()))
+
+
+def _wan_text(wan: Mapping[frozenset[str], float]) -> str:
+    return ",".join(f"{'-'.join(sorted(pair))}={wan[pair]:g}" for pair in sorted(wan, key=sorted))
+
+
+# --- processes ----------------------------------------------------------------------------------
+
+
+class LocalCluster:
+    """The processes of a cluster on this machine.
+
+    Args:
+        config: the cluster; all its nodes run on this machine.
+        directory: see the module docstring.
+        names: the nodes to run, if some have joined or left since the file was written.
+
+    Raises:
+        LocalClusterError: another process runs this cluster.
+    """
+
+    def __init__(self, config: ClusterConfig, directory: Path, names: Sequence[str] = ()) -> None:
+        self.config = config
+        self.names = list(names or (node.name for node in config.nodes))
+        self.directory = directory
+        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self._lock: IO[str] | None = locked(directory)
+        #: Where each node's log file ended before its last start.
+        self._log_starts: dict[str, int] = {}
+
+    # --- starting -------------------------------------------------------------------------------
+
+    def check_ports(self, *, is_new: bool = False) -> None:
+        """Check that all ports are free.  Only a cluster that `is_new` can take --base-port.
+
+        Raises:
+            LocalClusterError: some are in use.  The message names them and the remedy.
+        """
+        taken = []
+        for node in self.config.nodes:
+            for kind in self.config.port_kinds if node.name in self.names else ():
+                port = getattr(node, kind)
+                with socket.socket() as probe:
+                    probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                    try:
+                        probe.bind((node.listen, port))
+                    except OSError as error:
+                        taken.append(
+                            f"{node.listen}:{port} ({node.name}'s {kind}): {error.strerror}"
+                        )
+        if not taken:
+            return
+        left = [f"{name} is process {pid}" for name, pid in running(self.directory).items()]
+        how = "with --base-port" if is_new else f"in {self.config.path}"
+        advice = (
+            f"stop the nodes of an earlier run ({', '.join(left)})"
+            if left
+            else f"stop the program that listens there, or choose other ports {how}"
+        )
+        raise LocalClusterError(f"{'; '.join(taken)}: {advice}")
+
+    def start(self, *, is_new: bool = False) -> None:
+        """Start all nodes.
+
+        Raises:
+            LocalClusterError: a port is in use; nothing was started.
+        """
+        self.check_ports(is_new=is_new)
+        durable.make_directory(self.directory / "logs")
+        for name in self.names:
+            self.start_node(name)
+
+    def start_node(self, name: str) -> None:
+        """Start or restart one node."""
+        self._run(name, self.arguments(name))
+
+    def arguments(self, name: str) -> list[str]:
+        """The arguments of `ringleader` that start a node."""
+        if name in self.names and all(node.name != name for node in self.config.nodes):
+            return ["serve", "--dir", str(self.config.directory(name))]
+        return ["serve", "--config", self.config.path, "--node", self.config.node(name).name]
+
+    def join(self, name: str, secret: str) -> None:
+        """Start a node that `cluster add` has invited, on the next ports.  Does not wait.
+
+        Raises:
+            LocalClusterError: no node of the cluster file runs.
+        """
+        config, up = self.config, self.processes.keys() - self.ended().keys()
+        door = next((node for node in config.nodes if node.name in up), None)
+        if door is None:
+            raise LocalClusterError(f"{name} cannot join: no node of {config.path} runs")
+        durable.make_directory(config.directory(name))
+        joined = set(os.listdir(config.data_dir)) - {node.name for node in config.nodes}
+        port = max(node.port for node in config.nodes) + len(joined)
+        arguments = ["join", f"{door.host}:{door.peer_port}", "--port", str(port)]
+        self._run(
+            name, [*arguments, "--dir", str(config.directory(name))], RINGLEADER_SECRET=secret
+        )
+        self.names = list(dict.fromkeys([*self.names, name]))
+
+    def _run(self, name: str, arguments: Sequence[str], **environment: str) -> None:
+        old = self.processes.get(name)
+        if old is not None and old.poll() is None:
+            raise LocalClusterError(f"node {name!r} is already running, as process {old.pid}")
+        if old is not None and old.stdin is not None:
+            old.stdin.close()
+        command = [sys.executable, "-m", "ringleader", *arguments, "--until-eof"]
+        with open(self.log(name), "ab", opener=durable.private) as out:
+            self._log_starts[name] = out.tell()
+            # With its own session, the node does not get our Ctrl-C.  When we end, for whatever
+            # reason, its standard input closes and it stops.
+            self.processes[name] = subprocess.Popen(
+                command,
+                stdin=subprocess.PIPE,
+                stdout=out,
+                stderr=subprocess.STDOUT,
+                env=child.environment() | environment,
+                start_new_session=True,
+            )
+        self._save_pids()
+
+    def _save_pids(self) -> None:
+        state = {"pid": os.getpid(), "nodes": self.pids()}
+        durable.replace(self.directory / "up.json", json.dumps(state).encode() + b"\n")
+
+    # --- while they run -------------------------------------------------------------------------
+
+    def pids(self) -> dict[str, int]:
+        """The last process of each node."""
+        return {name: process.pid for name, process in self.processes.items()}
+
+    def ended(self) -> dict[str, int]:
+        """The nodes that have ended, and their exit codes (negative: the signal)."""
+        codes = {name: process.poll() for name, process in self.processes.items()}
+        return {name: code for name, code in codes.items() if code is not None}
+
+    def log(self, name: str) -> Path:
+        """The file with a node's output."""
+        return log_path(self.directory, name)
+
+    def tail(self, name: str, *, only_problems: bool = False) -> list[str]:
+        """The last lines of its output since its last start; see `logtail.tail`."""
+        start = self._log_starts.get(name, 0)
+        return logtail.tail(self.log(name), start, only_problems=only_problems)
+
+    def signal(self, name: str, number: int) -> None:
+        """Send a signal to a node, if it is running."""
+        process = self.processes[name]
+        if process.poll() is None:
+            process.send_signal(number)
+
+    # --- stopping -------------------------------------------------------------------------------
+
+    def stop(self, seconds: float = STOP_SECONDS) -> list[str]:
+        """Stop all nodes.  Those that take too long are killed; returns their names.
+
+        A second call does nothing.
+        """
+        for name in self.processes:
+            self.signal(name, signal.SIGTERM)
+            self.signal(name, signal.SIGCONT)
+        deadline = time.monotonic() + seconds
+        slow = []
+        for name, process in self.processes.items():
+            try:
+                process.wait(max(0.0, deadline - time.monotonic()))
+            except subprocess.TimeoutExpired:
+                slow.append(name)
+                process.kill()
+        for process in self.processes.values():
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.wait(KILL_SECONDS)
+            if process.stdin is not None:
+                process.stdin.close()
+        self._release()
+        return slow
+
+    def _release(self) -> None:
+        if self._lock is not None:
+            with contextlib.suppress(FileNotFoundError):
+                (self.directory / "up.json").unlink()
+            self._lock.close()
+            self._lock = None
+
+    def __enter__(self) -> LocalCluster:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+
+def locked(directory: Path) -> IO[str]:
+    """The lock on a cluster, held until it is closed.  Raises LocalClusterError if it is taken."""
+    path = directory / LOCK_NAME
+    durable.make_directory(path.parent)
+    file = open(path, "a", encoding="utf-8", opener=durable.private)  # noqa: SIM115  held as long as the cluster runs
+    try:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError:
+        file.close()
+        who = read_state(path.parent).get("pid")
+        raise LocalClusterError(
+            f"{path.parent}: this cluster is already running"
+            + (f", under process {who}" if who else "")
+            + ": stop it first, or choose another --dir"
+        ) from None
+    return file
+
+
+def read_state(directory: Path) -> dict[str, object]:
+    """The content of up.json, or {}."""
+    try:
+        with open(directory / "up.json", "rb") as file:
+            state = json.loads(file.read(limits.CLUSTER_FILE_BYTES_MAX))
+    except (OSError, ValueError):
+        return {}
+    return state if isinstance(state, dict) else {}
+
+
+def running(directory: Path) -> dict[str, int]:
+    """The nodes in up.json whose processes are running."""
+    nodes = read_state(directory).get("nodes")
+    if not isinstance(nodes, dict):
+        return {}
+    return {str(name): pid for name, pid in nodes.items() if isinstance(pid, int) and _is_node(pid)}
+
+
+def _is_node(pid: int) -> bool:
+    """Whether this process is a node.  Without /proc: whether the process exists."""
+    try:
+        with open(f"/proc/{pid}/cmdline", "rb") as file:
+            words = file.read(4096).split(b"\0")
+    except FileNotFoundError:
+        if os.path.isdir("/proc/self"):
+            return False
+        with contextlib.suppress(OSError):
+            os.kill(pid, 0)
+            return True
+        return False
+    except OSError:
+        return False
+    return b"ringleader" in words and (b"serve" in words or b"join" in words)
+
+
+def found(directory: Path) -> ClusterConfig:
+    """The cluster in a directory.
+
+    Raises:
+        ClusterFileError: there is no cluster, or its file is damaged.
+    """
+    path = directory / FILE_NAME
+    if not path.exists():
+        raise ClusterFileError(
+            f"{path}: not found: create a cluster with `ringleader up --dir {directory}`"
+        )
+    return load_config(path, secrets=False)

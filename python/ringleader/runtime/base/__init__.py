@@ -1,0 +1,1 @@
+"""The clock, the scheduler, and the values and streams of replies."""

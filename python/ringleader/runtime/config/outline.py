@@ -1,0 +1,81 @@
+"""Nodes and shards as they are now, for tools whose cluster file is older than the cluster map.
+
+It is JSON without secrets.  A node gives it at GET /layout, and to CLUSTER BACKUP LAYOUT.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import msgspec
+
+from ringleader.errors import FormatError
+from ringleader.limits import CELL_GROUP
+from ringleader.runtime.config.cluster import ClusterConfig, Mapped, NodeConfig
+from ringleader.runtime.config.layout import Layout, ShardLayout
+from ringleader.runtime.config.slots import tiles
+
+
+class Place(msgspec.Struct, frozen=True):
+    """Of one group; the fields are those of `ShardLayout`."""
+
+    replicas: tuple[str, ...]
+    slots: tuple[int, int] = (0, 0)
+    generation: int = 0
+
+    def spec(self, number: int) -> ShardLayout:
+        ranks = {name: len(self.replicas) - at for at, name in enumerate(self.replicas)}
+        return ShardLayout(number, range(*self.slots), self.replicas, ranks, self.generation)
+
+
+class Outline(msgspec.Struct, frozen=True):
+    """`shards` go by number.  `epoch` is 0 without a map."""
+
+    name: str
+    cluster_id: bytes
+    epoch: int
+    nodes: tuple[NodeConfig, ...]
+    shards: tuple[Place, ...]
+    cell: Place | None
+
+    def is_newer(self, config: ClusterConfig) -> bool:
+        """Whether it describes this cluster at a later epoch."""
+        return self.name == config.name and self.epoch > config.epoch
+
+    def applied(self, config: ClusterConfig) -> ClusterConfig:
+        """These settings, with the nodes and shards of the outline."""
+        shards = tuple(it.spec(number) for number, it in enumerate(self.shards))
+        cell = self.cell.spec(CELL_GROUP) if self.cell else None
+        if not cell and config.cell and {*config.cell.replicas} <= {it.name for it in self.nodes}:
+            cell = config.cell  # a map has it only some time after it has begun
+        mapped = Mapped(Layout.of_shards(shards), cell, config.identity())
+        return replace(
+            config, epoch=self.epoch, nodes=self.nodes, shards=len(shards), mapped=mapped
+        )
+
+
+def encode(config: ClusterConfig) -> bytes:
+    shards = tuple(
+        Place(it.replicas, (it.slots.start, it.slots.stop), it.generation)
+        for it in config.layout.shards
+    )
+    cell = Place(config.cell.replicas) if config.cell else None
+    cluster_id = config.identity().cluster_id
+    return msgspec.json.encode(
+        Outline(config.name, cluster_id, config.epoch, config.nodes, shards, cell)
+    )
+
+
+def decode(data: bytes) -> Outline:
+    """Raises `FormatError`."""
+    try:
+        found = msgspec.json.decode(data, type=Outline)
+    except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+        raise FormatError(f"invalid layout: {error}") from None
+    names = {node.name for node in found.nodes}
+    places = filter(None, (*found.shards, found.cell))
+    if not all(it.replicas and names.issuperset(it.replicas) for it in places):
+        raise FormatError("invalid layout: a group has no nodes, or unknown ones")
+    if not tiles(range(*it.slots) for it in found.shards):
+        raise FormatError("invalid layout: its slots have a gap")
+    return found

@@ -1,0 +1,84 @@
+"""Election timeouts, heartbeats and leases, derived from round trips.  All times are in ms."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+
+from ringleader.runtime.config.layout import Layout
+
+TICK_MS = 10
+HEARTBEAT_MS = 50
+ELECTION_MS = 150
+#: Defaults for several datacenters with unknown round trips.
+FAR_HEARTBEAT_MS = 100
+FAR_ELECTION_MS = 500
+#: An election timeout is at least this many round trips to a quorum, plus the slack.
+ELECTION_ROUND_TRIPS = 2
+ELECTION_SLACK_MS = 100
+#: Round trips vary: warn only if the timeout is below this fraction of the advisable one.
+TIMING_TOLERANCE = 0.8
+#: The clock drift that the cores assume: `CoreConfig.clock_drift`.
+CLOCK_DRIFT = 0.1
+
+
+def advisable_election_ms(
+    quorum_round_trip_ms: float, tick_ms: int = TICK_MS, heartbeat_ms: int | None = None
+) -> int:
+    """The shortest advisable election timeout in ms for this round trip to a quorum.
+
+    It covers the two round trips of an election plus a heartbeat, but at least `ELECTION_SLACK_MS`.
+    It is also long enough for a lease, which is shorter, to outlast a round trip and a heartbeat.
+
+    Args:
+        heartbeat_ms: the heartbeat, or None for "auto".
+    """
+    slack_ms = max(ELECTION_SLACK_MS, heartbeat_ms or 0)
+    asked = max(ELECTION_MS, ELECTION_ROUND_TRIPS * quorum_round_trip_ms + slack_ms)
+    return with_lease_ms(asked, quorum_round_trip_ms, heartbeat_ms, tick_ms)
+
+
+def with_lease_ms(
+    election_ms: float, quorum_round_trip_ms: float, heartbeat_ms: int | None, tick_ms: int
+) -> int:
+    """The shortest election timeout >= `election_ms` with which leaders can hold a lease."""
+    election = in_ticks(election_ms, tick_ms)
+    while True:
+        heartbeat = heartbeat_ms or auto_heartbeat_ms(election, tick_ms)
+        if lease_ms(election, tick_ms) > quorum_round_trip_ms + heartbeat:
+            return election
+        election += tick_ms
+
+
+def auto_heartbeat_ms(election_ms: int, tick_ms: int) -> int:
+    """The "auto" heartbeat for this election timeout."""
+    return in_ticks(FAR_HEARTBEAT_MS if election_ms > 3 * ELECTION_MS else HEARTBEAT_MS, tick_ms)
+
+
+def expected_quorum_ms(
+    dc: Mapping[str, str], layout: Layout, between: Mapping[frozenset[str], float]
+) -> float:
+    """The longest time that any replica would wait for a quorum if it were the leader.
+
+    Args:
+        dc: the datacenter of each node.
+        between: the round trips between datacenters.
+    """
+    longest = 0.0
+    for shard in layout.shards:
+        for leader in shard.replicas:
+            waits = sorted(
+                between.get(frozenset((dc[leader], dc[other])), 0.0) for other in shard.replicas
+            )
+            longest = max(longest, waits[len(waits) // 2])
+    return longest
+
+
+def in_ticks(time_ms: float, tick_ms: int) -> int:
+    """`time_ms`, rounded up to whole ticks."""
+    return math.ceil(time_ms / tick_ms - 1e-9) * tick_ms
+
+
+def lease_ms(election_ms: int, tick_ms: int) -> int:
+    """`consensus.config.CoreConfig.lease_ticks` in ms."""
+    return (int((election_ms // tick_ms - 1) / (1.0 + CLOCK_DRIFT) ** 2) - 1) * tick_ms

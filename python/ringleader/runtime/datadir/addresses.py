@@ -1,0 +1,87 @@
+"""`addresses.json` in a node's directory: where the node last ran, and addresses given by hand.
+
+A copy of a directory is identical to its original.  What differs is the place where it is started,
+so the directory records that place.  Releases that do not know the file ignore it.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final, Literal, TypeAlias
+
+import msgspec
+
+from ringleader.errors import IdentityError, RefusedError
+from ringleader.runtime.datadir import checksummed
+
+FILE_NAME: Final = "addresses.json"
+MOVED_OR_COPIED: Final = (
+    "If the node has moved, start it first.  If this is a copy, run `ringleader fork`"
+)
+
+#: A host and a peer port.
+Address: TypeAlias = tuple[str, int]
+#: By node and by field of its address: the value in the cluster map, and the one that replaces it.
+Overrides: TypeAlias = dict[str, dict[str, tuple[str | int, str | int]]]
+
+
+class Record(msgspec.Struct, frozen=True):
+    """The content of the file.
+
+    Attributes:
+        used: the address of each node, as of this node's last start.
+        overrides: the addresses from `ringleader readdress` that the cluster map lacks so far.
+        inode: the directory's inode number at that start; 0: unknown.
+        is_waiting: whether the node has since had to wait at another address.
+    """
+
+    format: Literal[1] = 1
+    used: dict[str, Address] = {}
+    overrides: Overrides = {}
+    inode: int = 0
+    is_waiting: bool = False
+
+
+def read(directory: Path) -> Record:
+    """Return the directory's record, which is empty if there is no file.
+
+    Raises:
+        IdentityError: the file is damaged.
+        OSError: the file cannot be read.
+    """
+    path = directory / FILE_NAME
+    try:
+        return msgspec.convert(checksummed.read(path), Record)
+    except (FileNotFoundError, NotADirectoryError):
+        return Record()
+    except msgspec.ValidationError:
+        raise IdentityError(
+            f"{path}: damaged: delete the file.  If you have just run `ringleader readdress`, run "
+            "it again"
+        ) from None
+
+
+def note(directory: Path, **changes: object) -> None:
+    """Change fields of the record durably.  Raises as `read`."""
+    before = read(directory)
+    if (after := msgspec.structs.replace(before, **changes)) != before:
+        checksummed.write(directory / FILE_NAME, msgspec.structs.asdict(after))
+
+
+def check_in_place(*directories: Path) -> None:
+    """Check that a command may follow the addresses in these directories of one cluster.
+
+    Raises:
+        RefusedError: all were copied or moved, and none of their nodes has run since.
+    """
+    if directories and not any(map(_is_in_place, directories)):
+        raise RefusedError(
+            f"{directories[0]} was copied or moved since its node last ran, so this command could "
+            f"reach the original cluster.  {MOVED_OR_COPIED}.  To manage the original cluster from "
+            "here, copy only admin.key into an empty directory, and give that as --dir"
+        )
+
+
+def _is_in_place(directory: Path) -> bool:
+    record = read(directory)
+    return not record.is_waiting and (not record.inode or record.inode == directory.stat().st_ino)

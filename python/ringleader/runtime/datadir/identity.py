@@ -1,0 +1,305 @@
+"""The settings that must not change while a node has data, stored in its directory.
+
+If a node started on another node's data, or with another number of shards, it would store keys
+where no other node looks for them.  So the settings are compared before any data is opened.
+
+The file also records that the node's log has begun.  From then on, an empty log means that the log
+was lost.  Without this record, the node would take the log for a new one, forget its votes, and
+could vote twice in one term.
+
+The file also holds the ids of the node's disk and of its peers' disks, and the level in force.
+Above the first level, the file has format 2, which releases without levels refuse.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+from ringleader.errors import IdentityError
+from ringleader.limits import DISK_ID_BYTES
+from ringleader.runtime.config import layout
+from ringleader.runtime.datadir import checksummed
+from ringleader.runtime.datadir.level import FIRST, NEWEST, Level
+from ringleader.storage import durable
+from ringleader.storage.record import LogIdentity
+
+FILE_NAME = "identity.json"
+FORMAT = 1
+#: The format of the file above the first level.
+LEVEL_FORMAT = 2
+_LEVEL = "level"
+#: The highest level known to the release that made the directory.
+_MADE_AT = "made_at"
+#: Set if the directory is newer than its cluster, and a release without levels created the cluster.
+_OLD = "old"
+#: The fields of `runtime.datadir.disks`.
+DISK = "disk"
+PART = "part"
+PEERS = "peers"
+TOGETHER = "together"
+FOUNDERS = "founders"
+#: The nodes of the lock service (`services.locks.hosting.membership`).
+CELL = "cell"
+#: Identifies the restore that the cluster began with (`node.backup.restore`).
+RESTORED = "restored"
+#: Set once the directory has a `map.json`, so that its loss is noticed.
+MAPPED = "mapped"
+#: The label of the secret with which the node joined (`runtime.membership.standalone`).
+JOINED = "joined"
+#: A sign that the cluster is older than this founder's directory (`runtime.datadir.prior_cluster`).
+EARLIER = "earlier"
+#: The part of a node whose directory was empty at its first start.
+NEW = "new"
+#: The incarnation of the newest log; missing until the first log has begun.
+_LOG = "log"
+#: Files that do not count in an empty directory: an unfinished write, the file system's own folder.
+_NOBODYS = {f"{FILE_NAME}.new", "lost+found"}
+
+
+@dataclass(frozen=True)
+class Identity:
+    """The settings that all nodes must share, and that must not change while there is data.
+
+    Attributes:
+        cluster: the cluster's name.
+        consensus: "raft" or "paxos".
+        shards: number of shards.
+        sets: for each shard, the names of its nodes, sorted.
+    """
+
+    cluster: str
+    consensus: str
+    shards: int
+    sets: tuple[tuple[str, ...], ...]
+
+    @cached_property
+    def digest(self) -> str:
+        """64 hexadecimal digits that identify the cluster: the same on all its nodes."""
+        return hashlib.sha256(checksummed.canonical(self._fields())).hexdigest()
+
+    @cached_property
+    def cluster_id(self) -> bytes:
+        """The first 16 bytes of the digest, which peers compare."""
+        return bytes.fromhex(self.digest)[:16]
+
+    def _fields(self) -> dict[str, Any]:
+        return {
+            "format": FORMAT,
+            "layout": layout.VERSION,
+            "cluster": self.cluster,
+            "consensus": self.consensus,
+            "shards": self.shards,
+            "sets": [list(names) for names in self.sets],
+        }
+
+    def claim(self, directory: str | os.PathLike[str], node: str) -> None:
+        """Check that this directory belongs to the node.  An empty one is claimed for it.
+
+        A missing directory is created.  All writes are durable on return.
+
+        Raises:
+            IdentityError: the directory belongs to another node, or to a cluster with other
+                settings.  The message lists the differences.
+            OSError: the directory cannot be read or written.
+        """
+        folder = Path(directory)
+        durable.make_directory(folder)
+        mine = {**self._fields(), "node": node}
+        try:
+            there = read(folder)
+        except FileNotFoundError:
+            if strangers := contents(folder):
+                raise IdentityError(
+                    f"{folder}: not a node's directory: it has no {FILE_NAME}, but contains "
+                    f"{', '.join(strangers[:4])}; choose an empty directory"
+                ) from None
+            checksummed.write(folder / FILE_NAME, {**mine, **_new_disk()})
+            return
+        if changes := _changes(there, mine):
+            first = "" if MAPPED in there else ", after `ringleader cluster upgrade --finish`"
+            raise IdentityError(
+                f"{folder}: the data does not match the cluster file: {'; '.join(changes)}.  "
+                "Restore the cluster file, or start this node on its own directory.  Nodes, "
+                "replicas and shards change by `ringleader cluster add`, `remove`, `set` and "
+                f"`split`{first}"
+            )
+
+    def claim_restored(self, folder: Path, node: str, mark: bytes, cell: Sequence[str]) -> None:
+        """Give a directory whose log was made from a backup to the node, durably."""
+        fields = {**self._fields(), "node": node, **_new_disk(), RESTORED: mark.hex(), _LOG: 0}
+        # The level keeps out releases that would ignore the mark.
+        fields |= {"format": LEVEL_FORMAT, _LEVEL: NEWEST}
+        checksummed.write(folder / FILE_NAME, {**fields, CELL: sorted(cell)} if cell else fields)
+
+    def of_log(self, node: str, incarnation: int) -> LogIdentity:
+        """The owner that a node's log names."""
+        words = f"{self.consensus}, {self.shards} shards, {self.digest}"
+        return LogIdentity(self.cluster, node, incarnation=incarnation, layout=words)
+
+
+def _new_disk() -> dict[str, Any]:
+    return {_MADE_AT: NEWEST, DISK: os.urandom(DISK_ID_BYTES).hex(), PART: NEW}
+
+
+def born(directory: Path) -> Identity:
+    """The identity that the directory's cluster began with.  Raises as `read`."""
+    fields = read(directory)
+    sets = tuple(tuple(names) for names in fields["sets"])
+    return Identity(fields["cluster"], fields["consensus"], fields["shards"], sets)
+
+
+def heritage(directory: Path) -> dict[str, Any]:
+    """The fields that a node that joins takes over from this one.  Raises as `read`."""
+    shared = ("format", "layout", "cluster", "consensus", "shards", "sets", _LEVEL, RESTORED)
+    fields = {key: value for key, value in read(directory).items() if key in shared}
+    return fields | {_OLD: True} if level(directory).is_old else fields
+
+
+def inherit(directory: Path, fields: dict[str, Any]) -> None:
+    """Give a directory to a node that has joined, durably.  Raises OSError."""
+    checksummed.write(directory / FILE_NAME, {**fields, _MADE_AT: NEWEST})
+
+
+def contents(directory: Path) -> list[str]:
+    """The names that keep a directory from counting as empty."""
+    return sorted(each.name for each in directory.iterdir() if each.name not in _NOBODYS)
+
+
+def restored(directory: Path) -> bytes | None:
+    """The mark of the restore that the node's cluster began with; b"" if it began empty; None if
+    the directory belongs to no cluster yet.  Raises as `read`."""
+    fields = read(directory)
+    if PART in fields and not fields.get(_LOG) and RESTORED not in fields:
+        return None
+    return bytes.fromhex(fields.get(RESTORED, ""))
+
+
+def log_incarnation(directory: Path) -> int | None:
+    """The incarnation of the newest log in a node's directory; None if no log has begun.
+
+    Raises:
+        IdentityError: the file is damaged.
+        OSError: the file cannot be read.
+    """
+    found = read(directory).get(_LOG)
+    return int(found) if found is not None else None
+
+
+def note_log(directory: Path, incarnation: int) -> None:
+    """Record durably that a log of this incarnation has begun.
+
+    Raises:
+        IdentityError: the file is damaged.
+        OSError: the file cannot be read or written.
+    """
+    note(directory, {_LOG: incarnation})
+
+
+def level(directory: Path) -> Level:
+    """The level stored in a node's directory.  When the level rises, it is stored there.
+
+    Raises:
+        IdentityError: the file is damaged.
+        OSError: the file cannot be read.
+    """
+    fields = read(directory)
+
+    def save(to: int) -> None:
+        note(directory, {"format": LEVEL_FORMAT, _LEVEL: to})
+
+    made_at = fields.get(_MADE_AT, FIRST)
+    is_old = made_at == FIRST or _OLD in fields
+    return Level(fields.get(_LEVEL, FIRST), made_at, save, is_old=is_old)
+
+
+def note_old(directory: Path) -> None:
+    """Put on record, durably, that the cluster began with a release that knows no levels.
+
+    Raises:
+        IdentityError: the file is damaged.
+        OSError: it cannot be read or written.
+    """
+    note(directory, {_OLD: True})
+
+
+def note(directory: Path, changes: dict[str, Any]) -> dict[str, Any]:
+    """Change fields of a node's identity durably; None removes a field.  Returns all fields.
+
+    Raises:
+        IdentityError: the file is damaged.
+        OSError: the file cannot be read or written.
+    """
+    before = read(directory)
+    after = {key: value for key, value in {**before, **changes}.items() if value is not None}
+    if after != before:
+        checksummed.write(directory / FILE_NAME, after)
+    return after
+
+
+def read(directory: Path) -> dict[str, Any]:
+    """The fields of a node's identity.
+
+    Raises:
+        IdentityError: the file is damaged.
+        OSError: the file cannot be read.
+    """
+    path = directory / FILE_NAME
+    fields = checksummed.read(path)
+    if fields is None:
+        raise IdentityError(
+            f"{path}: damaged: the checksum is wrong; put a copy of the file back, or start "
+            "this node with an empty directory and --refetch"
+        )
+    return fields
+
+
+def _changes(there: dict[str, Any], now: dict[str, Any]) -> list[str]:
+    """The differences, in words."""
+    if there.get("format") not in (FORMAT, LEVEL_FORMAT):
+        known = f"{FORMAT} and {LEVEL_FORMAT}"
+        return [f"it has format {there.get('format')}, and this release knows {known}"]
+    if there.get(_LEVEL, FIRST) > NEWEST:
+        return [
+            f"it has level {there[_LEVEL]}, and this release knows levels up to {NEWEST}: install "
+            "a newer release"
+        ]
+    changes = [
+        f"{words} was {there.get(key)!r}, now it is {now[key]!r}"
+        for key, words in (
+            ("node", "the node"),
+            ("cluster", "the cluster's name"),
+            ("consensus", "consensus"),
+            ("shards", "shards"),
+            ("layout", "the layout version"),
+        )
+        if there.get(key) != now[key]
+    ]
+    if not changes and there.get("sets") != now["sets"]:
+        changes.append(_moved(there["sets"], now["sets"]))
+    return changes
+
+
+def _moved(before: Sequence[Sequence[str]], after: Sequence[Sequence[str]]) -> str:
+    moved = [n for n, (old, new) in enumerate(zip(before, after, strict=True)) if old != new]
+    old_names = {name for names in before for name in names}
+    new_names = {name for names in after for name in names}
+    causes = [
+        f"{', '.join(sorted(names))} {verb}"
+        for names, verb in (
+            (new_names - old_names, "added"),
+            (old_names - new_names, "removed"),
+        )
+        if names
+    ]
+    why = ", ".join(causes) or "the replicas, or a node's datacenter, zone or weight, changed"
+    first = moved[0]
+    return (
+        f"{len(moved)} of {len(after)} shards would move ({why}): shard {first} from "
+        f"{', '.join(before[first])} to {', '.join(after[first])}"
+    )

@@ -1,0 +1,112 @@
+"""The level: one number for the whole cluster, which decides what its nodes may write.
+
+A release knows all levels up to `NEWEST`.  Everything that an older release cannot read or execute
+(log records, snapshots, messages, replicated commands) belongs to a level.  Nodes write and send it
+only if that level is in force:
+
+    if level.in_force >= 3: ...
+
+docs/formats/log.md, "Levels", lists the content of each level.  The level in force never falls.  It
+can rise only while all nodes of the cluster are connected and know the next level.  Then it rises
+
+  - when the operator runs `ringleader cluster upgrade --finish`, or
+  - automatically in a new cluster: every directory was made by a release that knows the level.
+
+Each node stores the level in force in its `identity.json` and sends it in its HELLO.  A node that
+receives a higher level makes it durable before it reads anything else on that connection.  So the
+level always arrives before anything that is written at that level.
+
+A release that does not know the level in force refuses to use such a directory, and its peers
+refuse its connections.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from ringleader.runtime.datadir.about import About
+
+#: The level of the first release.
+FIRST: Final = 1
+#: The highest level that this release knows.
+NEWEST: Final = 5
+#: From this level on, a cluster has a map (`node.elastic`).
+MAPPED: Final = 4
+
+
+class Level:
+    """The level of one node.
+
+    Args:
+        in_force: the level stored in the node's directory.
+        made_at: the highest level known to the release that made the directory.
+        save: makes a higher level durable; raises if that fails.
+        is_old: whether the cluster is known to have been created by a release without levels.
+    """
+
+    __slots__ = ("_save", "in_force", "is_old", "made_at")
+
+    def __init__(
+        self,
+        in_force: int = FIRST,
+        made_at: int = FIRST,
+        save: Callable[[int], None] = lambda level: None,
+        *,
+        is_old: bool = False,
+    ) -> None:
+        self.in_force = in_force
+        self.made_at = made_at
+        self.is_old = is_old
+        self._save = save
+
+    def __repr__(self) -> str:
+        return f"Level({self.in_force})"
+
+    def rise(self, to: int) -> bool:
+        """Make a higher level durable and put it in force.  Returns False if it was in force.
+
+        Raises:
+            RingleaderError, OSError: the level could not be made durable; nothing has changed.
+        """
+        if to <= self.in_force:
+            return False
+        self._save(to)
+        self.in_force = to
+        return True
+
+
+def missing(to: int, peers: Mapping[str, About | None]) -> list[str]:
+    """The reasons why this level cannot be put in force yet; [] if it can.
+
+    Args:
+        peers: the `About` of every other node in the cluster; None for nodes not connected.
+    """
+    unknown = [f"this node knows levels up to {NEWEST}: upgrade it"] if to > NEWEST else []
+    return unknown + [
+        f"{name} is not connected"
+        if about is None
+        else f"{name} knows levels up to {about.knows}: upgrade it"
+        for name, about in peers.items()
+        if about is None or about.knows < to
+    ]
+
+
+def is_new_cluster(own: Level, peers: Mapping[str, About | None]) -> bool:
+    """Whether the cluster was created by a release that knows levels, as far as is known now.
+
+    Args:
+        peers: as in `missing`.  The directory of a node that came back by --refetch is newer than
+            the cluster, so such a node knows the answer only from others, or not at all.
+    """
+    return not own.is_old and not any(
+        about is not None and (about.old or (about.made_at == FIRST and not about.refetched))
+        for about in peers.values()
+    )
+
+
+def founding(own: Level, peers: Mapping[str, About | None]) -> int:
+    """The level that needs no operator: the highest one known to all the releases that made the
+    cluster's directories."""
+    return min([own.made_at, *(FIRST if each is None else each.made_at for each in peers.values())])

@@ -1,0 +1,139 @@
+"""The file in a node's directory that records which shards it is fetching from other replicas."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+from ringleader.errors import IdentityError, StorageError
+from ringleader.runtime.datadir import checksummed, identity
+from ringleader.storage import durable
+from ringleader.storage.directory import failure, locked
+
+FILE_NAME: Final = "refetch.json"
+FORMAT: Final = 1
+
+
+class Refetch:
+    """The shards that a node is fetching, recorded in its directory.
+
+    Args:
+        directory: the node's directory, which contains its identity.
+        anew: the caller will call `begin()` next, so a damaged record is ignored.
+
+    `incarnation` counts how often the node has started over with an empty log.  The log's identity
+    contains this number, so an older log is never mistaken for the current one.
+
+    Raises:
+        IdentityError: the record is damaged, missing or out of date.
+        OSError: the record cannot be read.
+    """
+
+    def __init__(self, directory: Path, *, anew: bool = False) -> None:
+        self.path = directory / FILE_NAME
+        self.incarnation = 0
+        self.shards: set[int] = set()
+        self.moves_log = False
+        begun = identity.log_incarnation(directory) or 0
+        why = None
+        try:
+            if not self._read():
+                why = "damaged"
+        except FileNotFoundError:
+            if begun:
+                why = "missing"
+        if why is None and self.incarnation < begun:
+            why = "older than the log"
+        if why is not None and not anew:
+            raise IdentityError(f"{self.path}: {why}; start the node with --refetch again")
+        # Logs of all incarnations up to this one may exist.
+        self.incarnation = max(self.incarnation, begun)
+
+    def _read(self) -> bool:
+        fields = checksummed.read(self.path)
+        if fields is None:
+            return False
+        if fields.get("format") != FORMAT:
+            raise IdentityError(
+                f"{self.path}: has format {fields.get('format')}, and this release knows {FORMAT}"
+            )
+        self.incarnation = fields["incarnation"]
+        self.shards = set(fields["shards"])
+        self.moves_log = fields["moves_log"]
+        return True
+
+    def begin(self, shards: Iterable[int]) -> None:
+        """Record that all `shards` must be fetched.  This is durable before the log is touched, so
+        a crash in between cannot make this node vote as before.
+
+        Raises:
+            StorageError: another process uses the log, or the record cannot be written.
+        """
+        if self._log.exists():
+            with locked(self._log):
+                pass
+        self.incarnation += 1
+        self.shards = set(shards)
+        self.moves_log = True
+        self._write()
+
+    def put_log_aside(self) -> Path | None:
+        """Move the old log aside, if that is still to be done.  Returns its new path, or None.
+
+        Raises:
+            StorageError: another process uses the log, or the disk fails.
+        """
+        if not self.moves_log:
+            return None
+        kept = None
+        if self._log.exists():
+            name = f"log.replaced-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
+            kept = self._log.with_name(name)
+            count = 1
+            while kept.exists():
+                count += 1
+                kept = self._log.with_name(f"{name}-{count}")
+            try:
+                with locked(self._log):
+                    os.rename(self._log, kept)
+                durable.sync_names(self._log.parent)
+            except StorageError:
+                raise
+            except OSError as error:
+                raise failure(self._log, f"it cannot be moved to {kept.name}", error) from error
+        self.moves_log = False
+        self._write()
+        return kept
+
+    def add(self, number: int) -> None:
+        """Record that one more group must be fetched.  Raises as `end`."""
+        self.shards.add(number)
+        self._write()
+
+    def end(self, number: int) -> None:
+        """Record that a shard has been fetched.
+
+        Raises:
+            StorageError: the record cannot be written.
+        """
+        self.shards.discard(number)
+        self._write()
+
+    @property
+    def _log(self) -> Path:
+        return self.path.parent / "log"
+
+    def _write(self) -> None:
+        fields = {
+            "format": FORMAT,
+            "incarnation": self.incarnation,
+            "moves_log": self.moves_log,
+            "shards": sorted(self.shards),
+        }
+        try:
+            checksummed.write(self.path, fields)
+        except OSError as error:
+            raise failure(self.path, "it cannot be written", error) from error

@@ -1,0 +1,91 @@
+"""Makes the consensus core and the driver of one replica, as the cluster file says."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from typing import Any
+
+from ringleader.consensus.driver import Driver, Recovered, StateMachine, Storage, Transport
+from ringleader.consensus.pacing import Pacer
+from ringleader.consensus.paxos.config import Config as PaxosConfig
+from ringleader.consensus.paxos.core import MultiPaxos
+from ringleader.consensus.raft.config import Config as RaftConfig
+from ringleader.consensus.raft.core import Raft
+from ringleader.limits import (
+    CELL_GROUP,
+    PAXOS_WINDOW,
+    SHARD_INFLIGHT_BYTES_MAX,
+    SHARD_KEEP_ENTRIES,
+    SHARD_SNAPSHOT_BYTES_MIN,
+    SHARD_WAN_INFLIGHT_BYTES_MAX,
+)
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.layout import ShardLayout
+from ringleader.runtime.peers.peers import Peers
+
+
+class ShardTransport:
+    """The `consensus.driver.Transport` of one shard."""
+
+    def __init__(self, peers: Peers, number: int) -> None:
+        self.peers = peers
+        self.number = number
+
+    def send(self, messages: Sequence[Any]) -> None:
+        self.peers.send(self.number, messages)
+
+
+def driver_of(
+    config: ClusterConfig,
+    name: str,
+    spec: ShardLayout,
+    members: Sequence[str],
+    storage: Storage,
+    transport: Transport,
+    machine: StateMachine,
+    pacer: Pacer | None = None,
+    recovered: Recovered | None = None,
+) -> Driver:
+    """Recover a replica from its storage.  `members` is its group until the log says otherwise."""
+    recovered = recovered or storage.load()
+    is_wan = len({node.dc for node in config.nodes}) > 1
+    inflight_bytes = SHARD_WAN_INFLIGHT_BYTES_MAX if is_wan else SHARD_INFLIGHT_BYTES_MAX
+    settings: dict[str, Any] = {
+        "election_ticks": config.election_ticks,
+        "heartbeat_ticks": config.heartbeat_ticks,
+        "lease": True,
+        "priorities": spec.priorities,
+        "priority_ticks": config.priority_ticks,
+        "max_inflight_bytes": inflight_bytes,
+        # Multi-Paxos answers a Fetch with this many blocks.
+        "max_block_bytes": inflight_bytes // PaxosConfig().max_inflight_chunks,
+        "max_uncommitted_bytes": config.limits.uncommitted_bytes_max,
+        # Followers of a shard learn of a commit from the next batch or heartbeat: this saves a
+        # message.  Those of the cell have clients that wait for it.
+        "eager_commit": spec.number == CELL_GROUP,
+    }
+    state: dict[str, Any] = {
+        "log": recovered.log,
+        "seed": int.from_bytes(os.urandom(7), "little"),
+        "hard_state": recovered.hard_state,
+        "snapshot": recovered.snapshot,
+        "partial": recovered.partial,
+    }
+    core: Raft | MultiPaxos
+    if config.consensus == "raft":
+        core = Raft(name, members, config=RaftConfig(**settings), **state)
+    else:
+        paxos = PaxosConfig(**settings, window=PAXOS_WINDOW)
+        core = MultiPaxos(name, members, config=paxos, aside=recovered.aside, **state)
+    return Driver(
+        core,
+        storage,
+        transport,
+        machine,
+        forward=False,
+        snapshot_bytes=SHARD_SNAPSHOT_BYTES_MIN,
+        keep_entries=SHARD_KEEP_ENTRIES,
+        patience_ticks=config.patience_ticks,
+        pacer=pacer,
+    )

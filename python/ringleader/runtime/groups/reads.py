@@ -1,0 +1,59 @@
+"""The limits of a shard's reads: their time in one turn, and the age of a stale read."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import final
+
+from ringleader.consensus.driver import Driver
+from ringleader.limits import SHARD_READS_TURN_S
+from ringleader.runtime.base.replies import ReplyError
+
+
+@final
+class ReadBudget:
+    """The time for one shard's costly reads in the current turn of the event loop.
+
+    A shard always gets `SHARD_READS_TURN_S`, so that busy replicas cannot starve its readers.  It
+    gets more while the turn has time.
+
+    Args:
+        has_time: tells whether the turn has time left.
+        on_spent: is called when the budget runs out.  It must lead to a call of `renew`.
+
+    Attributes:
+        is_spent: further reads have to wait for `renew`.
+    """
+
+    __slots__ = ("_has_time", "_on_spent", "_used_s", "is_spent")
+
+    def __init__(self, has_time: Callable[[], bool], on_spent: Callable[[], None]) -> None:
+        self._has_time = has_time
+        self._on_spent = on_spent
+        self._used_s = 0.0
+        self.is_spent = False
+
+    def charge(self, seconds: float) -> None:
+        """Count the time of a read."""
+        self._used_s += seconds
+        if self._used_s >= SHARD_READS_TURN_S and not self.is_spent and not self._has_time():
+            self.is_spent = True
+            self._on_spent()
+
+    def renew(self) -> bool:
+        """Begin a new turn.  Returns whether the budget of the last one was spent."""
+        was_spent, self.is_spent, self._used_s = self.is_spent, False, 0.0
+        return was_spent
+
+
+def stale_error(number: int, driver: Driver, age_s: float, lag_max_s: float) -> ReplyError:
+    """Return why this node's replica of a shard refuses a stale read."""
+    if driver.failed is not None:
+        return ReplyError(f"STALE shard {number} has failed on this node")
+    if driver.restoring:
+        return ReplyError(f"STALE shard {number} is loading a snapshot on this node")
+    known = f"{age_s * 1000:.0f} ms old" if age_s < 1e9 else "of unknown age"
+    return ReplyError(
+        f"STALE shard {number} is {known} on this node; the bound of this connection is "
+        f"{lag_max_s * 1000:.0f} ms"
+    )

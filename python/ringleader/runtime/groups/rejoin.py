@@ -1,0 +1,281 @@
+"""A node that lost its log rejoins its shards: `ringleader serve --refetch`.
+
+A replica without its log has forgotten its votes and the entries that it acknowledged.  If it went
+on voting, acknowledged writes could be lost.  So it leaves each of its groups and joins again:
+
+    1  It sends no consensus messages, and asks the shard's leader to remove it from the group.
+       The removal is committed by a quorum of the other replicas.
+    2  It starts with an empty log, as a member of no group, and asks to be added as a learner.
+    3  It asks to become a voter.  The leader agrees once it has caught up.
+
+All three steps are membership changes as in the Raft paper, section 6, so they are as safe as any
+other.  They need a quorum of the other replicas.
+
+If a shard has only one other replica, there is no such quorum.  But then every quorum included
+both.  So the other replica has every acknowledged entry and knows every leader, and the node may
+vote again at once, from an empty log (`Pair`).
+
+A file beside the log lists the shards that are still being fetched, so that a restart continues
+the work.  The file is written before the log is moved aside.  If the node stops in between, the
+next start moves the log.
+
+A leader accepts such requests only from the node concerned, and only for replicas in the cluster
+file.  It confirms a removal only while a quorum follows it: otherwise a leader that was paused
+could answer from an old configuration.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, Any, Final, Protocol
+
+from ringleader.consensus.driver import Outcome
+from ringleader.consensus.membership import ConfChange
+from ringleader.errors import RingleaderError
+from ringleader.limits import CELL_GROUP, SHARDS_MAX
+from ringleader.runtime.base.replies import pack
+from ringleader.runtime.config.layout import ShardLayout
+from ringleader.runtime.peers.codec import Request, Response
+
+if TYPE_CHECKING:
+    from ringleader.runtime.groups.replica import Shard
+
+#: Requests to a leader.  They concern the shard and the sender of the request.
+LEAVE: Final = b"MEMBER.LEAVE"
+JOIN: Final = b"MEMBER.JOIN"
+REQUESTS: Final = frozenset((LEAVE, JOIN))
+
+DONE: Final = b"DONE"
+WAIT: Final = b"WAIT"
+
+#: Seconds between two requests.
+PERIOD_S: Final = 0.2
+#: A learner that lacks at most this many entries becomes a voter.
+BEHIND_MAX: Final = 16
+
+
+# --- the leader's side -------------------------------------------------------------------------
+
+
+def grant(shard: Shard, name: str, wish: bytes) -> bytes:
+    """Take the next step towards a node's request.  Returns WAIT, or DONE if no step is left.
+
+    Raises:
+        RingleaderError: not possible now: ask again.
+    """
+    core = shard.core
+    if core.is_changing:
+        return WAIT
+    membership = core.membership
+    if wish == LEAVE:
+        if name not in membership.members:
+            return DONE
+        shard.driver.change_config(ConfChange(remove=[name]))
+        return WAIT
+    if name in membership.voters:
+        return DONE
+    if name not in membership.members:
+        shard.driver.change_config(ConfChange(learners=[name]))
+        return WAIT
+    progress = core.progress.get(name)
+    if progress is not None and progress.held() + BEHIND_MAX >= core.commit:
+        shard.driver.change_config(ConfChange(voters=[name]))
+    return WAIT
+
+
+def serve(
+    shard: Shard | None,
+    replicas: Iterable[str],
+    name: str,
+    request: Request,
+    respond: Callable[[Response], None],
+) -> None:
+    """Answer a node's request of `REQUESTS`.
+
+    Args:
+        shard: this node's replica of `request.shard`, or None.
+        replicas: the shard's nodes, from the cluster file.
+        name: the node that asks.
+    """
+
+    def refuse() -> None:
+        leader = "" if shard is None or shard.leader is None else str(shard.leader)
+        respond(Response(request.id, "refused", b"", leader))
+
+    def answer(outcome: Outcome) -> None:
+        assert shard is not None
+        if outcome.kind != "applied" or not shard.leads:
+            refuse()
+            return
+        reply = WAIT
+        with contextlib.suppress(RingleaderError):  # another change is pending: the node asks again
+            reply = grant(shard, name, request.args[0])
+        respond(Response(request.id, "done", pack(reply), ""))
+
+    if shard is None or name not in replicas:
+        refuse()
+        return
+    shard.clock.catch_up()
+    if shard.leads:
+        shard.driver.read(answer)
+    else:
+        refuse()
+
+
+# --- the returning node's side -----------------------------------------------------------------
+
+
+def lacking(
+    name: str, groups: Iterable[ShardLayout], is_up: Callable[[str], bool]
+) -> dict[int, list[str]]:
+    """For each group with too few other replicas to fetch from: those that are not up."""
+    found = {}
+    for group in groups:
+        others = [each for each in group.replicas if each != name]
+        down = [each for each in others if not is_up(each)]
+        if len(others) - len(down) < min(len(others), len(group.replicas) // 2 + 1):
+            found[group.number] = down
+    return found
+
+
+def in_words(lacks: Mapping[int, Iterable[str]]) -> str:
+    """What a node waits for, from the result of `lacking`."""
+    shards = [str(number) for number in sorted(lacks) if number < SHARDS_MAX]
+    groups = [f"shard {', '.join(shards[:8])}{', ...' if shards[8:] else ''}"] if shards else []
+    if CELL_GROUP in lacks:
+        groups.append("the lock service")
+    if SHARDS_MAX in lacks:
+        groups.append("the cluster map")
+    down = ", ".join(sorted({name for names in lacks.values() for name in names}))
+    why = f"down or without data: {down}" if down else "they have no leader"
+    return f"it waits for the other replicas of {' and '.join(groups)} ({why})"
+
+
+class Returning(Protocol):
+    """The return of one replica to its shard; `step()` is called every `PERIOD_S`."""
+
+    number: int
+    is_done: bool
+
+    def step(self) -> None: ...
+
+
+class Rejoining:
+    """The return of one replica to a shard with two or more others.
+
+    Args:
+        number: the shard's number.
+        wish: LEAVE, or JOIN if the replica was started already.
+        others: the shard's other replicas.
+        call: sends a request to a node: `peers.call`.
+        connected: whether a node can be reached.
+        on_left: called when the removal is committed: start the replica, as a member of no group.
+        on_joined: called when the replica is a voter again.
+
+    `step()` is called every `PERIOD_S`.
+    """
+
+    def __init__(
+        self,
+        number: int,
+        wish: bytes,
+        others: Iterable[str],
+        call: Callable[[str, Request, Callable[[Response], None]], Any],
+        connected: Callable[[str], bool],
+        on_left: Callable[[int], None],
+        on_joined: Callable[[int], None],
+    ) -> None:
+        self.number = number
+        self.wish = wish
+        self.others = list(others)
+        self.call = call
+        self.connected = connected
+        self.on_left = on_left
+        self.on_joined = on_joined
+        self.is_done = False
+        self._asking = False
+        self._whom = 0
+
+    def step(self) -> None:
+        """Send the next request, unless one is pending."""
+        if self.is_done or self._asking or not self.others:
+            return
+        whom = self.others[self._whom % len(self.others)]
+        if not self.connected(whom):
+            self._whom += 1
+            return
+        self._asking = True
+        self.call(whom, Request(0, self.number, "write", [self.wish], 2000), self._answered)
+
+    def _answered(self, response: Response) -> None:
+        self._asking = False
+        if response.status != "done":
+            if response.leader in self.others:
+                self._whom = self.others.index(response.leader)
+            else:
+                self._whom += 1
+        elif response.reply == pack(DONE):
+            if self.wish == LEAVE:
+                self.wish = JOIN
+                self.on_left(self.number)
+            else:
+                self.is_done = True
+                self.on_joined(self.number)
+
+
+class Pair:
+    """The return of one replica to a shard with one other.
+
+    Args:
+        number: the shard's number.
+        shard: the replica, if it was started already.
+        other: the node with the other replica.
+        call: sends a request to a node: `peers.call`.
+        is_whole: whether a node is connected and has its data.
+        begin: starts the replica as a voter.
+        on_joined: called when the replica has caught up.
+    """
+
+    def __init__(
+        self,
+        number: int,
+        shard: Shard | None,
+        other: str,
+        call: Callable[[str, Request, Callable[[Response], None]], Any],
+        is_whole: Callable[[str], bool],
+        begin: Callable[[int], Shard],
+        on_joined: Callable[[int], None],
+    ) -> None:
+        self.number = number
+        self.shard = shard
+        self.other = other
+        self.call = call
+        self.is_whole = is_whole
+        self.begin = begin
+        self.on_joined = on_joined
+        self.is_done = False
+        self._asking = False
+
+    def step(self) -> None:
+        """Ask the other node, or read from the shard, unless an answer is pending."""
+        if self.is_done or self._asking or not self.is_whole(self.other):
+            return
+        self._asking = True
+        if self.shard is None:
+            request = Request(0, self.number, "write", [LEAVE], 2000)
+            self.call(self.other, request, self._answered)
+        else:
+            self.shard.driver.read(self._read)
+
+    def _answered(self, response: Response) -> None:
+        self._asking = False
+        # A node that still leads assumes that this node has its old log, until it steps down.
+        if self.shard is None and response.status == "refused" and not response.leader:
+            self.shard = self.begin(self.number)
+
+    def _read(self, outcome: Outcome) -> None:
+        self._asking = False
+        if outcome.kind == "applied" and not self.is_done:
+            self.is_done = True
+            self.on_joined(self.number)

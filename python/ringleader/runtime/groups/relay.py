@@ -1,0 +1,375 @@
+"""Streams between nodes: the leader keeps a long reply, and the client's node pulls its pieces.
+
+The response to the command has only a handle.  It leaves at once, so responses stay in order.
+
+    STREAM.COUNT id         the number of items; None: still counting, ask again
+    STREAM.NEXT id          [offset, bytes, whether these are the last]
+    STREAM.KEEP id ...      these are still wanted; others end after `STREAM_IDLE_SECONDS`
+
+A node pulls only while its client reads, and only a few pieces ahead.  So heartbeats on the same
+connection wait for little.  A stream outlives a change of the leader, but not its node.
+
+From level 5 on, a long array of any replies, such as that of a transaction, is a stream too.  The
+client's node pulls all of it in steps (`Relay.collected`), and then has the same array.
+
+A few streams get their first piece before their turn.  Otherwise each reply of a pipeline would
+cost a round trip of its own.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+from collections import Counter, deque
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, Final, final
+from weakref import WeakSet, WeakValueDictionary
+
+from ringleader.errors import FormatError
+from ringleader.limits import (
+    PEER_LONG_REPLY_BYTES,
+    SHARDS_MAX,
+    STREAM_ARRAY_ITEMS,
+    STREAM_IDLE_SECONDS,
+    STREAM_PIECE_BYTES,
+    STREAM_PULL_SECONDS,
+    STREAM_PULL_STEPS,
+    STREAM_PULLS_AHEAD,
+    STREAM_VALUE_BYTES,
+    STREAM_VALUES_BYTES_MAX,
+    STREAMS_LENT_MAX,
+)
+from ringleader.runtime.base import replies
+from ringleader.runtime.base.replies import CommandError, Handle, Reply, ReplyError, Stream
+from ringleader.runtime.base.scheduler import Job, Later, Steps, Work
+from ringleader.runtime.base.streams import Value, held_bytes, in_pieces, is_long, portions
+from ringleader.runtime.datadir.level import FIRST, Level
+from ringleader.runtime.peers.codec import Request, Response
+from ringleader.runtime.peers.peer import Done, Responder
+
+#: The shard number of these requests.  No shard has it, so a refusal ends no shard's epoch.
+NO_SHARD: Final = SHARDS_MAX
+_LEVEL: Final = 3
+_ARRAYS_LEVEL: Final = 5
+#: The `Stream.kind` of an array of any replies.
+ARRAY: Final = b"a"
+#: Precedes each packed part of such an array, and holds its size.
+_PART: Final = struct.Struct("<I")
+_COUNT, _NEXT, _KEEP = b"STREAM.COUNT", b"STREAM.NEXT", b"STREAM.KEEP"
+#: The id, `Stream.count` or -1, and `Stream.kind`.
+_HANDLE: Final = struct.Struct("<16sqc")
+_LOST: Final = "TRYAGAIN the leader was lost before it answered this read"
+_TOO_MANY: Final = ReplyError(f"TRYAGAIN the leader has {STREAMS_LENT_MAX} long replies unread")
+
+
+def _held_bytes(stream: Stream) -> int:
+    """The memory that a stream holds beside the store.  Measuring an array would take too long."""
+    if stream.kind == ARRAY:
+        return STREAM_VALUE_BYTES
+    return (stream.count or 0) if stream.kind == b"$" else held_bytes(stream)
+
+
+@final
+class _Loan:
+    """A stream that another node reads.  Each of its `pulls` has a time for its answer: a reader
+    cannot tell a busy node from a lost one."""
+
+    def __init__(self, stream: Stream, now_s: Callable[[], float]) -> None:
+        self._now_s = now_s
+        self.wanted_s = now_s()
+        self.is_done = False
+        self.held_bytes = _held_bytes(stream)
+        self.pulls: deque[tuple[Request, Responder, float]] = deque()
+        self._stream = stream
+        self._counting = stream.counted()
+        self._pieces = stream.pieces()
+        self._offset = 0
+
+    def count(self, due_s: float) -> Steps[Reply]:
+        for _ in zip(range(STREAM_PULL_STEPS), self._counting, strict=False):
+            yield None
+            if self._now_s() >= due_s:
+                break
+        return self._stream.count
+
+    def piece(self, due_s: float) -> Steps[Reply]:
+        offset = self._offset
+        pieces = []
+        for step, piece in enumerate(self._pieces):
+            if isinstance(piece, bytes):
+                pieces.append(piece)
+                self._offset += len(piece)
+            yield None
+            is_late = step >= STREAM_PULL_STEPS or self._now_s() >= due_s
+            if is_late or self._offset - offset >= STREAM_PIECE_BYTES:
+                break
+        else:
+            self.is_done = True
+        return [offset, b"".join(pieces), self.is_done]
+
+
+@final
+class _Array(Stream):
+    """A long array of any replies, as a sequence of packed arrays of its next items."""
+
+    def __init__(self, items: list[Reply], lend: Callable[[Stream], Reply]) -> None:
+        super().__init__(len(items), ARRAY)
+        self._portions = portions(items)
+        self._lend = lend
+
+    def counted(self) -> Steps[int]:
+        yield None
+        return self.count or 0
+
+    def pieces(self) -> Iterator[bytes]:
+        for items in self._portions:
+            packed = replies.pack(items, self._lend)
+            yield from in_pieces([_PART.pack(len(packed)), packed])
+
+
+@final
+class _Borrowed(Stream):
+    """A stream that another node holds."""
+
+    def __init__(self, relay: Relay, peer: str, handle: bytes) -> None:
+        if len(handle) != _HANDLE.size or handle[-1] not in b"*%$" + ARRAY:
+            raise FormatError("not the handle of a stream")
+        self.id, count, kind = _HANDLE.unpack(handle)
+        super().__init__(count if count >= 0 else None, kind)
+        self.peer = peer
+        self.pulls: deque[Later] = deque()
+        self._relay = relay
+
+    def counted(self) -> Steps[int]:
+        while self.count is None:
+            count = yield from self._answer(self._relay.ask(self.peer, _COUNT, self.id))
+            if count is not None and (count.__class__ is not int or count < 0):
+                raise CommandError(_LOST)
+            self.count = count
+        return self.count
+
+    def pieces(self) -> Iterator[bytes | Later | None]:
+        relay, peer, pulls = self._relay, self.peer, self.pulls
+        relay.on_read(self)
+        offset = 0
+        while True:
+            may_be_all = not offset and pulls and pulls[0].is_done
+            ahead = 0 if may_be_all else STREAM_PULLS_AHEAD
+            while not pulls or max(len(pulls), relay.asked[peer]) < ahead:
+                pulls.append(relay.ask(peer, _NEXT, self.id))
+            match (yield from self._answer(pulls.popleft())):
+                case [int(at), bytes(piece), bool(is_last)] if at == offset:
+                    offset += len(piece)
+                    yield piece
+                    if is_last:
+                        return
+                case None:
+                    pass
+                case _:
+                    raise CommandError(_LOST)
+
+    def _answer(self, later: Later) -> Steps[Reply]:
+        """The reply to a request; None if the peer, or the way to it, was too busy for it."""
+        yield later
+        status = later.reply.status
+        if status == "refused" or (status == "unsent" and self._relay.connected(self.peer)):
+            return None
+        if status != "done":
+            raise CommandError(_LOST)
+        try:
+            return replies.unpack(later.reply.reply)
+        except FormatError:
+            raise CommandError(_LOST) from None
+
+
+class RemoteWaiter:
+    """A waiter on another node."""
+
+    __slots__ = ("epoch", "id", "pack", "respond")
+
+    def __init__(self, id: int, epoch: int, respond: Responder, pack: Callable[[Any], Any]) -> None:
+        self.pack = pack
+        self.id = id
+        self.epoch = epoch
+        self.respond = respond
+
+    def resolve(self, reply: Any) -> None:
+        is_long = reply.__class__ is bytes and len(reply) > PEER_LONG_REPLY_BYTES
+        if is_long and self.respond.is_full:
+            self.respond(Response(self.id, "unknown"))  # not packed: the reply would be dropped
+        else:
+            if is_long and len(reply) > STREAM_VALUE_BYTES:
+                reply = Value(reply)
+            self.respond(Response(self.id, "done", self.pack(reply), ""))
+
+
+@final
+class Relay:
+    """Both ends of one node.  `asked` counts its unanswered requests, by peer."""
+
+    def __init__(
+        self,
+        call: Callable[[str, Request, Done], bool],
+        connected: Callable[[str], bool],
+        now_s: Callable[[], float],
+        work: Work,
+        level: Level | None,
+    ) -> None:
+        self._call = call
+        self.connected = connected
+        self._now_s = now_s
+        self._work = work
+        self.level = level or Level(FIRST)
+        self.loans: dict[bytes, _Loan] = {}
+        self._lent_bytes = 0
+        self.asked: Counter[str] = Counter()
+        self._borrowed: WeakSet[_Borrowed] = WeakSet()
+        #: Streams that nobody reads yet: with their first pull, and without it, oldest first.
+        self._early: WeakSet[_Borrowed] = WeakSet()
+        self._unasked: WeakValueDictionary[bytes, _Borrowed] = WeakValueDictionary()
+        self._due_s = 0.0
+
+    def lend(self, stream: Stream) -> Reply:
+        """What to send instead of a stream.  An older release needs all of it at once."""
+        if self.level.in_force < _LEVEL:
+            return stream.whole()
+        if _held_bytes(stream) and not self._has_room:
+            return stream.whole()
+        if len(self.loans) >= STREAMS_LENT_MAX:
+            return _TOO_MANY
+        id = os.urandom(16)  # means nothing after a restart
+        self.loans[id] = loan = _Loan(stream, self._now_s)
+        self._lent_bytes += loan.held_bytes
+        return Handle(_HANDLE.pack(id, -1 if stream.count is None else stream.count, stream.kind))
+
+    @property
+    def _has_room(self) -> bool:
+        """Whether a reply that could also be sent whole may be lent.  The others need room too."""
+        has_slot = len(self.loans) < STREAMS_LENT_MAX // 2
+        return has_slot and self._lent_bytes < STREAM_VALUES_BYTES_MAX
+
+    def _end(self, id: bytes) -> None:
+        if loan := self.loans.pop(id, None):
+            self._lent_bytes -= loan.held_bytes
+
+    def pack(self, reply: Reply) -> bytes:
+        """Pack a reply for another node.  What would take long is lent as a stream instead."""
+        if (
+            reply.__class__ is list
+            and self.level.in_force >= _ARRAYS_LEVEL
+            and self._has_room
+            and is_long(reply, STREAM_ARRAY_ITEMS)
+        ):
+            reply = _Array(reply, self.lend)
+        return replies.pack(reply, self.lend)
+
+    def collected(self, stream: Stream) -> Steps[list[Reply]]:
+        """Pull all items of a borrowed stream of the kind `ARRAY`.
+
+        Raises:
+            CommandError: its node was lost.
+            FormatError: its bytes are invalid.
+        """
+        assert isinstance(stream, _Borrowed)
+        borrow = partial(self.borrow, stream.peer, stream.args)
+        items: list[Reply] = []
+        data = bytearray()
+        for piece in stream.pieces():
+            if not isinstance(piece, bytes):
+                yield piece
+                continue
+            data += piece
+            while len(data) >= _PART.size:
+                end = _PART.size + _PART.unpack_from(data)[0]
+                if len(data) < end:
+                    break
+                part = replies.unpack(data[_PART.size : end], borrow)
+                if part.__class__ is not list or len(items) + len(part) > (stream.count or 0):
+                    raise FormatError("a part of a long array is no array, or is too long")
+                items += part
+                del data[:end]
+                yield None
+        if data or len(items) != stream.count:
+            raise FormatError("a long array ends early")
+        return items
+
+    def borrow(self, peer: str, args: list[bytes], handle: bytes) -> Stream:
+        """The stream for a handle in the reply to `args`."""
+        stream = _Borrowed(self, peer, handle)
+        stream.args = args
+        self._borrowed.add(stream)
+        if stream.count is not None:
+            self._unasked[stream.id] = stream
+            self._pull_early()
+        return stream
+
+    def on_read(self, stream: _Borrowed) -> None:
+        """From now on, the stream pulls by itself."""
+        self._unasked.pop(stream.id, None)
+        self._early.discard(stream)
+        self._pull_early()
+
+    def _pull_early(self) -> None:
+        while len(self._early) < STREAM_PULLS_AHEAD:
+            if (stream := next(self._unasked.values(), None)) is None:
+                return
+            del self._unasked[stream.id]
+            self._early.add(stream)
+            stream.pulls.append(self.ask(stream.peer, _NEXT, stream.id))
+
+    def ask(self, peer: str, *args: bytes) -> Later:
+        """Send a request.  The result is resolved with its `Response`."""
+        later = Later()
+
+        def done(response: Response) -> None:
+            self.asked[peer] -= 1
+            later.resolve(response)
+
+        self.asked[peer] += 1
+        self._call(peer, Request(0, NO_SHARD, "read", [*args], STREAM_IDLE_SECONDS * 1000), done)
+        return later
+
+    def serve(self, request: Request, respond: Responder) -> None:
+        """Answer a request for `NO_SHARD`."""
+        match request.args:
+            case [name, *ids] if name == _KEEP:
+                for id in self.loans.keys() & ids:
+                    self.loans[id].wanted_s = self._now_s()
+                respond(Response(request.id, "done", replies.pack(None)))
+            case [name, id] if name in (_COUNT, _NEXT) and id in self.loans:
+                loan = self.loans[id]
+                loan.wanted_s = self._now_s()
+                loan.pulls.append((request, respond, loan.wanted_s + STREAM_PULL_SECONDS))
+                if len(loan.pulls) == 1:
+                    self._work.add(self._send(id, loan))
+            case _:
+                respond(Response(request.id, "unknown"))
+
+    def _send(self, id: bytes, loan: _Loan) -> Job:
+        try:
+            while loan.pulls:
+                request, respond, due_s = loan.pulls[0]
+                reply = yield from (loan.count if request.args[0] == _COUNT else loan.piece)(due_s)
+                respond(Response(request.id, "done", replies.pack(reply)))
+                loan.pulls.popleft()
+        except CommandError:
+            loan.is_done = True
+            for request, respond, _ in loan.pulls:
+                respond(Response(request.id, "unknown"))
+        if loan.is_done:
+            self._end(id)
+
+    def tick(self, now_s: float) -> None:
+        """Keep the streams of this node's clients alive, and end those that nobody wants."""
+        if now_s < self._due_s:
+            return
+        self._due_s = now_s + STREAM_IDLE_SECONDS / 10
+        for id, loan in list(self.loans.items()):
+            if now_s - loan.wanted_s > STREAM_IDLE_SECONDS:
+                self._end(id)
+        wanted: dict[str, list[bytes]] = {}
+        for stream in self._borrowed:
+            wanted.setdefault(stream.peer, []).append(stream.id)
+        for peer, ids in wanted.items():
+            self.ask(peer, _KEEP, *ids)

@@ -1,0 +1,77 @@
+"""Logs when a replica has lost acknowledged entries, and when `consensus.repair` has ended."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Mapping
+from typing import Final, final
+
+from structlog.typing import FilteringBoundLogger
+
+from ringleader.runtime.datadir.level import Level
+from ringleader.runtime.datadir.replica_ids import node_of
+from ringleader.runtime.groups.replica import Shard
+
+#: From this level on, every node understands the messages of `consensus.repair`.
+ANNOUNCED: Final = 5
+#: Milliseconds between two looks at the cores.
+PERIOD_MS: Final = 250
+
+
+@final
+class Repairs:
+    """A `clock.Ticking` that watches the replicas in `groups`, and tells them whether the level
+    allows the messages of a repair.  `label` names a group for the log."""
+
+    def __init__(
+        self,
+        groups: Mapping[int, Shard],
+        level: Level,
+        logger: FilteringBoundLogger,
+        label: Callable[[int], str],
+        tick_ms: int,
+    ) -> None:
+        self._groups = groups
+        self._level = level
+        self._logger = logger
+        self._label = label
+        self._period_ticks = max(1, PERIOD_MS // tick_ms)
+        self._due_ticks = 0
+        #: By group and member: the number of its losses, and whether it was under repair.
+        self._seen: dict[tuple[int, str], tuple[int, bool]] = {}
+
+    def tick(self, count: int = 1) -> None:
+        self._due_ticks -= count
+        if self._due_ticks <= 0:
+            self._due_ticks = self._period_ticks
+            self._look()
+
+    def _look(self) -> None:
+        announces = self._level.in_force >= ANNOUNCED
+        before, self._seen = self._seen, {}
+        lost: defaultdict[str, list[str]] = defaultdict(list)
+        repaired: defaultdict[str, list[str]] = defaultdict(list)
+        for number, shard in self._groups.items():
+            core = shard.core
+            core.announces_loss = announces
+            for member, losses in core.losses.items():
+                # A node that leads no longer cannot know how the repair of another one ends.
+                replica = core if member == core.id else core.progress.get(member)
+                self._seen[number, member] = losses, replica is not None and replica.repairing
+                logged, was_repairing = before.get((number, member), (0, False))
+                if losses != logged:
+                    lost[node_of(member)].append(self._label(number))
+                if (was_repairing or losses != logged) and replica and not replica.repairing:
+                    repaired[node_of(member)].append(self._label(number))
+        for name, labels in lost.items():
+            self._logger.error(
+                "a replica lost entries that it had acknowledged",
+                who=name,
+                shards=",".join(labels),
+                why="its disk lost the end of the log, or was put back to an older image",
+                advice="check that disk; the repair begins as soon as all other replicas answer",
+            )
+        for name, labels in repaired.items():
+            self._logger.info(
+                "a replica has its lost entries back", who=name, shards=",".join(labels)
+            )

@@ -1,0 +1,800 @@
+"""One node's replica of one shard: a consensus group, and the machine that it replicates.
+
+    commands of a turn ─► queue ─► a batch ─► Driver.propose ─► (log, disk, peers) ─► Machine.apply
+    waiters ◄──────────────────── replies of the batch ◄────────────────────────────────────┘
+
+A `Shard` does no I/O and has no clock of its own: the node and the simulator call it.  It
+guarantees:
+
+ 1. For a write or an ordered command, `waiter.resolve(reply)` is called once, and only after the
+    command took effect.
+ 2. A command passed to `on_refused` has not taken effect, and never will.
+ 3. A command passed to `on_unknown` may have taken effect, or still may.
+ 4. Commands take effect in the order in which they were queued, unless some are refused.  A refusal
+    also refuses all later commands that are not proposed yet.  Refusals are reported in order, so a
+    caller that retries in that order keeps it.
+ 5. A read is linearizable: a leader with a lease reads its own state (dissertation §6.4.1), without
+    one it asks a quorum first (§6.4).
+ 6. `read_stale` answers only from a state that has every write acknowledged more than `lag_max_s`
+    ago.  The replica learns its age by occasional reads through the leader (*probes*): a read index
+    requested at time t covers every write acknowledged before t.
+ 7. No command waits here for longer than the patience of `end_waits`, plus two of its periods.
+ 8. A command meets only a machine of the `generation` that it was routed by.  Else it is refused.
+
+A leader's time is its wall clock.  After a leader with a fast clock, the store's time may be ahead
+of it.  Time then continues from the store's, slowed by `CLOCK_SLEW`, until the wall clock has
+caught up (`time_ms`).
+
+Before a lease is trusted, `Clock.catch_up()` reports all elapsed ticks to all drivers.  So reads
+are safe however long the process was stopped.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, TypeAlias
+
+import structlog
+
+from ringleader.consensus.constants import LEADER
+from ringleader.consensus.driver import Driver, Outcome
+from ringleader.consensus.membership import NodeId
+from ringleader.consensus.message import Message
+from ringleader.errors import MisuseError
+from ringleader.limits import (
+    BATCH_BYTES,
+    CLOCK_SLEW,
+    SHARD_BATCH_COMMANDS_MAX,
+    SHARD_BATCHES_MAX,
+    SHARD_GATHER_S,
+    SHARD_KEEP_BYTES,
+    SHARD_KEEP_ENTRIES,
+    SHARD_PROBE_S,
+    SHARD_QUEUE_COMMANDS_MAX,
+    SHARD_QUICK_READ_BYTES,
+    SHARD_SNAPSHOT_BYTES_MIN,
+    SHARD_SNAPSHOT_DIVISOR,
+)
+from ringleader.runtime.base.replies import ReplyError
+from ringleader.runtime.datadir.replica_ids import node_of
+from ringleader.runtime.groups import transferee
+from ringleader.runtime.groups.arrivals import Arrivals
+from ringleader.runtime.groups.interfaces import Clock, Meter, ReplicaStatus, Unmetered, Waiter
+from ringleader.runtime.groups.machine import Command, Machine
+from ringleader.runtime.groups.reads import ReadBudget, stale_error
+from ringleader.runtime.groups.routing import PENDING, Origin
+
+__all__ = ["BUSY", "UNSPEAKABLE", "Args", "Clock", "Meter", "ReplicaStatus", "Shard", "Waiter"]
+
+#: The command was not executed: the queue is full.
+BUSY = ReplyError("TRYAGAIN too many commands wait for this shard: try again later")
+#: The command was executed, but its reply cannot be delivered.
+UNSPEAKABLE = ReplyError("UNCERTAIN internal error: this command took effect, its reply is lost")
+
+Args = list[bytes]
+_Read: TypeAlias = tuple[Command, Args, Waiter, Origin | None]
+
+_log = structlog.get_logger("ringleader.shard")
+
+
+class _Batch:
+    """Commands on their way through the log."""
+
+    __slots__ = (
+        "begun_s",
+        "commands",
+        "ended",
+        "generation",
+        "is_given_back",
+        "is_new",
+        "last",
+        "origins",
+        "shard",
+        "waiters",
+    )
+
+    def __init__(
+        self,
+        shard: Shard,
+        commands: list[Args],
+        waiters: list[Waiter],
+        origins: list[Origin | None],
+        last: int,
+        begun_s: float,
+    ) -> None:
+        self.shard = shard
+        self.commands = commands
+        self.waiters = waiters
+        self.origins = origins
+        self.last = last
+        self.begun_s = begun_s
+        self.generation = shard.generation
+        #: True until `Driver.propose` returns.
+        self.is_new = True
+        self.ended = False
+        self.is_given_back = False
+
+    def done(self, outcome: Outcome) -> None:
+        if self.ended:
+            return  # `end_waits` came first
+        shard = self.shard
+        shard.inflight -= 1
+        if not shard.inflight:
+            shard.machine.answering = False
+        self.ended = True
+        count = len(self.commands)
+        kind = outcome.kind
+        is_too_much = kind == "refused" and self.is_new and shard.is_pressed
+        if self.generation != shard.machine.generation and [*outcome.results] == [None]:
+            kind = "refused"  # a split came before it in the log
+        if kind == "refused" and not is_too_much:
+            self.is_given_back = shard._is_giving_back = True
+        given_back: list[_Batch] = []
+        batches = shard._batches
+        while batches and batches[0].ended:
+            if batches[0].is_given_back and shard.inflight:
+                break  # the queue goes back with it, and must not overtake later batches
+            batch = batches.popleft()
+            shard.settled = batch.last
+            if batch.is_given_back:
+                given_back.append(batch)
+        if kind == "applied":
+            took_s = shard.clock.now_s() - self.begun_s
+            shard.meter.commands("write", "ok", count, took_s)
+            shard._answer(self.waiters, outcome.results[0])
+        elif is_too_much:
+            shard.meter.commands("write", "refused", count)
+            shard._answer(self.waiters, [BUSY] * count)
+        elif kind == "unknown":
+            shard.meter.commands("write", "unknown", count)
+            shard.on_unknown(shard, self.commands, self.waiters)
+        if given_back:
+            shard._give_back(given_back)
+        if shard.queued:
+            shard.on_dirty(shard)
+
+
+class Shard:
+    """One replica of a shard; see the module's docstring.
+
+    Args:
+        number: the shard's number, the same on all nodes.
+        driver: the group's driver, whose state machine is `machine`.
+        clock: see `Clock`.
+        on_dirty: called with the shard when it needs a `flush()` soon.
+        on_refused: called with the shard, commands, their waiters and origins, and a time by which
+            they had arrived; see rule 2.
+        on_unknown: called with the shard, commands and their waiters; see rule 3.
+        meter: counts commands, in bulk.
+        has_time: tells whether this turn of the event loop has time for more costly reads.
+
+    State:
+        sequence    number of the last queued command; the first is 1.
+        settled     all commands up to this number have an outcome.
+        inflight    number of batches without an outcome.
+        reads, stale_reads      answered at once since `count_reads`.
+        fresh_s     everything acknowledged before this time is in the store.
+        generation  by which the caller routes.  Change it only when `drain` returns True.
+        stall       the ticks of the node's last long stall that the core has not noticed.
+    """
+
+    def __init__(
+        self,
+        number: int,
+        driver: Driver,
+        machine: Machine,
+        clock: Clock,
+        *,
+        on_dirty: Callable[[Shard], None],
+        on_refused: Callable[[Shard, list[Args], list[Waiter], list[Origin | None], float], None],
+        on_unknown: Callable[[Shard, list[Args], list[Waiter]], None],
+        meter: Meter | None = None,
+        has_time: Callable[[], bool] = lambda: True,
+    ) -> None:
+        self.number = number
+        self.driver = driver
+        self.core: Any = driver.core
+        self.machine = machine
+        self.clock = clock
+        self.on_dirty = on_dirty
+        self.on_refused = on_refused
+        self.on_unknown = on_unknown
+        self.meter: Meter = meter if meter is not None else Unmetered()
+        self.generation = 0
+        self._led_by: NodeId | None = None
+        self._leader: NodeId | None = None
+        self.sequence = 0
+        self.settled = 0
+        self.inflight = 0
+        self._proposed_s = 0.0
+        #: The term in which the last batch was proposed.
+        self._proposed_term = 0
+        self.reads = 0
+        self.stale_reads = 0
+        self.fresh_s = -1e18
+        self.stall = range(0)
+        machine.answering = False  # True only while a batch is in flight
+        self._commands: list[Args] = []
+        self._waiters: list[Waiter] = []
+        self._origins: list[Origin | None] = []
+        #: A batch was refused.  It is reported when all other batches have ended.
+        self._is_giving_back = False
+        #: A time of the store, and `now_s` at that moment; used while the wall clock is behind.
+        self._reached_ms = 0
+        self._reached_s = 0.0
+        #: The oldest batch in flight, and all later ones.
+        self._batches: deque[_Batch] = deque()
+        #: Reads for the next read barrier; and the non-empty lists of reads of all barriers, in
+        #: order.
+        self._reads: list[_Read] = []
+        self._waiting: list[list[_Read]] = []
+        #: When each of these lists began.
+        self._waiting_s: list[float] = []
+        self._arrivals = Arrivals()
+        #: Stale reads that wait for a probe: (args, waiter, lag_max_s, since when).
+        self._stale: list[tuple[Args, Waiter, float, float]] = []
+        #: The earliest time for another probe, unless the last one is answered.
+        self._probe_due_s = 0.0
+        self._expiring = False
+        self._budget = ReadBudget(has_time, lambda: self.on_dirty(self))
+
+    # --- state ---------------------------------------------------------------------------------
+
+    @property
+    def is_voter(self) -> bool:
+        return bool(self.core.membership.is_voter(self.core.id))
+
+    @property
+    def leads(self) -> bool:
+        """Whether this node believes that it leads the group."""
+        return bool(self.core.role_number == LEADER)
+
+    @property
+    def leader(self) -> NodeId | None:
+        """The node of the leader that this replica knows of."""
+        leader: NodeId | None = self.core.leader
+        if leader is not self._led_by:  # every forwarded command asks
+            self._led_by = leader
+            self._leader = node_of(leader) if isinstance(leader, str) else leader
+        return self._leader
+
+    @property
+    def term(self) -> int:
+        """The current term, or ballot."""
+        return int(self.core.term)
+
+    @property
+    def failed(self) -> BaseException | None:
+        """The error that stopped this replica, or None."""
+        return self.driver.failed
+
+    @property
+    def restoring(self) -> bool:
+        """Whether the machine holds only a part of a snapshot, and must not be read."""
+        return self.driver.restoring
+
+    @property
+    def is_astray(self) -> bool:
+        """Whether the machine's slots are not those that the caller routes here (rule 8)."""
+        return self.generation != self.machine.generation
+
+    @property
+    def rests(self) -> bool:
+        """Whether the group rests (`consensus.quiescence`), and nothing here needs attending."""
+        is_used = self.reads or self.stale_reads or self._stale
+        return self.driver.on_wake is not None and not is_used
+
+    @property
+    def last_index(self) -> int:
+        """The index of the last entry in this replica's log."""
+        return int(self.core.log.last)
+
+    def status(self) -> ReplicaStatus:
+        core, last = self.core, self.last_index
+        held = self.held() if self.leads else {}
+        return ReplicaStatus(
+            role=core.role,
+            term=core.term,
+            commit=core.commit,
+            applied=core.last_applied,
+            lag={name: max(0, last - index) for name, index in held.items()},
+            has_lease=bool(core.has_lease),
+        )
+
+    @property
+    def is_pressed(self) -> bool:
+        """Whether the proposal just refused was refused because too much is in flight."""
+        core = self.core
+        return (
+            self.leads
+            and core.transferee is None
+            and core.commit >= core.term_start
+            # Multi-Paxos fills its window for a change, and then awaits the new voters' promises.
+            and (core.terms_stay or (not core.is_changing and core.log.last > core.commit))
+            and self.driver.failed is None
+        )
+
+    @property
+    def queued(self) -> int:
+        """Commands that no batch has taken yet."""
+        return len(self._commands)
+
+    @property
+    def frontier(self) -> int:
+        """The value of `sequence` if all waiting reads were moved into the queue now."""
+        return self.sequence + sum(map(len, self._waiting))
+
+    def owes(self, after: int) -> bool:
+        """Whether a caller whose last command has this number may have unanswered ones here."""
+        return after > self.settled and (self.settled < self.sequence or bool(self._waiting))
+
+    # --- the group -----------------------------------------------------------------------------
+
+    def receive(self, messages: Sequence[Message]) -> None:
+        """Handle messages from the group's other replicas, in order."""
+        self.driver.receive_all(messages)
+
+    def held(self) -> dict[str, int]:
+        """For a leader: the index up to which each other node is known to hold the whole log."""
+        return {node_of(peer.id): peer.held() for peer in self.core.progress.values()}
+
+    def heir(self, names: Iterable[str]) -> str | None:
+        """The one of these nodes that should lead next; see `transferee.best`."""
+        return transferee.best(self.core, names)
+
+    def transfer(self, heir: str) -> None:
+        """Hand leadership to the replica on another node.
+
+        Raises:
+            RingleaderError: this replica does not lead, or the heir cannot.
+        """
+        voters = self.core.membership.voters
+        self.driver.transfer(next((id for id in voters if node_of(id) == heir), heir))
+
+    def when_current(self, call: Callable[[], None]) -> None:
+        """Call once reading the machine is linearizable: maybe at once, or never."""
+        self.clock.catch_up()
+        if self.driver.reads_now():
+            call()
+        else:
+            self.driver.read(lambda outcome: call() if outcome.kind == "applied" else None)
+
+    def bear_delays(self, ticks: int) -> None:
+        """Start elections this much later: messages take longer than configured."""
+        self.core.slack_ticks = ticks
+
+    def bear_bulk(self, sender: str, ticks: int) -> None:
+        """Heartbeats and their answers wait behind a very large frame.  A leader allows for that
+        until `bear_delays`, a follower of `sender` until its next heartbeat.  No lease grows."""
+        core = self.core
+        if self.leads:
+            core.slack_ticks = max(core.slack_ticks, ticks)
+            return
+        # The leader is slow at its next such entry before it sends a byte of it.
+        core.slack_ticks = max(core.slack_ticks, min(ticks, 2 * core.config.election_ticks))
+        if self.leader == sender:
+            core.deadline = max(core.deadline, core.now + ticks)
+
+    # --- its disk ------------------------------------------------------------------------------
+
+    @property
+    def disk_silent_ticks(self) -> int:
+        """Ticks for which the disk has had work and completed none of it."""
+        ticks = 0 if self.driver.restoring else int(self.core.disk_silent_ticks)
+        return ticks - len(self.stall) if self.core.now - ticks <= self.stall.start else ticks
+
+    @property
+    def snapshot_index(self) -> int:
+        """The last entry in the newest snapshot, or 0."""
+        snapshot = self.core.snapshot
+        return 0 if snapshot is None else int(snapshot.index)
+
+    def bound_log(self) -> None:
+        """Keep the log in proportion to the machine's size.  Called several times a second."""
+        driver, log = self.driver, self.core.log
+        driver.snapshot_bytes = max(
+            SHARD_SNAPSHOT_BYTES_MIN, self.machine.size // SHARD_SNAPSHOT_DIVISOR
+        )
+        entry_bytes = log.nbytes // (len(log) or 1) + 1
+        driver.keep_entries = min(SHARD_KEEP_ENTRIES, SHARD_KEEP_BYTES // entry_bytes)
+
+    def take_snapshot(self) -> None:
+        """Save the machine's state, so that the log before it can be deleted."""
+        self.driver.take_snapshot()
+
+    # --- commands ------------------------------------------------------------------------------
+
+    def enqueue(self, args: Args, waiter: Waiter, origin: Origin | None = None) -> int:
+        """Queue a command.  Returns its sequence number, or 0 if the queue is full.
+
+        Commands take effect in the order of the calls.  `origin` is passed to `on_refused`.
+        """
+        if self._waiting:
+            self._order_reads()
+        commands = self._commands
+        if not commands:
+            self.on_dirty(self)
+        elif len(commands) >= SHARD_QUEUE_COMMANDS_MAX:
+            return 0
+        commands.append(args)
+        self._waiters.append(waiter)
+        self._origins.append(origin)
+        self.sequence += 1
+        return self.sequence
+
+    def enqueue_all(self, commands: list[Args], waiters: Sequence[Waiter], origin: Origin) -> int:
+        """`enqueue` for several commands of one caller: all of them are queued, or none."""
+        waiting_count = self.frontier - self.sequence  # they may go first
+        if len(self._commands) + waiting_count + len(commands) > SHARD_QUEUE_COMMANDS_MAX:
+            return 0
+        self.enqueue(commands[0], waiters[0], origin)
+        self._commands += commands[1:]
+        self._waiters += waiters[1:]
+        self._origins += [origin] * (len(commands) - 1)
+        self.sequence += len(commands) - 1
+        return self.sequence
+
+    def _order_reads(self) -> None:
+        """Move the waiting reads into the queue, so that they cannot see later writes."""
+        if not self._commands:
+            self.on_dirty(self)
+        for reads in self._waiting:
+            for _, args, waiter, origin in reads:
+                self._commands.append(args)
+                self._waiters.append(waiter)
+                self._origins.append(origin)
+            self.sequence += len(reads)
+            reads.clear()
+        self._waiting.clear()
+        self._arrivals.note(self.sequence, self._waiting_s[0], self.settled)
+        self._waiting_s.clear()
+
+    def read(
+        self,
+        command: Command,
+        args: Args,
+        waiter: Waiter,
+        after: int = 0,
+        origin: Origin | None = None,
+    ) -> Any:
+        """The reply to a linearizable read, or PENDING.  After PENDING, note `frontier` and pass it
+        as `after` in the same caller's next read.
+
+        Args:
+            after: the sequence number of the caller's last queued command or waiting read.  This
+                read is ordered after it.
+        """
+        machine = self.machine
+        now_s = self.clock.catch_up()
+        behind = after > self.settled
+        if self.generation != machine.generation:
+            return PENDING if self.enqueue(args, waiter, origin) else BUSY  # refused in its turn
+        if behind and self.settled < self.sequence:
+            return PENDING if self.enqueue(args, waiter, origin) else BUSY
+        if (behind and self._waiting) or self._budget.is_spent or not self.driver.reads_now():
+            waiting_count = self.frontier - self.sequence
+            if waiting_count + len(self._commands) >= SHARD_QUEUE_COMMANDS_MAX:
+                return BUSY  # they may all have to go through the queue
+            if not self._reads:
+                self._reads = []
+                self._waiting.append(self._reads)
+                self._waiting_s.append(self.clock.now_s())
+                self.on_dirty(self)
+            self._reads.append((command, args, waiter, origin))
+            return PENDING
+        if machine.next_due_ms is not None:
+            wall_ms = self.time_ms()
+            if machine.is_due(command, args, wall_ms):
+                # Through the log, so that all replicas agree on when it expired.
+                return PENDING if self.enqueue(args, waiter, origin) else BUSY
+            reply = machine.read(args, hide_due_ms=wall_ms)
+        else:
+            reply = machine.read(args)
+        self.reads += 1
+        if reply.__class__ is bytes and len(reply) <= SHARD_QUICK_READ_BYTES and len(args) == 2:
+            return reply
+        if reply is not None:
+            self._budget.charge(self.clock.now_s() - now_s)
+        return reply
+
+    def flush(self) -> bool:
+        """Propose queued commands, and request a barrier for reads.  Called at a turn's end.
+
+        While a batch is in flight, the next one collects commands until that batch ends, at most
+        for `SHARD_GATHER_S`.  So more commands share the cost of a batch, and long round trips are
+        still pipelined.  Nothing is proposed while a batch of an earlier term is in flight, because
+        it may be refused.
+
+        Returns:
+            Whether commands are left.  If so, flush again after `SHARD_GATHER_S`.
+        """
+        if self._budget.renew() and not self.restoring and not self.driver.defers(self._read_fresh):
+            self._read_fresh()
+        if self._reads:
+            reads, self._reads = self._reads, []
+            self.driver.read(lambda outcome: self._read_all(reads, outcome))
+        now_s = self.clock.now_s()
+        while self._commands and not self._is_giving_back:
+            if self.generation != self.machine.generation:
+                if not self.inflight:
+                    self._give_back([])
+                break
+            if self.inflight and (
+                self.inflight >= SHARD_BATCHES_MAX
+                or now_s < self._proposed_s + SHARD_GATHER_S
+                or self.core.term != self._proposed_term
+            ):
+                return True
+            self._propose(now_s)
+        return False
+
+    def drain(self) -> bool:
+        """Refuse all commands until `generation` is set.  Returns whether none is left here."""
+        self.generation = -1
+        if self._waiting:
+            self._read_all(self._waiting[0], Outcome("refused"))
+        self.flush()
+        waiting, self._stale = self._stale, []
+        for args, waiter, _, _ in waiting:
+            self._answer_stale(args, waiter)
+        return self.settled == self.sequence
+
+    def _propose(self, now_s: float) -> None:
+        count = min(len(self._commands), SHARD_BATCH_COMMANDS_MAX)
+        if count == len(self._commands):
+            commands, self._commands = self._commands, []
+            waiters, self._waiters = self._waiters, []
+            origins, self._origins = self._origins, []
+        else:
+            commands, waiters = self._commands[:count], self._waiters[:count]
+            origins = self._origins[:count]
+            del self._commands[:count], self._waiters[:count], self._origins[:count]
+        payload = self.machine.encode(self.time_ms(), commands)
+        while len(payload) > BATCH_BYTES and len(commands) > 1:
+            # Rare: large values.  Put half of the commands back into the queue.
+            half = len(commands) // 2
+            self._commands[:0], self._waiters[:0] = commands[half:], waiters[half:]
+            self._origins[:0] = origins[half:]
+            commands, waiters, origins = commands[:half], waiters[:half], origins[:half]
+            payload = self.machine.encode(self.time_ms(), commands)
+        self.inflight += 1
+        self.machine.answering = True
+        last = self.sequence - len(self._commands)
+        self._proposed_s = now_s
+        self._proposed_term = self.core.term
+        batch = _Batch(self, commands, waiters, origins, last, now_s)
+        self._batches.append(batch)
+        self.driver.propose((payload,), batch.done)
+        batch.is_new = False
+
+    def _give_back(self, batches: list[_Batch]) -> None:
+        """Report these batches as refused, and all queued commands with them."""
+        self._is_giving_back = False
+        for batch in batches:
+            self.meter.commands("write", "refused", len(batch.commands))
+            since_s = self._arrivals.of(batch.last - len(batch.commands) + 1, batch.begun_s)
+            self.on_refused(self, batch.commands, batch.waiters, batch.origins, since_s)
+        if not self._commands:
+            return
+        commands, self._commands = self._commands, []
+        waiters, self._waiters = self._waiters, []
+        origins, self._origins = self._origins, []
+        self.settled = self.sequence
+        self.meter.commands("write", "refused", len(commands))
+        since_s = self._arrivals.of(self.sequence - len(commands) + 1, self.clock.now_s())
+        self.on_refused(self, commands, waiters, origins, since_s)
+
+    def _answer(self, waiters: list[Waiter], replies: list[Any]) -> None:
+        """Give each waiter its reply.  If one raises, the others still get theirs."""
+        if len(waiters) != len(replies):
+            raise MisuseError(f"{len(replies)} replies for {len(waiters)} commands")
+        pairs = zip(waiters, replies, strict=True)
+        while True:
+            try:
+                for waiter, reply in pairs:
+                    waiter.resolve(reply)
+                return
+            except Exception as error:
+                self.on_fault(waiter, error)
+
+    def on_fault(self, waiter: Waiter, error: Exception) -> None:
+        """Log that a waiter raised.  That is a bug, but no reason to stop the shard."""
+        _log.error("could not deliver a reply", shard=self.number, exc_info=error)
+        with contextlib.suppress(Exception):
+            waiter.resolve(UNSPEAKABLE)
+
+    def _read_all(self, reads: list[_Read], outcome: Outcome) -> None:
+        """Handle the outcome of a read barrier."""
+        if not reads:
+            return  # they were answered, or went into the queue
+        waiting = self._waiting
+        refused = outcome.kind != "applied"
+        refused |= self.is_astray
+        # This barrier also covers earlier reads, which are answered first.  If it was refused, all
+        # reads are refused in order, so that no later one overtakes.
+        at = next(place for place, other in enumerate(waiting) if other is reads)
+        end = len(waiting) if refused else at + 1
+        taken = [read for others in waiting[:end] for read in others]
+        for others in waiting[:end]:
+            others.clear()
+        asked_s = self._waiting_s[0]
+        del waiting[:end], self._waiting_s[:end]
+        if refused:
+            self.meter.commands("read", "refused", len(taken))
+            commands, waiters = [read[1] for read in taken], [read[2] for read in taken]
+            self.on_refused(self, commands, waiters, [read[3] for read in taken], asked_s)
+            return
+        machine = self.machine
+        wall_ms = self.time_ms()
+        for place, (command, args, waiter, _) in enumerate(taken):
+            if self._budget.is_spent and place:
+                # The next barrier covers the rest.  A write that comes before it queues them.
+                self._waiting_s.insert(0, asked_s)
+                waiting.insert(0, taken[place:])
+                if len(waiting) == 1:
+                    self._reads = waiting[0]
+                return
+            if machine.expires and machine.is_due(command, args, wall_ms):
+                # Through the log.  Later reads too: they may have the same caller.
+                self._waiting_s.insert(0, asked_s)
+                waiting.insert(0, taken[place:])
+                self._order_reads()
+                return
+            self.reads += 1
+            since_s = self.clock.now_s()
+            self._answer([waiter], [machine.read(args, hide_due_ms=wall_ms)])
+            self._budget.charge(self.clock.now_s() - since_s)
+
+    # --- stale reads ---------------------------------------------------------------------------
+
+    def read_stale(self, args: Args, waiter: Waiter, lag_max_s: float) -> Any:
+        """Read from this replica, at most `lag_max_s` behind.  Returns the reply or PENDING."""
+        now_s = self.clock.now_s()
+        age_s = now_s - self.fresh_s
+        if age_s + age_s > lag_max_s:
+            self._probe(now_s)
+            age_s = now_s - self.fresh_s  # a lease answers the probe at once
+        is_whole = not self.driver.restoring and not self.driver.defers(self._read_fresh)
+        is_ready = is_whole and not self._budget.is_spent and self.driver.failed is None
+        if age_s <= lag_max_s and is_ready and not self.is_astray:
+            self.stale_reads += 1
+            return self._read_here(args)
+        if len(self._stale) >= SHARD_QUEUE_COMMANDS_MAX:
+            return self._too_old(lag_max_s)
+        self._stale.append((args, waiter, lag_max_s, now_s))
+        return PENDING
+
+    def _read_here(self, args: Args) -> Any:
+        """Read the local store, hiding keys that are due by this node's clock."""
+        machine, since_s = self.machine, self.clock.now_s()
+        reply = machine.read(args, hide_due_ms=self.clock.wall_ms() if machine.expires else None)
+        self._budget.charge(self.clock.now_s() - since_s)
+        return reply
+
+    def _answer_stale(self, args: Args, waiter: Waiter) -> None:
+        if self.is_astray:  # a leader answers it, as if it had come alone
+            self.on_refused(self, [args], [waiter], [Origin(0.0)], self.clock.now_s())
+        else:
+            self._answer([waiter], [self._read_here(args)])
+
+    def _probe(self, now_s: float) -> None:
+        """Learn how fresh the store is."""
+        if now_s < self._probe_due_s:
+            return
+        self._probe_due_s = now_s + SHARD_PROBE_S
+        asked_s = self.clock.catch_up()
+        self.driver.read(lambda outcome: self._probed(asked_s, outcome))
+
+    def _probed(self, asked_s: float, outcome: Outcome) -> None:
+        if outcome.kind == "applied" and asked_s > self.fresh_s:
+            self.fresh_s = asked_s
+            self._probe_due_s = 0.0
+        if not self._stale or self.driver.defers(self._read_fresh):
+            return
+        waiting, self._stale = self._stale, []
+        now_s = self.clock.now_s()
+        for args, waiter, lag_max_s, since_s in waiting:
+            if now_s - self.fresh_s > lag_max_s or self.failed is not None or self.restoring:
+                waiter.resolve(self._too_old(lag_max_s))
+            elif self._budget.is_spent:
+                self._stale.append((args, waiter, lag_max_s, since_s))
+            else:
+                self._answer_stale(args, waiter)
+
+    def _read_fresh(self) -> None:
+        """Answer the stale reads that only waited for the end of an entry, or for time."""
+        age_s = self.clock.now_s() - self.fresh_s
+        waiting, self._stale = self._stale, []
+        for item in waiting:
+            args, waiter, lag_max_s, _ = item
+            if self.failed is None and lag_max_s >= age_s and not self._budget.is_spent:
+                self._answer_stale(args, waiter)
+            else:
+                self._stale.append(item)
+
+    def end_waits(self, patience_s: float) -> None:
+        """Rule 7.  Called with `attend`.  The driver's own timeout does not cover the queue."""
+        now_s = self.clock.now_s()
+        old_s = now_s - patience_s
+        self._arrivals.note(self.sequence, now_s, self.settled)
+        while self._batches and self._arrivals.of(self.settled + 1, now_s) < old_s:
+            next(each for each in self._batches if not each.ended).done(Outcome("unknown"))
+        if self._arrivals.of(self.settled + 1, now_s) < old_s:
+            self._give_back([])
+        if self._waiting and self._waiting_s[0] < old_s:
+            self._read_all(self._waiting[0], Outcome("refused"))
+        if self._stale:
+            self._probe(now_s)  # the last one may have been lost, or refused before the read came
+            self._refuse_stale(now_s, patience_s)
+
+    def _refuse_stale(self, now_s: float, patience_s: float = math.inf) -> None:
+        waiting, self._stale = self._stale, []
+        for item in waiting:
+            _, waiter, lag_max_s, since_s = item
+            if now_s - since_s > min(lag_max_s, patience_s):
+                waiter.resolve(self._too_old(lag_max_s))
+            else:
+                self._stale.append(item)
+
+    def _too_old(self, lag_max_s: float) -> ReplyError:
+        self.meter.commands("stale_read", "refused", 1)
+        return stale_error(self.number, self.driver, self.clock.now_s() - self.fresh_s, lag_max_s)
+
+    def count_reads(self) -> None:
+        """Report the reads since the last call to the meter."""
+        if self.reads:
+            self.meter.commands("read", "ok", self.reads)
+            self.reads = 0
+        if self.stale_reads:
+            self.meter.commands("stale_read", "ok", self.stale_reads)
+            self.stale_reads = 0
+
+    # --- time ----------------------------------------------------------------------------------
+
+    def time_ms(self) -> int:
+        """The leader's time, in ms since 1970.  It advances even while the store's time is ahead of
+        the wall clock."""
+        wall_ms = self.clock.wall_ms()
+        now_ms = self.machine.now
+        if wall_ms >= now_ms:
+            return wall_ms
+        now_s = self.clock.now_s()
+        time_ms = self._reached_ms + int((now_s - self._reached_s) * 1000 * (1 - CLOCK_SLEW))
+        if time_ms >= now_ms:
+            return time_ms
+        self._reached_ms, self._reached_s = now_ms, now_s
+        return now_ms
+
+    @property
+    def has_due(self) -> bool:
+        """Whether this replica leads, and has keys to remove."""
+        due_ms = self.machine.next_due_ms if self.leads and self.failed is None else None
+        return due_ms is not None and due_ms <= self.time_ms()
+
+    def pass_time(self, done: Callable[[Outcome], None]) -> None:
+        """Propose an empty batch, which removes some due keys."""
+        self.driver.propose((self.machine.encode(self.time_ms(), []),), done)
+
+    def attend(self, expires: bool = True) -> None:
+        """Expire due keys, even without writes, and refuse stale reads that have waited too long.
+        Called several times a second.  A node leaves the former to its `Expiry`."""
+        if self.driver.restoring:
+            self._refuse_stale(self.clock.now_s())
+            return
+        due_ms = self.machine.next_due_ms if expires else None
+        wall_ms = self.time_ms()
+        # A group that has committed nothing has no index to read at (0 is a refusal).
+        is_wanted = self.core.commit == 0 or (due_ms is not None and due_ms <= wall_ms)
+        if is_wanted and self.leads and not self._expiring and not self._commands:
+            self._expiring = True
+            self.driver.propose((self.machine.encode(wall_ms, []),), self._expired)
+        now_s = self.clock.catch_up()
+        if self.driver.reads_now():
+            self.fresh_s = now_s  # for READONLY reads after the lease ends
+        self._refuse_stale(now_s)
+
+    def _expired(self, outcome: Outcome) -> None:
+        self._expiring = False

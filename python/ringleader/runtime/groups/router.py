@@ -1,0 +1,792 @@
+"""Decides where a command is executed: here, on the shard's leader, or later.
+
+A `Router` sends each command of this node's clients to the leader of its shard.  While no leader is
+known or reachable, commands wait here, in order, until their deadlines.  If the leader is lost
+before it answers:
+
+    certainly not executed          retried until its deadline, then refused
+    a read                          retried; but refused if other commands of its connection were in
+                                    flight with it
+    a write that may have been      -UNCERTAIN: never a false OK, never a false failure
+
+A command travels to another node as a `Request`.  The requests of one turn share a frame.
+
+On each shard, the commands of one connection take effect in order, however often they are refused.
+A command is held back while an older one of its connection waits here, or is elsewhere and may be
+refused.  After a node refuses a request, it refuses all later ones, until the router has seen the
+refusal and begins a new *epoch* of requests to that node.
+
+After a split, commands for the old shard are parked until all earlier ones are answered or back.
+Then the table of slots changes, and they are routed anew, in order.  A request carries its shard's
+generation in the upper bits of its epoch, and a node that routes by another one refuses it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import takewhile
+from typing import Any, Literal, Protocol, TypeAlias
+
+from ringleader.consensus.constants import LEADER
+from ringleader.errors import FormatError
+from ringleader.limits import ERRANDS_MAX, WAITS_PERIOD_S
+from ringleader.runtime.base import replies
+from ringleader.runtime.base.replies import CommandError, ReplyError, Stream
+from ringleader.runtime.base.scheduler import Job, Work
+from ringleader.runtime.datadir.level import Level
+from ringleader.runtime.groups.expiry import Expiry
+from ringleader.runtime.groups.machine import Command, Commands
+from ringleader.runtime.groups.relay import ARRAY, NO_SHARD, Relay, RemoteWaiter
+from ringleader.runtime.groups.replica import BUSY, Args, Clock, Shard, Waiter
+from ringleader.runtime.groups.routing import PENDING, Gather, Origin
+from ringleader.runtime.peers.codec import Request, Response
+from ringleader.runtime.peers.peer import Responder
+
+Mode: TypeAlias = Literal["write", "read", "ordered"]
+
+UNCERTAIN = ReplyError(
+    "UNCERTAIN the outcome of this command is not known: it may have taken effect, or may yet"
+)
+UNANSWERED = ReplyError("TRYAGAIN the leader was lost before it answered this read")
+REMOVED = ReplyError("TRYAGAIN this node was removed from the cluster: ask another one")
+FULL = ReplyError("OOM command not allowed when used memory > 'memory_bytes_max'")
+
+#: The default in `Origin.remote`: no command for this shard is on another node.
+_NOT_UNDER_WAY = (0, "", 0)
+#: Matches no epoch, so later commands wait for those in flight.
+_BROKEN = -1
+#: Larger than the order of any errand.
+_EARLIER = 2**62
+_GENERATION_SHIFT = 48
+
+
+class Calls(Protocol):
+    """The router's interface to the connections between nodes."""
+
+    def call(self, peer: str, request: Request, done: Callable[[Response], None]) -> bool: ...
+    def connected(self, peer: str) -> bool: ...
+    def silent(self, peer: str) -> bool: ...
+
+
+class _Errand:
+    """A command that is not executed yet.  It is also the command's waiter in the local shard.
+
+    order       errands of a shard are tried in this order
+    deadline_s  when it is given up; retries do not extend this
+    peer        the node that it was sent to; "" while it is here
+    epoch       the epoch of that request
+    attempt     how often it was sent; answers to earlier attempts are ignored
+    """
+
+    __slots__ = (
+        "args",
+        "attempt",
+        "command",
+        "deadline_s",
+        "epoch",
+        "number",
+        "order",
+        "origin",
+        "peer",
+        "router",
+        "waiter",
+    )
+
+    def __init__(
+        self,
+        router: Router,
+        origin: Origin,
+        command: Command,
+        args: Args,
+        number: int,
+        waiter: Waiter,
+        since_s: float,
+    ) -> None:
+        self.router = router
+        self.origin = origin
+        self.command = command
+        self.args = args
+        self.number = number
+        self.waiter = waiter
+        self.order = router.take_order()
+        self.deadline_s = since_s + router.patience_s
+        self.peer = ""
+        self.epoch = 0
+        self.attempt = 0
+
+    @property
+    def is_local(self) -> bool:
+        """Whether any replica may answer it: a read on a READONLY connection."""
+        return self.origin.readonly and not self.command.is_write
+
+    def resolve(self, reply: Any) -> None:
+        """The local shard has executed the command."""
+        self.waiter.resolve(reply)
+
+    def answered(self, attempt: int, response: Response) -> None:
+        """Handle the leader's response, or a local "lost" or "unsent"."""
+        router = self.router
+        if not self.peer or attempt != self.attempt:
+            return  # it was given up before
+        del router.under_way[self.peer][self.order]
+        self.peer = ""
+        remote = self.origin.remote
+        count, peer, epoch = remote.pop(self.number)
+        if count > 1:
+            remote[self.number] = count - 1, peer, epoch
+        status = response.status
+        if status == "done":
+            try:
+                reply = replies.unpack(response.reply)
+            except FormatError:
+                reply = self._with_streams(peer, response.reply)
+                if isinstance(reply, Stream) and reply.kind == ARRAY:
+                    router.work.add(self._collect(reply))
+                    return
+            self.waiter.resolve(reply)
+        elif status in ("refused", "unsent"):
+            router.learn_refusal(self.number, response.leader)
+            if status == "refused":
+                router.end_epoch(peer, self.number, self.epoch)
+            router.park(self)
+        elif self.command.is_write:
+            router.uncertain += 1
+            self.waiter.resolve(UNCERTAIN)
+        elif count > 1:
+            self.waiter.resolve(UNANSWERED)  # a retry could see later writes
+        else:
+            router.park(self)
+
+    def _with_streams(self, peer: str, packed: bytes) -> Any:
+        """The second attempt to unpack a reply: few have a stream, and allowing one is slower."""
+        try:
+            return replies.unpack(packed, partial(self.router.relay.borrow, peer, self.args))
+        except FormatError:
+            self.router.uncertain += 1
+            return UNCERTAIN
+
+    def _collect(self, stream: Stream) -> Job:
+        """Pull a long array from the leader, and resolve the waiter with it."""
+        reply: Any
+        try:
+            reply = yield from self.router.relay.collected(stream)
+        except (CommandError, FormatError):
+            self.router.uncertain += self.command.is_write
+            reply = UNCERTAIN if self.command.is_write else UNANSWERED
+        self.waiter.resolve(reply)
+
+
+class _Wait:
+    """A client's WAIT for `count` replicas to hold the entries of `marks`, by shard."""
+
+    __slots__ = ("count", "deadline_s", "marks", "origin", "waiter")
+
+    def __init__(
+        self,
+        origin: Origin,
+        marks: list[tuple[int, int]],
+        count: int,
+        deadline_s: float,
+        waiter: Waiter,
+    ) -> None:
+        self.origin = origin
+        self.marks = marks
+        self.count = count
+        self.deadline_s = deadline_s
+        self.waiter = waiter
+
+
+class Router:
+    """Routes commands to the leaders of their shards; see the module's docstring.
+
+    Args:
+        name: this node's name.
+        replicas: the nodes of each shard, preferred leader first.
+        shard_of_slot: the shard of each of the 16384 slots.
+        commands: the command table of the shards' machines.
+        peers: the connections to other nodes.
+        clock: see `ringleader.runtime.groups.replica.Clock`.
+        patience_s: how long a command waits for a leader before it is refused.
+        work: runs long jobs; by default at once.
+        level: decides whether other nodes get streams; by default not.
+
+    `shards[number]` is this node's replica, or None: see `add` and `lose`.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        replicas: Sequence[Sequence[str]],
+        shard_of_slot: Sequence[int],
+        commands: Commands,
+        peers: Calls,
+        clock: Clock,
+        patience_s: float,
+        work: Work | None = None,
+        level: Level | None = None,
+    ) -> None:
+        self.name = name
+        self.replicas = [tuple(names) for names in replicas]
+        self.shard_of_slot = list(shard_of_slot)
+        self.shard_count = len(self.replicas)
+        self._generations = [0] * self.shard_count
+        #: The shards that were split; and the table and generations that wait for them to drain.
+        self._draining: set[int] = set()
+        self._next: tuple[Sequence[int], Sequence[int]] = (), ()
+        #: Under a map: the local replicas that knew less of their leader than its last claim.
+        self._unaware: set[int] = set()
+        self._has_map = False
+        self.commands = commands
+        self.peers = peers
+        self.clock = clock
+        self.patience_s = patience_s
+        self.work = work or Work()
+        self.relay = Relay(peers.call, peers.connected, clock.now_s, self.work, level)
+        self.expiry = Expiry(self.work)
+        self.shards: list[Shard | None] = [None] * self.shard_count
+        #: Whether the local shards have reached the memory limit.
+        self.is_full = False
+        #: Shards without disk space, and the reply to writes that add data.
+        self.no_room: dict[int, ReplyError] = {}
+        #: This node's own problem, if any; appended to CLUSTERDOWN errors.
+        self.remark = ""
+        #: A removed node gets no new connection to another node, so no command waits for one.
+        self.is_removed = False
+        self.uncertain = 0
+        self.forwarded = 0
+        #: Errands on other nodes: node -> order -> errand.
+        self.under_way: dict[str, dict[int, _Errand]] = {}
+        self._parked: dict[int, list[_Errand]] = {}
+        self._parked_count = 0
+        self._orders = 0
+        #: Shard -> (term, node) of the latest claim to lead it; used for shards that are not here.
+        self._claims: dict[int, tuple[int, str]] = {}
+        #: The shards that each node currently claims to lead.
+        self._led: dict[str, frozenset[int]] = {}
+        self._hints: dict[int, str] = {}
+        #: (node, shard) -> the epoch of requests; 0 at first.
+        self._epochs: dict[tuple[str, int], int] = {}
+        #: The time of the last tick, and the gap before it.
+        self._ticked_s = clock.now_s()
+        self._stood_s = 0.0
+        self._waits: list[_Wait] = []
+        #: The followers' indices at the last check of WAITs, and when the next check is due.
+        self._waits_seen: list[list[int]] = []
+        self._waits_due_s = 0.0
+
+    # --- a cluster that changes -----------------------------------------------------------------
+
+    def use(
+        self,
+        replicas: Sequence[Sequence[str]],
+        shard_of_slot: Sequence[int],
+        generations: Sequence[int],
+    ) -> None:
+        """Route by a newer map.  `replicas` and `generations` are by shard, and may have grown."""
+        self._has_map = True
+        self.replicas = [tuple(names) for names in replicas]
+        self.shards += [None] * (len(replicas) - len(self.shards))
+        self._next = shard_of_slot, generations
+        self._draining = {at for at, old in enumerate(self._generations) if generations[at] != old}
+        for number in self._draining:
+            self._parked.setdefault(number, [])
+        if self._draining:
+            self._switch()
+
+    def add(self, shard: Shard) -> None:
+        """Use a local replica."""
+        number = shard.number
+        self.shards += [None] * (number + 1 - len(self.shards))
+        self.shards[number] = shard
+        self._unaware.add(number)
+        is_routed = number < self.shard_count and number not in self._draining
+        shard.generation = self._generations[number] if is_routed else -1
+
+    def _switch(self) -> None:
+        """Take the next table, unless commands for a split shard are still under way."""
+        numbers = sorted(self._draining)
+        here = [shard for number in numbers if (shard := self.shards[number]) and not shard.drain()]
+        away = (each.number for errands in self.under_way.values() for each in errands.values())
+        if here or not self._draining.isdisjoint(away):
+            return
+        among, self._draining = self.shard_count, set()
+        self.shard_of_slot[:], self._generations[:] = self._next
+        self.shard_count = len(self._generations)
+        for shard, generation in zip(self.shards, self._generations, strict=False):
+            if shard is not None:
+                shard.generation = generation
+        for number in numbers:
+            heirs = self._heirs(number, among)
+            for errand in self._unpark(number):
+                self._divide(errand, heirs)
+
+    def _heirs(self, number: int, among: int) -> list[int]:
+        """A shard, and those that were split off it since there were `among`: they follow it."""
+        later = dict.fromkeys(self.shard_of_slot[self.shard_of_slot.index(number) :])
+        return list(takewhile(lambda each: each == number or each >= among, later))
+
+    def _divide(self, errand: _Errand, heirs: list[int]) -> None:
+        """Park the parts of an errand."""
+        command, since_s = errand.command, errand.deadline_s - self.patience_s
+        try:
+            parts, merge = self.commands.divided(command, errand.args, self.shard_of_slot, heirs)
+        except CommandError as error:
+            errand.waiter.resolve(error.reply)
+            return
+        gather = Gather(errand.waiter, len(parts), merge)
+        gather.answer()
+        for at, (number, args) in enumerate(parts):
+            self.park(_Errand(self, errand.origin, command, args, number, gather.part(at), since_s))
+
+    def execute_divided(
+        self, among: int, origin: Origin, command: Command, args: Args, number: int, waiter: Waiter
+    ) -> Any:
+        """`execute` on what has become of shard `number` since there were `among` shards."""
+        errand = _Errand(self, origin, command, args, number, waiter, self.clock.now_s())
+        self._divide(errand, self._heirs(number, among))
+        return PENDING
+
+    # --- commands of local clients --------------------------------------------------------------
+
+    def execute(
+        self, origin: Origin, command: Command, args: Args, number: int, waiter: Waiter
+    ) -> Any:
+        """The reply to a command on shard `number`, or PENDING: then `waiter.resolve(reply)` is
+        called later, once."""
+        shard = self.shards[number]
+        if shard is not None:
+            if (
+                shard.core.role_number == LEADER
+                and number not in self._parked
+                and number not in origin.remote
+            ):
+                if command.is_write:
+                    if (self.is_full or self.no_room) and (no := self._full(number, command, args)):
+                        return no
+                    sequence = shard.enqueue(args, waiter, origin)
+                    if not sequence:
+                        return BUSY
+                    origin.pending[number] = sequence
+                    return PENDING
+                if not origin.readonly or shard.driver.reads_now():
+                    after = origin.pending.get(number, 0)
+                    reply = shard.read(command, args, waiter, after, origin)
+                    if reply is PENDING:
+                        origin.pending[number] = shard.frontier
+                    return reply
+            if origin.readonly and not command.is_write and self._is_readable(shard):
+                reply = shard.read_stale(args, waiter, origin.lag_max_s)
+                if reply is PENDING and self.clock.now_s() - shard.fresh_s <= origin.lag_max_s:
+                    origin.is_paused = True
+                return reply
+        if self._parked_count >= ERRANDS_MAX:
+            return BUSY
+        errand = _Errand(self, origin, command, args, number, waiter, self.clock.now_s())
+        if number in self._parked:
+            self.park(errand)
+        else:
+            self._send(errand)
+        return PENDING
+
+    def begin_writes(
+        self, origin: Origin, commands: list[Args], number: int, waiters: Sequence[Waiter]
+    ) -> bool:
+        """`execute` for several writes on shard `number`.  True: all are PENDING.  False: nothing
+        was done; call `execute` for each."""
+        shard = self.shards[number]
+        if (
+            shard is None
+            or shard.core.role_number != LEADER
+            or number in self._parked
+            or number in origin.remote
+            or self.is_full
+            or number in self.no_room
+        ):
+            return False
+        sequence = shard.enqueue_all(commands, waiters, origin)
+        if sequence:
+            origin.pending[number] = sequence
+        return sequence > 0
+
+    def _send(self, errand: _Errand) -> None:
+        """Send an errand to the shard's leader, or park it.
+
+        It is parked while a former leader, here or on another node, has earlier commands of the
+        same connection.  They may be refused, and must then be retried first.
+        """
+        number = errand.number
+        shard = self.shards[number]
+        command, origin = errand.command, errand.origin
+        is_local = shard is not None and errand.is_local and self._is_readable(shard)
+        if shard is not None and is_local and not (shard.leads and shard.driver.reads_now()):
+            reply = shard.read_stale(errand.args, errand.waiter, origin.lag_max_s)
+            if reply is not PENDING:
+                errand.waiter.resolve(reply)
+            return
+        under_way, busy, epoch = origin.remote.get(number, _NOT_UNDER_WAY)
+        if shard is not None and shard.leads:
+            if under_way or shard.is_astray:
+                self.park(errand)
+                return
+            if command.is_write:
+                if no := self._full(number, command, errand.args):
+                    errand.waiter.resolve(no)
+                elif sequence := shard.enqueue(errand.args, errand, origin):
+                    origin.pending[number] = sequence
+                else:
+                    errand.waiter.resolve(BUSY)
+            else:
+                after = origin.pending.get(number, 0)
+                reply = shard.read(command, errand.args, errand, after, origin)
+                if reply is PENDING:
+                    origin.pending[number] = shard.frontier
+                else:
+                    errand.waiter.resolve(reply)
+            return
+        leader = self.leader_of(number)
+        current = self._epochs.get((leader or "", number), 0)
+        if (
+            leader is None
+            or leader == self.name
+            or (under_way and (busy != leader or epoch != current))
+            or (shard is not None and shard.owes(origin.pending.get(number, 0)))
+            or not self.peers.connected(leader)
+        ):
+            self.park(errand)
+            return
+        origin.remote[number] = under_way + 1, leader, current
+        mode: Mode = "write" if command.is_write else "ordered" if under_way else "read"
+        budget_ms = max(1, int((errand.deadline_s - self.clock.now_s()) * 1000))
+        self.forwarded += 1
+        errand.peer, errand.epoch = leader, current
+        errand.attempt += 1
+        self.under_way.setdefault(leader, {})[errand.order] = errand
+        epoch = self._generations[number] << _GENERATION_SHIFT | current
+        request = Request(0, number, mode, errand.args, budget_ms, epoch)
+        if not self.peers.call(leader, request, partial(errand.answered, errand.attempt)):
+            origin.remote[number] = under_way + 1, leader, _BROKEN  # until "unsent" is reported
+
+    def _is_readable(self, shard: Shard) -> bool:
+        """Whether READONLY reads stay here.  Not while the replica comes, goes or is split."""
+        return not self._has_map or (
+            not shard.is_astray
+            and self.name in self.replicas[shard.number]
+            and not self._is_unaware(shard)
+        )
+
+    def take_order(self) -> int:
+        """The order of the next errand."""
+        self._orders += 1
+        return self._orders
+
+    def park(self, errand: _Errand) -> None:
+        """Let an errand wait for a leader."""
+        self._parked_count += 1
+        self._parked.setdefault(errand.number, []).append(errand)
+
+    def _unpark(self, number: int) -> list[_Errand]:
+        errands = self._parked.pop(number)
+        self._parked_count -= len(errands)
+        return sorted(errands, key=_order)
+
+    def end_epoch(self, peer: str, number: int, epoch: int) -> None:
+        """Begin a new epoch: after one refusal, the peer refuses the rest of this one."""
+        if self._epochs.get((peer, number), 0) == epoch:
+            self._epochs[peer, number] = epoch + 1
+
+    def tick(self) -> None:
+        """Retry parked commands, and give up those past their deadline."""
+        now_s = self.clock.now_s()
+        self._stood_s, self._ticked_s = now_s - self._ticked_s, now_s
+        for peer, errands in self.under_way.items():
+            if errands and self.peers.silent(peer):
+                self._give_up(peer, errands)
+        if self._draining:
+            self._switch()
+        if self._parked:
+            self._retry()
+        if self._waits:
+            self._check_waits()
+        self.relay.tick(now_s)
+
+    def _give_up(self, peer: str, errands: dict[int, _Errand]) -> None:
+        """Give up requests to a silent node, if their shard has another leader by now."""
+        for errand in list(errands.values()):
+            if self.leader_of(errand.number) not in (None, peer):
+                errand.answered(errand.attempt, Response(0, "lost"))
+
+    def _retry(self) -> None:
+        now_s = self.clock.now_s()
+        for number in list(self._parked):
+            shard = self.shards[number]
+            leader = self.leader_of(number)
+            is_known = (
+                shard.leads and shard.core.transferee is None
+                if shard is not None and leader == self.name
+                else leader is not None and self.peers.connected(leader)
+            )
+            if not is_known and shard is None:
+                self._hints[number] = self._next_replica(number, leader)
+            errands = self._unpark(number)
+            if is_draining := number in self._draining:
+                self._parked[number] = []
+            is_cut_off = self.is_removed and not all(
+                self.peers.connected(name) for name in self.replicas[number] if name != self.name
+            )
+            for errand in errands:
+                if is_cut_off and not is_known:
+                    errand.waiter.resolve(REMOVED)
+                elif errand.deadline_s <= now_s:
+                    errand.waiter.resolve(self._given_up(number))
+                elif not is_draining and (is_known or (shard is not None and errand.is_local)):
+                    self._send(errand)
+                else:
+                    self.park(errand)
+
+    def _given_up(self, number: int) -> ReplyError:
+        return ReplyError(
+            f"CLUSTERDOWN shard {number} had no leader that could be reached for "
+            f"{self.patience_s:g} s: this command was not executed{self.remark}"
+        )
+
+    # --- leaders --------------------------------------------------------------------------------
+
+    def known_leader(self, number: int) -> str | None:
+        """The leader of a shard, if it is known."""
+        shard = self.shards[number]
+        if shard is not None and not (number in self._unaware and self._is_unaware(shard)):
+            leader = shard.leader
+            return None if leader is None else str(leader)
+        return self._claimant(number)
+
+    def _is_unaware(self, shard: Shard) -> bool:
+        """No leader talks to a replica that is not yet a member, or no longer one."""
+        return (
+            self._has_map
+            and shard.number in self._unaware
+            and (shard.leader is None or shard.term < self.claimed_term(shard.number))
+            and self._claimant(shard.number) is not None
+        )
+
+    def _claimant(self, number: int) -> str | None:
+        _, name = self._claims.get(number, (0, ""))
+        leads = number in self._led.get(name, ()) and self.peers.connected(name)
+        return name if leads else None
+
+    def leader_of(self, number: int) -> str | None:
+        """The node to try first for a shard: its leader, or the best guess."""
+        if self.shards[number] is not None:
+            return self.known_leader(number)
+        hint = self._hints.get(number)
+        if hint is not None:
+            return hint
+        claim = self._claims.get(number)
+        return claim[1] if claim is not None else self.replicas[number][0]
+
+    def lose(self, shard: Shard) -> None:
+        """Stop using a failed replica.  Its commands go to the other replicas."""
+        if self.shards[shard.number] is shard:
+            self.shards[shard.number] = None
+
+    def claimed_term(self, number: int) -> int:
+        """The term of the latest claim to lead a shard; 0 if there was none."""
+        claim = self._claims.get(number)
+        return claim[0] if claim is not None else 0
+
+    def learn_refusal(self, number: int, leader: str) -> None:
+        """A node has refused a request.  `leader` is its hint, or empty."""
+        if self.shards[number] is not None:
+            return
+        if leader in self.replicas[number] or (self._has_map and leader not in ("", self.name)):
+            self._hints[number] = leader
+        else:
+            self._hints[number] = self._next_replica(number, self.leader_of(number))
+
+    def _next_replica(self, number: int, after: str | None) -> str:
+        names = self.replicas[number]
+        at = names.index(after) if after in names else -1
+        return names[(at + 1) % len(names)]
+
+    def claims(self) -> list[tuple[int, int]]:
+        """The shards that this node leads, and the term of each."""
+        led = [shard for shard in self.shards if shard is not None and shard.leads]
+        self._unaware.difference_update(shard.number for shard in led)
+        return [(shard.number, shard.term) for shard in led]
+
+    def learn_claims(self, peer: str, claims: Sequence[tuple[int, int]]) -> None:
+        """Record the shards that a node claims to lead."""
+        self._led[peer] = frozenset(number for number, _ in claims)
+        for number, term in claims:
+            if not 0 <= number < self.shard_count:
+                continue
+            if not self._has_map and peer not in self.replicas[number]:  # a map may be behind
+                continue
+            known = self._claims.get(number)
+            if known is None or term >= known[0]:
+                self._claims[number] = (term, peer)
+                self._hints.pop(number, None)
+                shard = self.shards[number]
+                if shard is not None and (shard.leader is None or shard.term < term):
+                    self._unaware.add(number)
+                else:
+                    self._unaware.discard(number)
+
+    # --- commands that shards did not answer ----------------------------------------------------
+
+    def refused(
+        self,
+        shard: Shard,
+        commands: list[Args],
+        waiters: list[Waiter],
+        origins: list[Origin | None],
+        since_s: float,
+    ) -> None:
+        """Commands that were certainly not executed."""
+        if shard.failed is not None:
+            self.lose(shard)
+        number, leader = shard.number, shard.leader
+        hint = "" if leader is None or leader == self.name else str(leader)
+        for args, waiter, origin in zip(commands, waiters, origins, strict=True):
+            if type(waiter) is RemoteWaiter:
+                waiter.respond.refuse(waiter.id, number, waiter.epoch, hint)
+                continue
+            if type(waiter) is _Errand:
+                errand = waiter
+            else:
+                command = self.commands.find(args[0])
+                assert command is not None, "only commands of the table are queued"
+                assert origin is not None, "commands of clients here have one"
+                errand = _Errand(self, origin, command, args, number, waiter, since_s)
+            # It is older than every parked errand.
+            errand.order = self.take_order() - _EARLIER
+            self.park(errand)
+
+    def unknown(self, shard: Shard, commands: list[Args], waiters: list[Waiter]) -> None:
+        """Commands that may have been executed."""
+        for args, waiter in zip(commands, waiters, strict=True):
+            command = self.commands.find(args[0])
+            if type(waiter) is RemoteWaiter:
+                waiter.respond(Response(waiter.id, "unknown", b"", ""))
+            elif command is None or command.is_write:
+                self.uncertain += 1
+                waiter.resolve(UNCERTAIN)
+            else:
+                # A read among writes: a retry could see later writes.
+                waiter.resolve(UNANSWERED)
+
+    # --- commands of other nodes' clients -------------------------------------------------------
+
+    def serve(self, requests: Sequence[Request], respond: Responder) -> None:
+        """Execute forwarded commands, if this node leads their shards."""
+        # If this node was stalled, the sender may have given up these requests already.
+        stood_ms = max(self._stood_s, self.clock.now_s() - self._ticked_s) * 1000
+        pack = self.relay.pack
+        for request in requests:
+            number, epoch = request.shard, request.epoch
+            shard = self.shards[number] if 0 <= number < self.shard_count else None
+            args = request.args
+            command = self.commands.find(args[0]) if args else None
+            if (
+                shard is None
+                or command is None
+                or not shard.leads
+                or epoch >> _GENERATION_SHIFT != shard.generation
+                or stood_ms > request.budget_ms
+                or respond.refuses(number, epoch)
+            ):
+                if number == NO_SHARD:
+                    self.relay.serve(request, respond)
+                    continue
+                leader = shard.leader if shard is not None else None
+                respond.refuse(request.id, number, epoch, "" if leader is None else str(leader))
+                continue
+            waiter = RemoteWaiter(request.id, epoch, respond, pack)
+            if request.mode == "read" and not command.is_write:
+                reply = shard.read(command, args, waiter)
+                if reply is not PENDING:
+                    waiter.resolve(reply)
+            elif (self.is_full or self.no_room) and (no := self._full(number, command, args)):
+                waiter.resolve(no)
+            elif not shard.enqueue(args, waiter):
+                waiter.resolve(BUSY)
+
+    def _full(self, number: int, command: Command, args: Args) -> ReplyError | None:
+        """The refusal of a write for which there is no memory or disk space."""
+        refusal = FULL if self.is_full else self.no_room.get(number)
+        return refusal if refusal and self.commands.may_grow(command, args) else None
+
+    # --- WAIT -----------------------------------------------------------------------------------
+
+    def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: Waiter) -> Any:
+        """The number of followers that hold all writes of this connection.  PENDING until there are
+        `count`, or until the timeout (0: never).  A quorum always holds them.  For shards with a
+        leader on another node, only that quorum is counted, so there is nothing to wait for."""
+        marks = [
+            (number, shard.core.commit)
+            for number in origin.pending
+            if (shard := self.shards[number]) is not None
+        ]
+        matches = self._matches()
+        held = self._held(marks, matches)
+        if held >= count or not _may_rise(marks, matches):
+            return held
+        deadline_s = self.clock.now_s() + (timeout_ms / 1000 if timeout_ms else 1e9)
+        self._waits.append(_Wait(origin, marks, count, deadline_s, waiter))
+        self._waits_due_s = min(self._waits_due_s, deadline_s)
+        return PENDING
+
+    def _matches(self) -> dict[int, list[int]]:
+        """For each shard led here: the index that each follower is known to hold."""
+        return {
+            shard.number: [*shard.held().values()]
+            for shard in self.shards
+            if shard is not None and shard.leads
+        }
+
+    def _held(self, marks: Sequence[tuple[int, int]], matches: dict[int, list[int]]) -> int:
+        """The number of followers known to hold each of these committed entries."""
+        least = min(len(names) for names in self.replicas)
+        held = [] if marks else [least // 2]
+        for number, index in marks:
+            count = len(self.replicas[number]) // 2
+            followers = matches.get(number, ())
+            held.append(max(count, sum(match >= index for match in followers)))
+        return min(held)
+
+    def _check_waits(self) -> None:
+        """Answer the WAITs that are satisfied or timed out.  They are checked when a follower has
+        advanced, and periodically."""
+        now_s = self.clock.now_s()
+        matches = self._matches()
+        seen = list(matches.values())
+        if seen == self._waits_seen and now_s < self._waits_due_s:
+            return
+        self._waits_seen = seen
+        self._waits_due_s = now_s + WAITS_PERIOD_S
+        waits, self._waits = self._waits, []
+        for wait in waits:
+            if wait.origin.is_closed:
+                continue
+            held = self._held(wait.marks, matches)
+            if held >= wait.count or now_s >= wait.deadline_s or not _may_rise(wait.marks, matches):
+                wait.waiter.resolve(held)
+            else:
+                self._waits.append(wait)
+                self._waits_due_s = min(self._waits_due_s, wait.deadline_s)
+
+    # --- status ---------------------------------------------------------------------------------
+
+    @property
+    def parked(self) -> int:
+        """Commands that wait for a leader."""
+        return self._parked_count
+
+
+def _may_rise(marks: Sequence[tuple[int, int]], matches: dict[int, list[int]]) -> bool:
+    """Whether the answer to a WAIT can still grow: only a leader hears from followers."""
+    return bool(marks) and all(number in matches for number, _ in marks)
+
+
+def _order(errand: _Errand) -> int:
+    return errand.order

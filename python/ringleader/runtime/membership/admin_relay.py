@@ -1,0 +1,186 @@
+"""Operators' requests.  Any node takes them; the coordinator answers them."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+import msgspec
+from msgspec.msgpack import encode
+from msgspec.structs import replace
+
+from ringleader.runtime.membership import report
+from ringleader.runtime.membership.map.cluster_map import Map
+from ringleader.runtime.membership.map.editor import SLICES_PER_TURN, map_of
+from ringleader.runtime.membership.moves.coordinator import Coordinator
+from ringleader.runtime.membership.moves.gossip import Follower
+from ringleader.runtime.membership.moves.leader import confirm
+from ringleader.runtime.membership.moves.liveness import Census
+from ringleader.runtime.membership.moves.messages import Answer, Call, Send
+from ringleader.runtime.membership.planner import decide
+from ringleader.runtime.membership.planner.balance import Sliced
+from ringleader.runtime.membership.planner.requests import Drain, Reply, Request
+
+Respond = Callable[[bytes], None]
+
+CALL_AGAIN_S: Final = 0.5
+#: How long a node waits for the coordinator.  Then it tells the status itself, or says "later".
+STATUS_PATIENCE_S: Final = 1.5
+WISH_PATIENCE_S: Final = 8.0
+#: Calls that wait on one node, and answers that a coordinator keeps for repeated calls.
+CALLS_MAX: Final = 256
+
+
+@dataclass(slots=True)
+class _Waiting:
+    call: Call
+    is_wish: bool
+    respond: Respond
+    until_s: float
+    again_s: float
+
+
+class Desk:
+    """Both ends of a `Call`."""
+
+    def __init__(self, follower: Follower, census: Census, boot: int, send: Send) -> None:
+        self._follower = follower
+        self._census = census
+        self._boot = boot
+        self._send = send
+        self._count = 0
+        self._waiting: dict[int, _Waiting] = {}
+        #: By the coordinator's term, and the call's node, boot and id.  Empty while in work.
+        self._answers: dict[tuple[int, str, int, int], bytes] = {}
+        self._statuses: deque[tuple[Sliced[report.Status], Respond]] = deque()
+
+    @property
+    def has_work(self) -> bool:
+        """Whether a status is half made."""
+        return bool(self._statuses)
+
+    def take(self, data: bytes, respond: Respond) -> None:
+        """Get an encoded `Request` answered, exactly once."""
+        if (request := _decoded(data, respond)) is None:
+            return
+        is_wish, now_s = request.wish is not None, self._census.host.now_s()
+        patience_s = WISH_PATIENCE_S if is_wish else STATUS_PATIENCE_S
+        until_s = now_s + patience_s * (len(self._waiting) < CALLS_MAX)
+        self._count += 1
+        call = Call(self._boot, self._count, data)
+        self._waiting[call.id] = _Waiting(call, is_wish, respond, until_s, now_s)
+
+    def hear(self, answer: Answer) -> None:
+        """Pass on the coordinator's answer."""
+        if answer.boot == self._boot and answer.id in self._waiting:
+            self._waiting.pop(answer.id).respond(answer.reply)
+
+    def run(self) -> None:
+        """Send the calls that are due, end those that are late, and work for one turn."""
+        for waiting in list(self._waiting.values()):
+            now_s = self._census.host.now_s()
+            if now_s >= waiting.until_s:
+                del self._waiting[waiting.call.id]
+                self._give_up(waiting)
+            elif now_s >= waiting.again_s and (node := self._census.coordinator()):
+                waiting.again_s = now_s + CALL_AGAIN_S
+                self._send(node, waiting.call)
+        for _ in range(SLICES_PER_TURN // 2):
+            if not self._statuses:
+                return
+            slices, respond = self._statuses.popleft()
+            try:
+                next(slices)
+            except StopIteration as stop:
+                respond(encode(stop.value))
+            else:
+                self._statuses.appendleft((slices, respond))
+
+    def serve(self, node: str, call: Call, coordinator: Coordinator) -> None:
+        """Answer a call, once a quorum has confirmed the coordinator."""
+        key = (coordinator.term, node, call.boot, call.id)
+
+        def respond(reply: bytes) -> None:
+            self._answers[key] = reply
+            self._send(node, Answer(call.boot, call.id, reply))
+
+        def confirmed() -> None:
+            map = map_of(coordinator.driver)
+            if key in self._answers or not map.epoch:
+                return
+            self._answers[key] = b""
+            while len(self._answers) > CALLS_MAX:
+                del self._answers[next(iter(self._answers))]
+            request = _decoded(call.request, respond)
+            if request and request.wish:
+                forget = partial(self._answers.pop, key, b"")
+                _decide(coordinator, self._census, request, respond, forget)
+            elif request:
+                slices = report.status(map, self._census, coordinator.progress, coordinator.put_off)
+                self._statuses.append((slices, respond))
+
+        if reply := self._answers.get(key):
+            respond(reply)
+        else:
+            confirm(coordinator.driver, confirmed)
+
+    def _give_up(self, waiting: _Waiting) -> None:
+        map = self._follower.map
+        if not waiting.is_wish:
+            self._statuses.append((report.status(map, self._census), waiting.respond))
+            return
+        why = "no coordinator has answered" if map else "the cluster has no map yet"
+        if map and (down := self._census.down(map)):
+            why += f" (down: {', '.join(sorted(down))})"
+        waiting.respond(encode(Reply("later", why)))
+
+
+def _decoded(data: bytes, respond: Respond) -> Request | None:
+    try:
+        return msgspec.msgpack.decode(data, type=Request)
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+        respond(encode(Reply("refused", f"this release does not understand the request: {error}")))
+        return None
+
+
+def _decide(
+    coordinator: Coordinator,
+    census: Census,
+    request: Request,
+    respond: Respond,
+    forget: Callable[[], object],
+) -> None:
+    reply = Reply("later")
+
+    def edit(map: Map) -> Sliced[Map]:
+        nonlocal reply
+        assert request.wish is not None
+        if request.rotations not in (None, map.head.rotations):
+            reply = Reply("later", "the admin key has changed meanwhile")
+            return map
+        try:
+            decision = yield from decide.decide(map, request.wish, coordinator.facts(map))
+        except decide.Refused as error:
+            wish = str(request.wish.__struct_config__.tag).lower()
+            coordinator.host.log("refused a request", request=wish, why=str(error))
+            reply = Reply("refused", str(error), map.epoch)
+            return map
+        new = map if request.dry_run else decision.map
+        plan = decision.plan
+        if isinstance(request.wish, Drain) and request.wish.seconds:
+            # A dry run shows these notes, and the command of an older release decides by them.
+            health = yield from report.assess(map, census, 0)
+            plan = replace(plan, notes=(*plan.notes, *health.stop_risks(request.wish.name)))
+        reply = Reply("done", "", map.epoch + (new != map), plan)
+        return new
+
+    def done(is_done: bool) -> None:
+        if is_done:
+            respond(encode(reply))
+        else:
+            forget()  # the call comes again
+
+    coordinator.editor.add(edit, done)

@@ -1,0 +1,248 @@
+"""Serves a node's visitors: operators, newcomers (`joining`), and nodes with another map.
+
+Maps usually spread over the connections between peers.  But a node that was away may know none of
+today's nodes or addresses, and a removed one is nobody's peer.  Then the side that can reach the
+other one visits it, and both end up with the newer map.  Such a visit uses the cluster's first key,
+which a node that was away still has, and both sides authenticate as peers do.
+
+A removed node gets the map without its secrets (`keys`), and its own map is ignored.  With TLS, its
+certificate changes nothing either, whichever key comes with it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+from collections.abc import Callable
+from typing import Final
+
+from msgspec import Struct
+from msgspec.msgpack import encode
+from msgspec.structs import replace
+
+from ringleader.errors import FormatError, RefusedError, UnreachableError
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.membership import joining
+from ringleader.runtime.membership.agent import Agent
+from ringleader.runtime.membership.joining import Application, Denial, Terms, Welcome, decoded
+from ringleader.runtime.membership.map import cluster_map as maps
+from ringleader.runtime.membership.map import relocation
+from ringleader.runtime.membership.planner import admin_key
+from ringleader.runtime.membership.planner.requests import Join, Reply, Request
+from ringleader.runtime.membership.planner.validate import PORTS
+from ringleader.runtime.peers import admin
+from ringleader.runtime.peers.peer import PeerNode
+from ringleader.runtime.peers.peers import Peers
+from ringleader.runtime.peers.rpc import Office, Visit, visit
+from ringleader.runtime.peers.seal import Seal
+
+_MAP: Final = "map"
+#: The pause between two visits to the same node.
+_SWAP_AGAIN_S: Final = 2.0
+#: For this long, a command that was watching a job when the key changed still gets the status.
+_WATCH_S: Final = 60.0
+_WRONG_KEY: Final = (
+    "the admin key is not this cluster's, or is out of date: it changes with `rotate-key`, and "
+    "when a node is removed.  Use the directory of a running node, or copy its admin.key again"
+)
+_WRONG_SECRET: Final = (
+    "the secret is wrong, has expired, or is another cluster's: get a new one with "
+    "`ringleader cluster add`"
+)
+
+
+class _Swap(Struct):
+    """The sender's epoch, and its map if it knows that the receiver's is older.
+
+    `name` and `disk` are the sender's.  Releases before level 5 leave them out.
+    """
+
+    epoch: int
+    map: bytes = b""
+    name: str = ""
+    disk: str = ""
+
+
+class Door:
+    """See the module's docstring.  It is shut until `use`.
+
+    Args:
+        context: for TLS to other nodes.
+        settings: gives `Welcome.settings`.
+        enter: is called before each call of the agent.
+    """
+
+    def __init__(
+        self,
+        peers: Peers,
+        agent: Agent,
+        context: ssl.SSLContext | None,
+        settings: Callable[[], bytes],
+        enter: Callable[[], None],
+    ) -> None:
+        self._peers = peers
+        self._agent = agent
+        self._context = context
+        self._settings = settings
+        self._enter = enter
+        self._swaps: dict[str, asyncio.Task[None]] = {}
+        #: The admin key in force, after those that it has replaced within `_WATCH_S`.
+        self._recent_keys: list[bytes] = []
+        Seal(_MAP, b"")  # the first one loads a library: that must not hold up a turn
+
+    def use(self, map: maps.Map, config: ClusterConfig) -> None:
+        """Admit the holders of this map's keys."""
+        self._map, self._config = map, config
+        self._invited = {each.secret: name for name, each in map.invitations.items()}
+        first, current = ([key] if key else [] for key in (map.head.admin_key, map.head.key))
+        if self._recent_keys[-1:] != current:
+            if self._recent_keys:
+                self._peers.loop.call_later(_WATCH_S, self._recent_keys.pop, 0)
+            self._recent_keys += current
+        self._peers.on_estranged = self._on_estranged
+        self._peers.offices = {_MAP: Office(first, self._serve_map, _WRONG_KEY, is_for_peers=True)}
+        if self._peers.name in map.nodes:  # or the visitor should ask another node
+            self._peers.offices |= {
+                admin.PURPOSE: Office(current, self._serve_admin, _WRONG_KEY),
+                admin.WATCH: Office(self._recent_keys, self._serve_watch, _WRONG_KEY),
+                joining.PURPOSE: Office(self._invited, self._serve_join, _WRONG_SECRET),
+            }
+
+    def close(self) -> None:
+        """End this node's own visits.  Call it after the peers have stopped."""
+        for task in self._swaps.values():
+            task.cancel()
+
+    def _serve_admin(self, visit: Visit, request: bytes) -> None:
+        if (name := self._removed(visit)) and decoded(request, Request).wish:
+            why = f"{name} was removed, and its certificate changes nothing: use another node"
+            self._agent.host.log("refused a request", host=visit.host, why=why)
+            visit.reply(encode(Reply("refused", why, self._map.epoch)))
+        else:
+            self._enter()
+            self._agent.admin(self._with_rotations(request, visit.key), visit.reply)
+
+    def _with_rotations(self, request: bytes, key: bytes) -> bytes:
+        """Tell the coordinator which key was proved.  It may have changed since the knock."""
+        head = self._map.head
+        try:
+            asked = decoded(request, Request)
+        except FormatError:
+            return request  # the agent refuses it, and says why
+        return encode(replace(asked, rotations=head.rotations if key == head.key else -1))
+
+    def _serve_watch(self, visit: Visit, request: bytes) -> None:
+        self._enter()
+        self._agent.admin(encode(Request()), visit.reply)
+
+    def _removed(self, visit: Visit) -> str:
+        """The removed node that the visitor's certificate is for, or ""."""
+        if not visit.names or not visit.names.isdisjoint(self._map.nodes):
+            return ""
+        return min(visit.names.intersection(self._map.removed), default="")
+
+    # --- newcomers ------------------------------------------------------------------------------
+
+    def _serve_join(self, visit: Visit, request: bytes) -> None:
+        name = self._invited.get(visit.key)
+        if name is None:  # withdrawn since the knock
+            self._deny(visit, _WRONG_SECRET)
+        elif visit.names is not None and name not in visit.names:
+            self._deny(visit, f"the secret is for {name}: its certificate must have DNS:{name}")
+        elif request:
+            self._admit(visit, name, decoded(request, Application))
+        else:
+            config = self._config
+            own = config.node(self._peers.name)
+            ports = {kind: port for kind in config.port_kinds if (port := getattr(own, kind))}
+            visit.reply(encode(Terms(name, visit.host, ports, config.tls.clients)))
+
+    def _admit(self, visit: Visit, name: str, asked: Application) -> None:
+        def done(reply: Reply) -> None:
+            if reply.outcome == "refused":
+                self._deny(visit, reply.reason)
+            elif reply.outcome == "later" or self._map.epoch < reply.epoch:
+                visit.reply(encode(Denial(reply.reason or "its map is behind", may_pass=True)))
+            else:
+                visit.reply(encode(Welcome(maps.encode(self._map), self._settings())))
+
+        disk = joining.disk_of(asked.token, visit.key).hex()
+        ports = {kind: asked.ports.get(kind, 0) for kind in PORTS}
+        self._enter()
+        self._agent.wish(Join(name, visit.key, disk, asked.host, knows=asked.knows, **ports), done)
+
+    def _deny(self, visit: Visit, why: str) -> None:
+        self._agent.host.log("refused a join", host=visit.host, why=why)
+        visit.reply(encode(Denial(why)))
+
+    # --- nodes with another map -----------------------------------------------------------------
+
+    async def ask_around(self) -> None:
+        """Swap maps with all nodes that answer.  It needs no port of this node."""
+        if self._peers.offices:
+            others = [node for node in self._config.nodes if node.name != self._peers.name]
+            await asyncio.gather(*(self._swap(node, pause_s=0) for node in others))
+
+    def _on_estranged(self, node: PeerNode) -> None:
+        if node.name not in self._swaps:
+            task = self._swaps[node.name] = self._peers.loop.create_task(self._swap(node))
+            task.add_done_callback(lambda _: self._swaps.pop(node.name))
+
+    async def _swap(self, node: PeerNode, pause_s: float = _SWAP_AGAIN_S) -> None:
+        async def offer(own: _Swap) -> _Swap:
+            address, key = (node.host, node.peer_port), self._map.head.admin_key
+            peer = self._peers.auth.peer_check(node.name)
+            reply = await visit(address, self._context, _MAP, key, encode(own), peer=peer)
+            return self._answer(reply)
+
+        # The peers have logged the trouble, and report it again while it lasts.
+        with contextlib.suppress(RefusedError, UnreachableError, FormatError):
+            answer = await offer(self._own_swap())
+            if answer.map:
+                await offer(answer)
+        await asyncio.sleep(pause_s)
+
+    def _serve_map(self, visit: Visit, request: bytes) -> None:
+        other = decoded(request, _Swap)
+        if self._removed(visit):  # it only learns that it is out
+            request = encode(_Swap(other.epoch))
+        elif other.name and visit.names is not None and other.name not in visit.names:
+            raise FormatError(f"its certificate is not for {other.name!r}")
+        elif other.map and self._may_be_of_a_copy(other.name, maps.decode(other.map)):
+            request = encode(replace(other, map=b""))
+        visit.reply(encode(self._answer(request)))
+
+    def _may_be_of_a_copy(self, visitor: str, offered: maps.Map) -> bool:
+        """A visitor is not called back, so its map counts only for a node that has no other source.
+
+        The coordinator has the newest map, and a connected peer sends its own over the connection.
+        """
+        now, is_up = relocation.addresses_of(self._config.nodes), self._peers.connected
+        coordinator = self._agent.census.coordinator() or ""
+        if coordinator == self._peers.name or is_up(coordinator) or is_up(visitor):
+            return True
+        return bool(relocation.displaced(offered, self._map, now, is_up))
+
+    def _answer(self, data: bytes) -> _Swap:
+        other = decoded(data, _Swap)
+        if other.map and not self._is_removed(other):
+            offered, this = maps.decode(other.map), self._own_swap()
+            if admin_key.is_whole(offered) or not offered.has(this.name, this.disk):
+                self._enter()
+                self._agent.adopt(offered)
+        own = self._map
+        if own.epoch <= other.epoch:
+            return self._own_swap()
+        shown = own if own.has(other.name, other.disk) else admin_key.without_secrets(own)
+        return self._own_swap(maps.encode(shown))
+
+    def _is_removed(self, other: _Swap) -> bool:
+        """A sender that this node does not know may have joined while this node was away."""
+        if not other.name:
+            return self._map.head.level >= admin_key.LEVEL
+        return self._map.removed.get(other.name) in (other.disk, "")
+
+    def _own_swap(self, map: bytes = b"") -> _Swap:
+        disks = self._peers.disks
+        return _Swap(self._map.epoch, map, self._peers.name, disks.id.hex() if disks else "")

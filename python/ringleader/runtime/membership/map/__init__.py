@@ -1,0 +1,1 @@
+"""The replicated cluster map: its nodes, its policy, and the place of every replica."""

@@ -1,0 +1,115 @@
+"""The one command of the map group: a `Change`, the difference between two maps.
+
+It applies only to the epoch that it was made from:
+
+    new = old.begin(5, "eu-1", "eu-4", now_ms).with_step(8, Step.SWAP, now_ms)
+    driver.propose(encode(difference(old, new)))
+
+So a coordinator with an old map changes nothing.  Replicas never plan, so releases that plan
+differently still reach the same state.  A node that is behind can be sent the same changes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, TypeVar
+
+from msgspec import Struct
+
+from ringleader.errors import FormatError
+from ringleader.runtime.membership.map.cluster_map import (
+    Count,
+    Group,
+    Head,
+    Invitation,
+    Job,
+    Map,
+    Node,
+    Policy,
+    check,
+    decoded_as,
+    is_disk_id,
+)
+
+_K = TypeVar("_K")
+_V = TypeVar("_V")
+#: Older releases apply a change with any disk id, and all replicas must do the same.
+_DISKS_CHECKED_LEVEL: Final = 5
+
+
+class Change(Struct, frozen=True, omit_defaults=True):
+    """What leads from the map of `epoch` to the next one.  None in a dict deletes the key."""
+
+    epoch: Count
+    head: Head | None = None
+    policy: Policy | None = None
+    nodes: dict[str, Node | None] = {}
+    groups: dict[int, Group | None] = {}
+    jobs: dict[int, Job | None] = {}
+    invitations: dict[str, Invitation | None] = {}
+    removed: dict[str, str | None] = {}
+
+
+def difference(old: Map, new: Map) -> Change:
+    """The change that makes `new` of `old`."""
+    return Change(
+        old.epoch,
+        None if new.head == old.head else new.head,
+        None if new.policy == old.policy else new.policy,
+        _differing(old.nodes, new.nodes),
+        _differing(old.groups, new.groups),
+        _differing(old.jobs, new.jobs),
+        _differing(old.invitations, new.invitations),
+        _differing(old.removed, new.removed),
+    )
+
+
+def changed(old: Map, change: Change) -> Map | None:
+    """The map of the next epoch; None if the change was made from another epoch.
+
+    Raises:
+        FormatError: the result would contradict itself.
+    """
+    if change.epoch != old.epoch:
+        return None
+    new = Map(
+        change.head or old.head,
+        old.epoch + 1,
+        change.policy or old.policy,
+        _patched(old.nodes, change.nodes),
+        _patched(old.groups, change.groups),
+        _patched(old.jobs, change.jobs),
+        _patched(old.invitations, change.invitations),
+        _patched(old.removed, change.removed),
+    )
+    check(new, old)
+    if old.head.level >= _DISKS_CHECKED_LEVEL:
+        _check_disks(old, change)
+    return new
+
+
+def _check_disks(old: Map, change: Change) -> None:
+    """Refuse a new disk id that is invalid.  One that the map has already may stay."""
+    known = {"", *(it.disk for it in old.nodes.values())}
+    known.update(it.disk for it in old.invitations.values())
+    entries: list[tuple[str, Node | Invitation | None]]
+    entries = [*change.nodes.items(), *change.invitations.items()]
+    for name, each in entries:
+        if each and each.disk not in known and not is_disk_id(each.disk):
+            raise FormatError(f"cluster map: the disk id of {name[:80]!r} is invalid")
+
+
+def _differing(old: Mapping[_K, _V], new: Mapping[_K, _V]) -> dict[_K, _V | None]:
+    gone: dict[_K, _V | None] = {key: None for key in old if key not in new}
+    return gone | {key: value for key, value in new.items() if old.get(key) != value}
+
+
+def _patched(old: dict[_K, _V], patch: Mapping[_K, _V | None]) -> dict[_K, _V]:
+    if not patch:
+        return old
+    return {key: value for key, value in {**old, **patch}.items() if value is not None}
+
+
+def decode_change(data: bytes) -> Change:
+    """The change in these bytes.  Raises FormatError."""
+    return decoded_as(data, Change)

@@ -1,0 +1,88 @@
+"""Decides whether a node that starts at another address may dial its peers.  It does no I/O.
+
+Such a node has either moved, or it is a copy, and the peers that kept their addresses belong to its
+original.  It may start in each of these cases:
+
+  - The cluster map has its new address, or `ringleader readdress` has recorded it.
+  - Every peer has a new address too.  Then even a copy reaches no node of its original.
+  - A peer that kept its address dials the node.  Only the operator can have told that peer the new
+    address, and nobody tells a cluster the address of its copy.
+
+`ringleader readdress` also stores *overrides*: addresses that count instead of those in the cluster
+map, so that nodes find each other without a quorum.  Each node then puts its own address into the
+map.  An override ends as soon as the map has another value than the one that it replaces.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from ringleader.runtime.config.cluster import NodeConfig
+from ringleader.runtime.datadir.addresses import Address, Overrides, Record
+from ringleader.runtime.membership.map.cluster_map import Map, Node
+
+
+def addresses_of(nodes: Iterable[Node | NodeConfig]) -> dict[str, Address]:
+    """Return the address at which each node's peers dial it."""
+    return {node.name: (node.host, node.peer_port) for node in nodes}
+
+
+def unchanged(now: Mapping[str, Address], record: Record, map: Map | None) -> list[str]:
+    """Return the nodes whose address in `now` is one that the directory knows for them."""
+    mapped = addresses_of(map.nodes.values() if map else ())
+    return [name for name in now if now[name] in (record.used.get(name), mapped.get(name))]
+
+
+def awaited(name: str, now: Mapping[str, Address], record: Record, map: Map | None) -> list[str]:
+    """Return the peers of which one has to dial this node before it may start; [] if it may."""
+    stayed = unchanged(now, record, map)
+    return [] if name in stayed else stayed
+
+
+def all_former(nodes: Iterable[NodeConfig], map: Map | None) -> dict[str, Address]:
+    """Return the addresses in the map if none of these nodes has kept its own; otherwise {}."""
+    mapped = addresses_of(map.nodes.values() if map else ())
+    return mapped if mapped.items().isdisjoint(addresses_of(nodes).items()) else {}
+
+
+def displaced(
+    offered: Map, own: Map, now: Mapping[str, Address], is_connected: Callable[[str], bool]
+) -> list[str]:
+    """Return the connected peers to which an offered map gives another address.
+
+    Such a map may be that of a copy.  If it is this cluster's, it also arrives by other ways.
+    """
+    mapped = addresses_of(own.nodes.values())
+    return [
+        name
+        for name, address in addresses_of(offered.nodes.values()).items()
+        if is_connected(name) and address not in (now.get(name), mapped.get(name))
+    ]
+
+
+def in_force(overrides: Overrides, map: Map) -> Overrides:
+    """Return the overrides whose fields have not changed in the map."""
+    left = {
+        name: {key: pair for key, pair in fields.items() if getattr(node, key, None) == pair[0]}
+        for name, fields in overrides.items()
+        if (node := map.nodes.get(name))
+    }
+    return {name: fields for name, fields in left.items() if fields}
+
+
+def new_values(overrides: Overrides, map: Map, name: str) -> dict[str, Any]:
+    """Return the fields of a node's address that are overridden, with their new values."""
+    fields = in_force({name: overrides.get(name, {})}, map).get(name, {})
+    return {key: new for key, (_, new) in fields.items()}
+
+
+def overridden(map: Map, overrides: Overrides) -> Map:
+    """Return the map as it will be when it has the overrides.  Never store or send the result."""
+    for name in in_force(overrides, map):
+        node, fields = map.nodes[name], new_values(overrides, map, name)
+        filed = tuple(key for key in node.filed if key not in fields)
+        map = map.with_nodes(replace(node, filed=filed, **fields))
+    return map

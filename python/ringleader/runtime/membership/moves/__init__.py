@@ -1,0 +1,1 @@
+"""The coordinator, and the steps that move a replica."""

@@ -1,0 +1,100 @@
+"""What the nodes last said of themselves.  It may be stale: it decides only what is tried."""
+
+from __future__ import annotations
+
+from ringleader.runtime.membership.map.cluster_map import Map
+from ringleader.runtime.membership.map.interfaces import Host
+from ringleader.runtime.membership.moves.messages import Report
+from ringleader.runtime.membership.planner.capacity import Capacity
+from ringleader.runtime.monitor.state import MISSING, Fault, NodeState, ReplicaStates
+
+
+class Census:
+    """The last report of each node, this one included.
+
+    Args:
+        silent_s: a node without a report for this long is down.
+
+    Attributes:
+        sizes: of each group, in bytes, as its last leader said.
+    """
+
+    def __init__(self, host: Host, silent_s: float) -> None:
+        self.host = host
+        self.reports: dict[str, Report] = {}
+        self.sizes: dict[int, int] = {}
+        self._memory: dict[int, int] = {}
+        self._silent_s = silent_s
+        self._heard_s: dict[str, float] = {}
+
+    def use(self, map: Map) -> None:
+        """Forget removed nodes.  The absence of a new one counts from now."""
+        now_s = self.host.now_s()
+        self._heard_s = {name: self._heard_s.get(name, now_s) for name in map.nodes}
+        self.reports = {name: each for name, each in self.reports.items() if name in map.nodes}
+
+    def hear(self, node: str, report: Report) -> None:
+        """Keep a report, unless a later one has overtaken it."""
+        last = self.reports.get(node)
+        if last is None or last.boot != report.boot or last.sequence < report.sequence:
+            self.reports[node] = report
+            self.sizes.update(report.leads)
+            self._memory.update(report.leads | report.memory)
+            self._heard_s[node] = self.host.now_s()
+
+    def up(self) -> dict[str, Report]:
+        """The reports of the nodes that are up."""
+        host = self.host
+        since_s = host.now_s() - self._silent_s
+        return {
+            name: report
+            for name, report in self.reports.items()
+            if name == host.name or (self._heard_s[name] >= since_s and host.is_up(name))
+        }
+
+    def states(self) -> dict[str, NodeState]:
+        """The state of each node that is up.  An older release tells only a part of it."""
+        return {name: report.state or _partial_state(report) for name, report in self.up().items()}
+
+    def capacity(self) -> Capacity:
+        """The figures that tell which nodes have room for more replicas."""
+        up = self.up()
+        states = {name: report.state for name, report in up.items() if report.state}
+        stored = {name: report.bytes for name, report in up.items()}
+        return Capacity(states, stored, dict(self.sizes), dict(self._memory))
+
+    def down(self, map: Map) -> dict[str, int]:
+        """For each other node: the ms since it was heard."""
+        up, now_s = self.up(), self.host.now_s()
+        return {
+            name: round(1000 * (now_s - self._heard_s.get(name, now_s)))
+            for name in map.nodes
+            if name not in up
+        }
+
+    def misplaced(self, map: Map) -> list[str]:
+        """The nodes that are up, but have not restarted since they got another address."""
+        return sorted(
+            name
+            for name, report in self.up().items()
+            if report.setup and name in map.nodes
+            # A locks_port of 0 stands for the default.
+            if any(
+                getattr(map.nodes[name], k, 0) not in (0, v)
+                for k, v in report.setup.address.items()
+            )
+        )
+
+    def patience_ms(self) -> int:
+        """The least of any node; 0: unknown."""
+        return min((it.setup.patience_ms for it in self.reports.values() if it.setup), default=0)
+
+    def coordinator(self) -> str | None:
+        """The node that leads the map group in the highest term."""
+        terms = {name: report.term for name, report in self.up().items() if report.term}
+        return max(terms, key=terms.__getitem__, default=None)
+
+
+def _partial_state(report: Report) -> NodeState:
+    faults = dict.fromkeys(report.lost, Fault(MISSING))
+    return NodeState(replicas=ReplicaStates(faults, [*report.leads], checks_followers=False))

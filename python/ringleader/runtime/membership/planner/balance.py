@@ -1,0 +1,362 @@
+"""Balances replicas and leads over nodes, and changes as little as possible.
+
+1. `quotas` says how many replicas each node should hold.  The rules are those of `Layout`: first
+   spread over datacenters and zones, then by weight.  A share is rounded up for those who hold that
+   much already.
+2. A place (node, zone, datacenter) with quota q holds q / shards replicas of each shard, rounded
+   up or down.  Each shard keeps as many of its replicas as these bounds allow.
+3. Replicas pass along the cheapest chain from a node with too many to one with too few.  That is a
+   flow of least cost by successive shortest paths: no way to these quotas copies fewer replicas.
+
+Sets of nodes are bit masks.  Long computations are generators, so that a node serves in between.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, deque
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final, TypeVar
+
+from ringleader.runtime.membership.map.cluster_map import Node
+
+_T = TypeVar("_T")
+#: A computation that yields about once a millisecond, and returns its result.
+Sliced = Generator[None, None, _T]
+#: Shards between two yields.
+SLICE: Final = 32
+
+_LEVELS: Final[tuple[Callable[[Node], str], ...]] = (
+    lambda node: node.dc,
+    lambda node: node.zone,
+    lambda node: node.name,
+)
+
+
+def finish(work: Sliced[_T]) -> _T:
+    """Run a sliced computation to its end."""
+    try:
+        while True:
+            next(work)
+    except StopIteration as stop:
+        result: _T = stop.value
+        return result
+
+
+def breath(at: int, every: int = SLICE) -> tuple[None, ...]:
+    """`yield from` this in a loop, to yield once in `every` rounds."""
+    return () if (at + 1) % every else (None,)
+
+
+# --- how many -----------------------------------------------------------------------------------
+
+
+def quotas(
+    nodes: Sequence[Node], shards: int, replicas: int | Mapping[str, int], held: Counter[str]
+) -> dict[str, int]:
+    """The number of replicas for each node.  The nodes have a weight, and are enough."""
+    found: dict[str, int] = {}
+
+    def deal(place: Sequence[Node], total: int, level: int) -> None:
+        if level == len(_LEVELS):
+            found[place[0].name] = total
+            return
+        parts = _parts(place, level)
+        if level == 0 and isinstance(replicas, Mapping):
+            counts = [shards * replicas.get(part[0].dc, 0) for part in parts]
+        else:
+            counts = _rounded(parts, _shares(parts, total, shards), total, held)
+        for part, count in zip(parts, counts, strict=True):
+            deal(part, count, level + 1)
+
+    deal(nodes, shards * in_all(replicas), 0)
+    return found
+
+
+def in_all(replicas: int | Mapping[str, int]) -> int:
+    """The replicas of one shard."""
+    return replicas if isinstance(replicas, int) else sum(replicas.values())
+
+
+def _parts(nodes: Iterable[Node], level: int) -> list[list[Node]]:
+    parts: dict[str, list[Node]] = {}
+    for node in nodes:
+        parts.setdefault(_LEVELS[level](node), []).append(node)
+    return [parts[name] for name in sorted(parts)]
+
+
+def _shares(parts: Sequence[Sequence[Node]], total: int, shards: int) -> list[float]:
+    """By weight, but no part gets a further replica of a shard while one with room has fewer."""
+    depth = 0
+    while shards * sum(min(len(part), depth + 1) for part in parts) < total:
+        depth += 1
+    bounds = [[shards * min(len(part), depth + more) for more in (0, 1)] for part in parts]
+    free = {at: math.fsum(node.weight for node in part) for at, part in enumerate(parts)}
+    shares, left = [0.0] * len(parts), float(total)
+    while free:
+        weight = math.fsum(free.values())
+        off = {}
+        for at in free:
+            wanted = left * (free[at] / weight)
+            shares[at] = min(max(wanted, bounds[at][0]), bounds[at][1])
+            off[at] = wanted - shares[at]
+        # Those on the side with the larger error stay at their bound, whatever the others get.
+        error = math.fsum(off.values())
+        for at in [at for at in free if not error or (off[at] and (off[at] > 0) == (error > 0))]:
+            left -= shares[at]
+            del free[at]
+    return [round(share, 6) for share in shares]
+
+
+def _rounded(
+    parts: Sequence[Sequence[Node]], shares: Sequence[float], total: int, held: Counter[str]
+) -> list[int]:
+    counts = [math.floor(share) for share in shares]
+
+    def claim(at: int) -> tuple[bool, bool, float]:
+        holds = sum(held[node.name] for node in parts[at])
+        return shares[at] == counts[at], holds <= counts[at], counts[at] - shares[at]
+
+    for at in sorted(range(len(parts)), key=claim)[: total - sum(counts)]:
+        counts[at] += 1
+    return counts
+
+
+# --- which ones ---------------------------------------------------------------------------------
+
+
+def placed(
+    nodes: Sequence[Node], held: Sequence[Sequence[str]], replicas: int | Mapping[str, int]
+) -> Sliced[list[tuple[str, ...]]]:
+    """The nodes of each shard: first those that stay, in their order.
+
+    Args:
+        nodes: as in `quotas`.
+        held: the nodes of each shard now.  Those that are not in `nodes` lose their replicas.
+    """
+    counts = Counter([name for names in held for name in names])
+    flow = _Flow(nodes, len(held), quotas(nodes, len(held), replicas, counts), counts)
+    yield
+    for shard, names in enumerate(held):
+        flow.enter(names)
+        yield from breath(shard, SLICE // 2)
+    yield from flow.level()
+    found = []
+    for shard, (names, mask) in enumerate(zip(held, flow.sets, strict=True)):
+        now = [nodes[at].name for at in _bits(mask)]
+        found.append(tuple(dict.fromkeys([name for name in names if name in now] + now)))
+        yield from breath(shard)
+    return found
+
+
+def _bits(mask: int) -> Iterator[int]:
+    while mask:
+        yield (mask & -mask).bit_length() - 1
+        mask &= mask - 1
+
+
+@dataclass(slots=True, eq=False)
+class _Place:
+    """A node, a zone, a datacenter or the cluster, with its bounds on one shard's replicas."""
+
+    mask: int
+    low: int
+    high: int
+    spare: int  #: how many of `low` are not owed to a certain part
+
+
+class _Flow:
+    """Steps 2 and 3.  Invariant: every set is within the bounds of all places."""
+
+    def __init__(
+        self, nodes: Sequence[Node], shards: int, quota: Mapping[str, int], held: Counter[str]
+    ) -> None:
+        self._index = {node.name: at for at, node in enumerate(nodes)}
+        self._excess = [held[node.name] - quota[node.name] for node in nodes]
+        self._open = sum(1 << at for at, node in enumerate(nodes) if quota[node.name])
+        self._places: list[list[_Place]] = [[] for _ in nodes]  # of each node, smallest first
+        self._shards: list[set[int]] = [set() for _ in nodes]
+        self._before: list[int] = []
+        self._takers_of: list[dict[int, int]] = [{} for _ in nodes]
+        self.sets: list[int] = []
+
+        def build(part: Sequence[Node], level: int) -> int:
+            inner = _parts(part, level) if level < len(_LEVELS) else []
+            owed = sum(build(each, level + 1) for each in inner)
+            low, rest = divmod(sum(quota[node.name] for node in part), shards)
+            mask = sum(1 << self._index[node.name] for node in part)
+            place = _Place(mask, low, low + bool(rest), low - owed)
+            for at in _bits(mask):
+                self._places[at].append(place)
+            return low
+
+        self._replicas = build(nodes, 0)
+
+    def enter(self, names: Sequence[str]) -> None:
+        """Add a shard.  The sets within bounds form a matroid, so the greedy choice keeps most."""
+        had = [self._index[name] for name in names if name in self._index]
+        used: dict[_Place, int] = {}
+        mask = 0
+        for at in had:
+            self._excess[at] -= 1
+        for candidates in (had, range(len(self._places))):
+            for at in sorted(candidates, key=self._excess.__getitem__):
+                if mask.bit_count() == self._replicas:
+                    break
+                if self._admit(at, used):
+                    mask |= 1 << at
+                    self._excess[at] += 1
+                    self._shards[at].add(len(self.sets))
+        assert mask.bit_count() == self._replicas
+        self._before.append(sum(1 << at for at in had))
+        self.sets.append(mask)
+
+    def _admit(self, at: int, used: dict[_Place, int]) -> bool:
+        """Count a node in, if the set can still be completed within all bounds."""
+        passed = {}
+        for place in self._places[at]:
+            passed[place] = count = used.get(place, 0) + 1
+            if count <= place.spare:
+                used |= passed
+                return True
+            if count > place.spare + place.high - place.low:
+                break
+        return False
+
+    def _takers(self, mask: int, giver: int) -> int:
+        """The nodes that can take the giver's place in a set."""
+        takers = self._takers_of[giver].get(mask)
+        if takers is None:
+            rest, takers = mask & ~(1 << giver), self._open & ~mask
+            for at in _bits(mask):
+                for place in self._places[at]:
+                    count = (rest & place.mask).bit_count()
+                    if count < place.low:
+                        takers &= place.mask
+                    elif count == place.high:
+                        takers &= ~place.mask
+            self._takers_of[giver][mask] = takers
+        return takers
+
+    def _offers(self, shard: int, giver: int) -> tuple[tuple[int, int], ...]:
+        """(further copies, takers at that price)."""
+        takers, before = self._takers(self.sets[shard], giver), self._before[shard]
+        copies = before >> giver & 1
+        return (copies - 1, takers & before), (copies, takers & ~before)
+
+    def _pass(self, shard: int, giver: int, taker: int) -> None:
+        self.sets[shard] ^= 1 << giver | 1 << taker
+        self._shards[giver].remove(shard)
+        self._shards[taker].add(shard)
+        self._excess[giver] -= 1
+        self._excess[taker] += 1
+
+    def level(self) -> Sliced[None]:
+        """Bring every node to its quota."""
+        while any(self._excess):
+            price = yield from self._pass_cheapest_chain()
+            # Prices only rise.  So a single pass at this price is a cheapest chain, too.
+            short = sum(1 << at for at, excess in enumerate(self._excess) if excess < 0)
+            for shard, mask in enumerate(self.sets):
+                for giver in sorted(_bits(mask), key=self._excess.__getitem__, reverse=True):
+                    if self._excess[giver] <= 0:
+                        break
+                    if takers := dict(self._offers(shard, giver)).get(price, 0) & short:
+                        taker = min(_bits(takers), key=self._excess.__getitem__)
+                        self._pass(shard, giver, taker)
+                        short ^= (not self._excess[taker]) << taker
+                yield from breath(shard)
+
+    def _pass_cheapest_chain(self) -> Sliced[int]:
+        """Bellman-Ford.  Among the cheapest chains, one with the fewest links keeps the bounds
+        even if it uses a shard twice."""
+        best = {at: (0, 0) for at, excess in enumerate(self._excess) if excess > 0}
+        came: dict[int, tuple[int, int]] = {}
+        queue, work = deque(best), 0
+        offered: dict[tuple[int, int], int] = {}
+        while queue:
+            giver = queue.popleft()
+            price, links = best[giver]
+            for shard in sorted(self._shards[giver]):
+                for copies, takers in self._offers(shard, giver):
+                    cost = price + copies, links + 1
+                    if fresh := takers & ~offered.setdefault(cost, 0):
+                        offered[cost] |= fresh
+                        for taker in _bits(fresh):
+                            if taker not in best or cost < best[taker]:
+                                best[taker], came[taker] = cost, (shard, giver)
+                                queue.append(taker)
+                yield from breath(work := work + 1, 4 * SLICE)
+        last = taker = min((at for at in best if self._excess[at] < 0), key=best.__getitem__)
+        while taker in came:
+            shard, giver = came[taker]
+            self._pass(shard, giver, taker)
+            taker = giver
+        return best[last][0]
+
+
+# --- leads --------------------------------------------------------------------------------------
+
+
+def ordered(
+    nodes: Mapping[str, Node], held: Sequence[Sequence[str]], leaders: Sequence[str]
+) -> Sliced[list[tuple[str, ...]]]:
+    """Each shard's nodes, preferred leaders first.
+
+    As in `Layout`, the sum of leads**2 / weight is least.  A shard's first node changes only if
+    that lowers the sum, or if another is in a better datacenter.
+    """
+    rank = {name: [*leaders, node.dc].index(node.dc) for name, node in nodes.items()}
+    led: dict[str, set[int]] = {name: set() for name in sorted(nodes)}
+    tiers = []
+    for shard, names in enumerate(held):
+        best = min(rank[name] for name in names)
+        tiers.append([name for name in names if rank[name] == best])
+        led[tiers[-1][0]].add(shard)
+        yield from breath(shard)
+    while (yield from _pass_lead(nodes, tiers, led)):
+        yield
+    first = {shard: name for name, shards in led.items() for shard in shards}
+    found = []
+    for shard, names in enumerate(held):
+        leader = nodes[first[shard]]
+        keys = {n: (n != leader.name, rank[n], nodes[n].dc != leader.dc) for n in names}
+        found.append(tuple(sorted(names, key=keys.__getitem__)))
+        yield from breath(shard)
+    return found
+
+
+def _pass_lead(
+    nodes: Mapping[str, Node], tiers: Sequence[Sequence[str]], led: Mapping[str, set[int]]
+) -> Sliced[bool]:
+    """Pass leads along a chain from the busiest node that can be relieved to the idlest one that
+    it reaches.  Returns False if no chain lowers the sum."""
+    gain, loss = (
+        {name: (2 * len(led[name]) + sign) / (nodes[name].weight or 1e-9) for name in led}
+        for sign in (1, -1)
+    )
+    least, work = min(gain.values()), 0
+    # What a busier node reached in vain is of no use to the next one either.
+    came: dict[str, tuple[int, str]] = {}
+    for start in sorted(led, key=loss.__getitem__, reverse=True):
+        if start in came or loss[start] <= least:
+            continue
+        came[start], queue, taker = (0, start), [start], start
+        for giver, shard in ((name, each) for name in queue for each in sorted(led[name])):
+            for name in tiers[shard]:
+                if name not in came:
+                    came[name] = shard, giver
+                    queue.append(name)
+                    taker = min(taker, name, key=gain.__getitem__)
+            if gain[taker] == least:
+                break
+            yield from breath(work := work + 1, 32 * SLICE)
+        if gain[taker] < loss[start]:
+            while taker != start:
+                shard, giver = came[taker]
+                led[giver].remove(shard)
+                led[taker].add(shard)
+                taker = giver
+            return True
+    return False

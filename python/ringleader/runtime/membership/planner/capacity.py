@@ -1,0 +1,143 @@
+"""Tells whether a node has the memory and the disk space for the replicas that it is to get.
+
+A node has room if its data stays below `limits.memory_bytes_max`, and its disk keeps the reserve of
+`monitor.space`.  Beyond either bound, it would make shards refuse writes.  The figures come from
+the nodes' reports.  A figure that is unknown, as from an older release, prevents nothing.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from ringleader.limits import SNAPSHOTS_SAVED_MAX
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Map
+from ringleader.runtime.membership.planner.balance import Sliced, breath
+from ringleader.runtime.monitor import space
+from ringleader.runtime.monitor.state import NodeState
+
+#: A plan warns if it fills this part of a node's memory limit.
+MEMORY_HIGH_PART: Final = 0.9
+
+
+@dataclass(frozen=True, slots=True)
+class Capacity:
+    """The reported figures.
+
+    Attributes:
+        states: the state of each node that is up and reports one.
+        stored: for each node, the bytes that the snapshots of its replicas take.
+        sizes: for each group, the bytes that its snapshot takes.
+        memory: for each group, the bytes that it takes in memory.  Without it, `sizes` counts.
+    """
+
+    states: Mapping[str, NodeState] = field(default_factory=dict)
+    stored: Mapping[str, int] = field(default_factory=dict)
+    sizes: Mapping[int, int] = field(default_factory=dict)
+    memory: Mapping[int, int] = field(default_factory=dict)
+
+
+def megabytes(count: float) -> str:
+    """Return a number of bytes as text."""
+    return f"{count / 1e6:,.1f} MB"
+
+
+class Load:
+    """What each node would hold, with the replicas that were added.
+
+    Attributes:
+        memory: the bytes that count towards each node's memory limit.
+        disk: the bytes of each node's snapshots.
+    """
+
+    def __init__(self, capacity: Capacity) -> None:
+        self.capacity = capacity
+        self.memory: Counter[str] = Counter()
+        self.disk: Counter[str] = Counter()
+        self._largest: defaultdict[str, list[int]] = defaultdict(list)
+
+    def _memory_of(self, number: int) -> int:
+        return self.capacity.memory.get(number) or self.capacity.sizes.get(number, 0)
+
+    def add(self, number: int, name: str) -> None:
+        """Count a replica of a group on a node."""
+        memory = self._memory_of(number)
+        self.memory[name] += memory if number < MAP_GROUP else 0
+        self.disk[name] += self.capacity.sizes.get(number, 0)
+        self._largest[name] = sorted([*self._largest[name], memory])[-SNAPSHOTS_SAVED_MAX:]
+
+    def obstacle(self, number: int, name: str) -> str:
+        """Return why a node has no room for one more replica of a group, or "" if it has."""
+        size, memory = self.capacity.sizes.get(number, 0), self._memory_of(number)
+        if not size:
+            return ""
+        lack = self.memory_lack(name, memory) if number < MAP_GROUP else ""
+        return lack or self.disk_lack(name, size, memory)
+
+    def memory_lack(self, name: str, more: int = 0) -> str:
+        """Return why a node cannot hold its load and `more` bytes in memory, or "" if it can."""
+        state, needed = self.capacity.states.get(name), self.memory[name] + more
+        if state is None or not 0 < state.memory_bytes_max <= needed:
+            return ""
+        return (
+            f"{name} would hold {megabytes(needed)}, but its limits.memory_bytes_max is "
+            f"{megabytes(state.memory_bytes_max)}"
+        )
+
+    def disk_lack(self, name: str, more: int = 0, group_memory: int = 0) -> str:
+        """Return why a node's disk cannot take its load and `more` bytes, or "" if it can."""
+        state = self.capacity.states.get(name)
+        if state is None or state.disk_free_bytes is None:
+            return ""
+        coming = self._coming(name) + more
+        reserve = space.reserve_bytes(state.disk_size_bytes, [*self._largest[name], group_memory])
+        if state.disk_free_bytes - coming >= reserve:
+            return ""
+        return (
+            f"the disk of {name} has {megabytes(state.disk_free_bytes)} free, but needs "
+            f"{megabytes(max(coming, 0))} for data and {megabytes(reserve)} in reserve"
+        )
+
+    def split_lack(self, name: str) -> str:
+        """Return why a node cannot split its largest shard, or "" if it can.  The halves are saved
+        before the old snapshot is deleted."""
+        return self.disk_lack(name, max(self._largest[name], default=0))
+
+    def warning(self, name: str) -> str:
+        """Return how little room a node would have left, or "" if it has plenty."""
+        state, memory = self.capacity.states[name], self.memory[name]
+        if 0 < MEMORY_HIGH_PART * state.memory_bytes_max <= memory:
+            return (
+                f"{name} will hold {megabytes(memory)}, and refuses writes at its "
+                f"limits.memory_bytes_max of {megabytes(state.memory_bytes_max)}"
+            )
+        if state.disk_free_bytes is not None:
+            free, total = state.disk_free_bytes - self._coming(name), state.disk_size_bytes
+            if free < space.low_bytes(total, space.reserve_bytes(total, self._largest[name])):
+                return f"the disk of {name} will have only {megabytes(free)} free"
+        return ""
+
+    def _coming(self, name: str) -> int:
+        return self.disk[name] - self.capacity.stored.get(name, 0)
+
+
+def load_of(capacity: Capacity, groups: Iterable[tuple[int, Iterable[str]]]) -> Sliced[Load]:
+    """Return the load of these groups, each with the names of its nodes."""
+    load = Load(capacity)
+    for at, (number, names) in enumerate(groups):
+        for name in names:
+            load.add(number, name)
+        yield from breath(at)
+    return load
+
+
+def current_load(capacity: Capacity, map: Map) -> Sliced[Load]:
+    """Return the load of the replicas that exist or are being copied.  It is needed only to begin
+    moves, so it is left empty while no group has a goal."""
+    if not any(group.goal for group in map.groups.values()):
+        return Load(capacity)
+    targets = {group.number: [move.target.node] for group, move in map.moves() if move.target}
+    held = ((n, dict.fromkeys((*it.nodes, *targets.get(n, ())))) for n, it in map.groups.items())
+    return (yield from load_of(capacity, held))

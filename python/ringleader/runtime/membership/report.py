@@ -1,0 +1,392 @@
+"""The status of a cluster, for operators: plain structs without secrets."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Container, Mapping
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from ringleader.runtime.membership import split
+from ringleader.runtime.membership.map.cluster_map import (
+    MAP_GROUP,
+    Group,
+    Job,
+    Map,
+    Node,
+    Policy,
+    Step,
+)
+from ringleader.runtime.membership.moves.liveness import Census
+from ringleader.runtime.membership.moves.local_replicas import placed
+from ringleader.runtime.membership.moves.messages import Report
+from ringleader.runtime.membership.moves.progress import STUCK_S, Progress, Track
+from ringleader.runtime.membership.planner import goal, jobs
+from ringleader.runtime.membership.planner.balance import Sliced, breath
+from ringleader.runtime.membership.planner.capacity import Load, current_load
+from ringleader.runtime.membership.planner.forecast import settling_s
+from ringleader.runtime.monitor import verdict
+from ringleader.runtime.monitor.verdict import Health, titles
+
+#: Of the moves that have not begun, so many are listed.
+WAITING_LISTED: Final = 64
+#: A leader answers several times a second.
+UNHEARD_S: Final = 3.0
+BEYOND_REPAIR: Final = (
+    "lost disks may have had the only copy of acknowledged writes; restore a backup, or make one "
+    "with `ringleader backup --accept-loss`"
+)
+
+
+class NodeStatus(Struct, frozen=True):
+    """One node.
+
+    Attributes:
+        state: "up", "joining", "leaving", "drained" or "down".
+        shards, goal, leads: how many shards it holds, should hold, and leads.
+        leads_services: whether it leads the map or the lock service.
+        debts: replicas that it has yet to delete.
+        drained_s: until its drain ends.
+        problems: its own; `Status.problems` has them too.
+        stop_risks: why it is not safe to stop it now; none if it is.
+    """
+
+    name: str
+    dc: str
+    zone: str
+    weight: float
+    state: str
+    shards: int
+    goal: int
+    leads: int
+    bytes: int
+    version: str
+    knows: int
+    host: str = ""
+    port: int = 0
+    peer_port: int = 0
+    down_s: float = 0.0
+    leads_services: bool = False
+    debts: int = 0
+    drained_s: float = 0.0
+    problems: tuple[str, ...] = ()
+    stop_risks: tuple[str, ...] = ()
+
+
+class MoveStatus(Struct, frozen=True):
+    """One move.
+
+    Attributes:
+        step: a `Step` in lower case, "undo", or "waits" if it has not begun.
+        why: what it waits for, if known.  A move that `is_stuck` always says.
+        still_s: since it last got further.
+    """
+
+    group: int
+    source: str
+    target: str
+    job: int
+    step: str
+    bytes: int
+    bytes_done: int = 0
+    why: str = ""
+    still_s: float = 0.0
+    is_stuck: bool = False
+
+
+class JobStatus(Struct, frozen=True):
+    """One job, as in `Job`.  `rate` is in bytes per second; `left_s` is None if unknown."""
+
+    id: int
+    kind: str
+    title: str
+    node: str
+    state: str
+    note: str
+    moves_done: int
+    moves: int
+    bytes_done: int
+    bytes: int
+    rate: float
+    left_s: float | None
+
+
+class Status(Struct, frozen=True):
+    """A cluster, as one node sees it.
+
+    Attributes:
+        epoch: 0 if that node has no map yet.
+        coordinator: "" if none answered.  Moves then show only what the map records.
+        problems: in words; none if the cluster is healthy.
+        invited: the names under which machines may join.
+        warnings: in words; they leave the cluster healthy.
+        stop_risks: the groups that have no up-to-date majority even if no node stops, in words.
+        unchecked: the nodes whose release is too old to check replicas, so that `stop_risks` may be
+            incomplete.  None if this status is from such a node.
+    """
+
+    name: str = ""
+    epoch: int = 0
+    level: int = 0
+    consensus: str = ""
+    shards: int = 0
+    policy: Policy = Policy()
+    coordinator: str = ""
+    problems: tuple[str, ...] = ()
+    nodes: tuple[NodeStatus, ...] = ()
+    jobs: tuple[JobStatus, ...] = ()
+    moves: tuple[MoveStatus, ...] = ()
+    invited: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+    stop_risks: tuple[str, ...] = ()
+    unchecked: tuple[str, ...] | None = None
+
+
+def assess(map: Map, census: Census, epoch: int) -> Sliced[Health]:
+    """Judge the cluster by the last reports.
+
+    A stop relies only on nodes that have saved the map of `epoch`.  A drain makes a new epoch, so
+    their reports are younger than the command, and their disks have worked since.
+    """
+    away = {
+        name: f"{name} has not saved the newest cluster map"
+        for name, report in census.up().items()
+        if (report.saved if report.state else report.epoch) < epoch
+    }
+    away |= {name: f"{name} is drained" for name, it in map.nodes.items() if it.drained_until_ms}
+    states = census.states()
+    groups = {}
+    for at, (number, group) in enumerate(map.groups.items()):
+        groups[number] = group.nodes
+        yield from breath(at)
+    answers = {name: states.get(name, "it is down") for name in map.nodes}
+    return (yield from verdict.assess(groups, answers, away))
+
+
+def status(
+    map: Map | None, census: Census, progress: Progress | None = None, put_off: Container[int] = ()
+) -> Sliced[Status]:
+    """The status.  Only the coordinator has `progress`, and groups that are `put_off`."""
+    if map is None:
+        return Status(problems=("the cluster has no map yet",))
+    up, down, now_s = census.up(), census.down(map), census.host.now_s()
+    health = yield from assess(map, census, map.epoch)
+    tally = _Tally(map, up, put_off, (yield from current_load(census.capacity(), map)))
+    for at, group in enumerate(map.groups.values()):
+        track = progress.tracks.get(group.number) if progress else None
+        tally.add(group, census.sizes.get(group.number, 0), track, now_s)
+        yield from breath(at)
+    problems = [f"{name} is down" for name in sorted(down)]
+    problems += [f"{name} has a new address: restart it" for name in census.misplaced(map)]
+    if progress is None:
+        problems.append("no coordinator answers: the cluster serves, but cannot change")
+    if unled := set(health.leaderless):
+        problems.append(f"no leader for {titles(unled)}")
+    for name in sorted(map.nodes.keys() - down.keys()):
+        problems += [f"{name}: {words}" for words in health.texts(name)]
+    for words, numbers in (
+        *((words, numbers & unled) for words, numbers in sorted(tally.stranded.items())),
+        ("a move stands still", {move.group for move in tally.moves if move.is_stuck}),
+    ):
+        if numbers:
+            problems.append(f"{words}: {titles(numbers)}")
+    problems += [f"moves wait for room: {why}" for _, why in sorted(tally.full.items())]
+    rate = progress.rate(now_s) if progress else 0.0
+    return Status(
+        map.head.name,
+        map.epoch,
+        map.head.level,
+        map.head.consensus,
+        len(map.shards),
+        map.policy,
+        census.host.name if progress else "",
+        tuple(problems),
+        tuple(
+            replace(
+                tally.node(node, census.reports.get(name), down.get(name), census.host.wall_ms()),
+                problems=tuple(health.texts(name)),
+                stop_risks=tuple(health.stop_risks(name)),
+            )
+            for name, node in sorted(map.nodes.items())
+        ),
+        tuple(tally.job(job, rate, census.host.wall_ms()) for _, job in sorted(map.jobs.items())),
+        (*tally.moves, *tally.waiting),
+        tuple(sorted(map.invitations.keys() - map.nodes.keys())),
+        tuple(f"{name}: {words}" for name in sorted(map.nodes) for words in health.warnings(name)),
+        tuple(health.stop_risks("")),
+        tuple(health.unchecked),
+    )
+
+
+class _Tally:
+    """Sums over the groups."""
+
+    def __init__(
+        self, map: Map, up: Mapping[str, Report], put_off: Container[int], load: Load
+    ) -> None:
+        self.map = map
+        self.up = up
+        self.put_off = put_off
+        self.load = load
+        #: Why each of these nodes has no room for the replica that it should get next.
+        self.full: dict[str, str] = {}
+        self.moves: list[MoveStatus] = []
+        self.waiting: list[MoveStatus] = []
+        self.giving = Counter(move.source.node for _, move in map.moves() if move.source)
+        self.taking = Counter(move.target.node for _, move in map.moves() if move.target)
+        #: The groups that may never have a leader again without help, by the reason and the cure.
+        self.stranded: defaultdict[str, set[int]] = defaultdict(set)
+        self.held: Counter[str] = Counter()
+        self.wanted: Counter[str] = Counter()
+        self.debts: Counter[str] = Counter()
+        self.moves_left: Counter[int] = Counter()
+        self.bytes_left: Counter[int] = Counter()
+
+    def add(self, group: Group, size: int, track: Track | None, now_s: float) -> None:
+        if group.number < MAP_GROUP:
+            self.held.update(group.nodes)
+            self.wanted.update(goal.wanted(group))
+        self.debts.update(debt.node for debt in group.debts)
+        left = goal.left(self.map, group)
+        self.moves_left[group.job] += len(left)
+        self.bytes_left[group.job] += sum(size for _, target in left if target)
+        if group.move:
+            self.moves.append(self._moving(group, size, track, now_s))
+            self.bytes_left[group.job] -= self.moves[-1].bytes_done
+        elif left and len(self.waiting) < WAITING_LISTED:
+            source, target = left[0]
+            why = self._obstacle(group, target) or self._queue(group, source, target)
+            size = size if target else 0
+            self.waiting.append(
+                MoveStatus(group.number, source, target, group.job, "waits", size, why=why)
+            )
+        if words := self._cure(group, not (track and group.move) or self.moves[-1].is_stuck):
+            self.stranded[words].add(group.number)
+
+    def node(
+        self, node: Node, report: Report | None, down_ms: int | None, now_ms: int
+    ) -> NodeStatus:
+        name = node.name
+        states = {
+            "down": down_ms is not None,
+            "leaving": node.leaving,
+            "drained": node.drained_until_ms > 0,
+            "joining": any((job.kind, job.node) == ("add", name) for job in jobs.running(self.map)),
+        }
+        leads = self.up[name].leads if name in self.up else {}
+        shards_led = sum(number < MAP_GROUP for number in leads)
+        return NodeStatus(
+            name,
+            node.dc,
+            node.zone,
+            node.weight,
+            next((state for state, holds in states.items() if holds), "up"),
+            self.held[name],
+            self.wanted[name],
+            shards_led,
+            report.bytes if report else 0,
+            report.version if report else "",
+            node.knows,
+            node.host,
+            node.port,
+            node.peer_port,
+            (down_ms or 0) / 1000,
+            len(leads) > shards_led,
+            self.debts[name],
+            max(0, node.drained_until_ms - now_ms) / 1000,
+        )
+
+    def job(self, job: Job, rate: float, now_ms: int) -> JobStatus:
+        done, left, bytes_left = job.moves_done, self.moves_left[job.id], self.bytes_left[job.id]
+        note = job.note
+        if (job.kind, job.state) == ("split", "running"):
+            left, note = split.left(self.map), split.waits_for(self.map, self.up)
+        if job.state == "cancelled":
+            left = max(0, job.moves - done)
+            bytes_left = job.bytes * left // (job.moves or 1)
+        left_s = None
+        if job.state != "running" or self.map.policy.paused:
+            rate = 0.0
+        elif rate and bytes_left:
+            # Jobs share the rate as they share the moves.  One that has none waits for the others.
+            own = [move.bytes for move in self.moves if move.job == job.id]
+            ahead = self.bytes_left.total()
+            if own:
+                ahead = min(ahead, bytes_left * len(self.moves) // len(own))
+            left_s = ahead / rate + settling_s(max(own, default=0))
+        elif done:  # small moves take their time too
+            left_s = max(0, now_ms - job.started_ms) / 1000 * left / done
+        total = max(job.bytes, bytes_left)
+        about = (job.id, job.kind, job.title, job.node, job.state, note)
+        return JobStatus(*about, done, done + left, total - bytes_left, total, rate, left_s)
+
+    def _moving(self, group: Group, size: int, track: Track | None, now_s: float) -> MoveStatus:
+        move = group.move
+        assert move is not None
+        source, target = (each.node if each else "" for each in (move.source, move.target))
+        step, done, still_s = move.step, 0, 0.0
+        why = self._obstacle(group, "" if move.undo else target)
+        if track and track.move == move:
+            done, still_s = min(size, track.bytes), now_s - track.moved_s
+            if step > Step.MAKE and now_s - track.heard_s > UNHEARD_S:
+                why = why or "it has no leader that can commit"
+            if track.seen:
+                step, why = track.seen.step, why or track.seen.why
+        if is_stuck := still_s >= STUCK_S:
+            why = why or {
+                Step.MAKE: f"{target} does not make its replica: see its log and its disk",
+                Step.LEARN: "its leader cannot save a snapshot: see that node's disk",
+                Step.COPY: f"{target} stores nothing of the copy: see its disk",
+                Step.CATCH_UP: f"{target} is slower than the writes",
+                Step.LEAD: f"no replica takes the lead from {source}",
+            }.get(step, "its leader does not commit the change")
+        words = "undo" if move.undo else step.name.lower().replace("_", " ")
+        size = size if target else 0
+        return MoveStatus(
+            group.number, source, target, group.job, words, size, done, why, still_s, is_stuck
+        )
+
+    def _cure(self, group: Group, is_still: bool) -> str:
+        """What a group needs if it has no leader; "": only time, or the nodes that are down."""
+        up, nodes, move = self.up, self.map.nodes, group.move
+        sets = [{*group.replicas}]
+        if move and move.step > Step.MAKE:  # only the group knows which voters are in force
+            sets.append({each for each in placed(group) if each != move.source})
+        for voters in sets if is_still else ():
+            whole = [
+                each.node
+                for each in voters
+                if not nodes[each.node].is_gone
+                and (each.node not in up or up[each.node].lost.get(group.number) != each.life)
+            ]
+            if len(whole) < (1 if len(voters) == 2 else len(voters) // 2 + 1):
+                return BEYOND_REPAIR
+            if len(voters) == len(whole) == 2 and len(down := set(whole) - up.keys()) == 1:
+                name = down.pop()
+                cure = "--refetch" if group.number == MAP_GROUP else f"`remove {name} --gone`"
+                return f"one of two replicas is on {name}; if its disk is lost, use {cure}"
+        return ""
+
+    def _obstacle(self, group: Group, target: str) -> str:
+        down = [name for name in group.nodes if name not in self.up]
+        if not goal.can_decide(self.map, group.nodes, goal.Facts(down=dict.fromkeys(down, 0))):
+            return f"it has no majority without {', '.join(down)}"
+        if target and target not in self.up:
+            return f"{target} is down"
+        return "paused" if self.map.policy.paused else ""
+
+    def _queue(self, group: Group, source: str, target: str) -> str:
+        if why := self.load.obstacle(group.number, target):
+            self.full.setdefault(target, why)
+            return f"{target} has no room"
+        if group.number in self.put_off:
+            return "put off, as writes outran its copy: raise the rate"
+        for name, count in ((target, self.taking[target]), (source, self.giving[source])):
+            if count >= self.map.policy.moves:
+                return f"{count} move{'s' * (count > 1)} at {name}"
+        if any(debt.node == target for debt in group.debts):
+            return f"{target} has yet to delete an earlier replica"
+        down = [name for name in group.nodes if name not in self.up and name != source]
+        return f"{down[0]} is down" if down else "its turn has not come"

@@ -1,0 +1,106 @@
+"""Logs who leads a node's groups, and why that changed.
+
+Consensus gives no reasons.  They are what this node knows of the old leader at that moment.
+Groups with the same news share a line: a node that dies may have led hundreds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+
+from ringleader.limits import CELL_GROUP, SHARDS_MAX
+from ringleader.runtime.config.layout import ShardLayout
+from ringleader.runtime.monitor.logs import Logger
+
+#: An event, and its fields.
+_News = tuple[str, dict[str, str]]
+
+
+@dataclass(slots=True)
+class _Group:
+    spec: ShardLayout
+    #: The last known leader, and its term.
+    leader: str = ""
+    term: int = 0
+    #: Since when there is none.
+    lost_s: float | None = None
+    is_warned: bool = False
+
+
+class Leaders:
+    """See the module docstring.
+
+    Args:
+        absence: why a node cannot lead or vote, such as "is stopping"; or "".
+        patience_s: a longer election gets a warning.
+    """
+
+    def __init__(
+        self,
+        specs: Iterable[ShardLayout],
+        logger: Logger,
+        absence: Callable[[str], str],
+        patience_s: float,
+    ) -> None:
+        self._groups: dict[int, _Group] = {}
+        self._logger = logger
+        self._absence = absence
+        self._patience_s = patience_s
+        self.use(specs)
+
+    def use(self, specs: Iterable[ShardLayout]) -> None:
+        """These are the node's groups now."""
+        known, self._groups = self._groups, {}
+        for spec in specs:
+            group = self._groups[spec.number] = known.get(spec.number) or _Group(spec)
+            group.spec = spec
+
+    def see(self, leaders: Mapping[int, tuple[object, int]], now_s: float) -> None:
+        """Log what has changed.  `leaders` has each group's leader or None, and its term."""
+        lines: dict[tuple[str, tuple[tuple[str, str], ...]], list[str]] = {}
+        for number, (leader, term) in leaders.items():
+            if (group := self._groups.get(number)) is None:
+                continue  # the replica is still coming, or is going
+            news = self._led(group, str(leader), term) if leader else self._unled(group, now_s)
+            if news is not None:
+                lines.setdefault((news[0], tuple(news[1].items())), []).append(label(number))
+        for (event, fields), labels in lines.items():
+            log = self._logger.warning if event == "no leader" else self._logger.info
+            log(event, shards=",".join(labels), **dict(fields))
+
+    def _led(self, group: _Group, leader: str, term: int) -> _News | None:
+        old = group.leader
+        if leader == old and term == group.term and group.lost_s is None:
+            return None
+        rank = group.spec.priorities
+        if not old:
+            why = "the first since this node started"
+        elif leader == old:
+            why = "it is heard again" if term == group.term else "it was elected again"
+        elif group.is_warned:
+            why = "a majority votes again"
+        elif not self._absence(old) and rank.get(leader, 0) > rank.get(old, 0):
+            why = f"{leader} is preferred to {old}"
+        else:
+            why = self._why_not(old)
+        group.leader, group.term, group.lost_s, group.is_warned = leader, term, None, False
+        return "new leader", {"leader": leader, "why": why}
+
+    def _unled(self, group: _Group, now_s: float) -> _News | None:
+        if group.lost_s is None:
+            group.lost_s = now_s
+            return ("election", {"why": self._why_not(group.leader)}) if group.leader else None
+        if group.is_warned or now_s - group.lost_s < self._patience_s:
+            return None
+        group.is_warned = True
+        absent = [f"{it} {why}" for it in sorted(group.spec.replicas) if (why := self._absence(it))]
+        return "no leader", {"why": "; ".join(absent) or "all replicas answer, but none is elected"}
+
+    def _why_not(self, old: str) -> str:
+        return f"{old} {self._absence(old) or 'handed over, or heartbeats came too late'}"
+
+
+def label(number: int) -> str:
+    """A group's name in the log."""
+    return {CELL_GROUP: "locks", SHARDS_MAX: "map"}.get(number, str(number))

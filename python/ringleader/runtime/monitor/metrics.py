@@ -1,0 +1,395 @@
+"""A node's metrics for Prometheus.
+
+The hot path adds to plain integers, once per batch of commands.  All other metrics are read from
+`Node.status()` when a page is requested, and a page is built at most twice per second.
+
+    metrics.commands("write", "ok", 37, seconds)      37 writes, with this latency each
+    metrics.refused("wrong arity")                    invalid input
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from prometheus_client import CollectorRegistry, PlatformCollector, ProcessCollector
+from prometheus_client.exposition import generate_latest
+from prometheus_client.metrics_core import (
+    CounterMetricFamily,
+    GaugeMetricFamily,
+    HistogramMetricFamily,
+    InfoMetricFamily,
+    Metric,
+)
+
+from ringleader.limits import METRICS_SECONDS_MIN, REASONS_MAX, SHARDS_MAX
+from ringleader.runtime.monitor import state, verdict
+from ringleader.runtime.monitor.health import NodeStatus, node_state
+from ringleader.runtime.monitor.verdict import Severity
+
+#: Kinds of commands: writes; linearizable reads; READONLY reads; about the connection or cluster.
+KINDS = ("write", "read", "stale_read", "other")
+#: Results of commands.
+OUTCOMES = ("ok", "error", "refused", "unknown")
+
+#: Fields of a peer's status that can decrease, and fields that are not metrics.
+_PEER_GAUGES = {"level", "queued_bytes", "waiting_calls"}
+_NO_COUNTERS = {"connected", "knows", "rtt_ms", "rtt_max_ms", "skew_ms", "incarnation", "dc"}
+
+#: Bounds of a histogram: 2**0 ... 2**25 us, which is 33 seconds, and infinity.
+BUCKETS = 27
+
+
+class Latencies:
+    """A histogram of durations, with a bucket for each power of two of microseconds.
+
+    Attributes:
+        counts: bucket i has those of at most 2**i us, and more than half of it; the last one all
+            that took longer.
+        seconds: together.
+    """
+
+    __slots__ = ("counts", "seconds")
+
+    def __init__(self) -> None:
+        self.counts = [0] * BUCKETS
+        self.seconds = 0.0
+
+    def add(self, seconds: float, count: int = 1) -> None:
+        """Record `count` events of this duration."""
+        bucket = (math.ceil(seconds * 1e6) - 1).bit_length() if seconds > 1e-6 else 0
+        self.counts[bucket if bucket < BUCKETS else BUCKETS - 1] += count
+        self.seconds += seconds * count
+
+    def buckets(self) -> list[tuple[str, float]]:
+        """As Prometheus has it: (upper bound in seconds, how many up to it)."""
+        found, below = [], 0
+        for at, count in enumerate(self.counts):
+            below += count
+            bound = "+Inf" if at == BUCKETS - 1 else repr(2**at / 1e6)
+            found.append((bound, float(below)))
+        return found
+
+
+class Metrics:
+    """The counters of one node, and the page that shows them.
+
+    Args:
+        status: the node's.
+    """
+
+    def __init__(self, status: Callable[[], NodeStatus]) -> None:
+        self.registry = CollectorRegistry(auto_describe=False)
+        self._status = status
+        self._dc_of: dict[str, str] = {}
+        self._latencies = {kind: Latencies() for kind in KINDS}
+        self._outcomes: Counter[tuple[str, str]] = Counter()
+        self._refused: Counter[str] = Counter()
+        self.write_counts = self._latencies["write"].counts
+        self._syncs = Latencies()
+        self._page = b""
+        self._page_at = -math.inf
+        self.registry.register(_Collector(self))
+        ProcessCollector(registry=self.registry)
+        PlatformCollector(registry=self.registry)
+
+    # --- the hot path ---------------------------------------------------------------------------
+
+    def commands(self, kind: str, outcome: str, count: int, seconds: float | None = None) -> None:
+        """`count` commands of one of `KINDS` had one of `OUTCOMES`, after `seconds` each."""
+        self._outcomes[kind, outcome] += count
+        if seconds is not None:
+            self._latencies[kind].add(seconds, count)
+
+    def refused(self, reason: str, count: int = 1) -> None:
+        """Input from outside that was refused; `reason` in a few words that do not vary with it."""
+        refused = self._refused
+        if reason not in refused and len(refused) >= REASONS_MAX:
+            reason = "other"
+        refused[reason] += count
+
+    def synced(self, seconds: float) -> None:
+        """The write-ahead log made something durable."""
+        self._syncs.add(seconds)
+
+    # --- the page -------------------------------------------------------------------------------
+
+    def know(self, datacenters: dict[str, str]) -> None:
+        """In which datacenter each node is, by name: for lag by datacenter."""
+        self._dc_of = dict(datacenters)
+
+    def page(self) -> bytes:
+        """Everything in Prometheus' text format; the same again when it is asked for too soon."""
+        now = time.monotonic()
+        if now - self._page_at >= METRICS_SECONDS_MIN:
+            self._page = generate_latest(self.registry)
+            self._page_at = now
+        return self._page
+
+
+class _Collector:
+    """The registry calls this for each page of metrics."""
+
+    def __init__(self, metrics: Metrics) -> None:
+        self._metrics = metrics
+
+    def collect(self) -> Iterator[Metric]:
+        status = self._metrics._status()
+        yield from self._node(status)
+        yield from self._health(status)
+        yield from self._room(status)
+        yield from self._commands(status)
+        yield from self._shards(status)
+        yield from self._locks(status)
+        yield from self._peers(status)
+        yield from self._clients(status)
+        yield from self._wal(status)
+
+    def _node(self, status: NodeStatus) -> Iterator[Metric]:
+        about = InfoMetricFamily("ringleader_node", "Which node this is.")
+        labels = ("name", "dc", "version", "consensus")
+        about.add_metric([], {key: str(status.get(key, "")) for key in labels})
+        yield about
+        yield _gauge("failed", "1 if the node has stopped for good.", bool(status.get("failed")))
+        yield _gauge(
+            "waiting",
+            "1 if the node does not take part in all its shards.",
+            bool(status.get("waiting")),
+        )
+        yield _gauge(
+            "timing_unsuitable",
+            "1 if the election timeout is too short for the measured round trips.",
+            bool(status.get("timing_warning")),
+        )
+        yield _gauge("level", "The level in force on the node.", status.get("level", 1))
+        yield _gauge("epoch", "The epoch of the node's cluster map.", status.get("epoch", 0))
+        yield _gauge("moves", "Replicas on their way in the cluster.", status.get("moves", 0))
+        yield _gauge("memory_bytes", "Resident memory of the process.", resident_bytes())
+        yield CounterMetricFamily(
+            "ringleader_slow_turns", "Turns of the loop above 50 ms.", status.get("slow_turns", 0)
+        )
+        yield CounterMetricFamily(
+            "ringleader_slow_turns_seconds", "Time in slow turns.", status.get("slow_turns_s", 0)
+        )
+
+    def _health(self, status: NodeStatus) -> Iterator[Metric]:
+        own, lags = node_state(status), status.get("lagging", [])
+        for name, words, least in (
+            ("ready", "1 if the node works and reaches a leader.", Severity.UNREADY),
+            ("healthy", "1 if also its replicas are up to date and led.", Severity.UNHEALTHY),
+        ):
+            yield _gauge(name, words, not verdict.probe(own, lags, least))
+        faults = verdict.own_faults(own, lags)
+        counts = Counter(fault.kind for fault in faults.values())
+        family = GaugeMetricFamily(
+            "ringleader_replica_faults",
+            "The node's replicas with a fault, those of the map and the lock service included.",
+            labels=["kind"],
+        )
+        for kind in state.KINDS:
+            family.add_metric([kind], counts[kind])
+        yield family
+        counts = Counter(fault.kind for number, fault in faults.items() if number < SHARDS_MAX)
+        for kind, words in (
+            (state.LEADERLESS, "Shards of the node whose leader it does not know."),
+            (state.FAILED, "Shards of the node that have stopped for good."),
+        ):
+            yield _gauge(f"shards_{kind}", words, counts[kind])
+
+    def _room(self, status: NodeStatus) -> Iterator[Metric]:
+        for key, name, words in (
+            ("refuses_writes", "refusing_writes", "1 without memory or disk space for more data."),
+            ("disk_low", "disk_low", "1 if the node warns of little disk space."),
+            ("disk_free_bytes", "disk_free_bytes", "Free space on the disk of the log."),
+            ("disk_size_bytes", "disk_size_bytes", "Size of the disk of the log."),
+            ("certificate_left_s", "certificate_left_seconds", "Until tls.cert or tls.ca expires."),
+        ):
+            if isinstance(value := status.get(key), int | float):
+                yield _gauge(name, words, value)
+
+    def _commands(self, status: NodeStatus) -> Iterator[Metric]:
+        metrics = self._metrics
+        outcomes = CounterMetricFamily(
+            "ringleader_commands", "Commands of clients.", labels=["kind", "outcome"]
+        )
+        for (kind, outcome), count in sorted(metrics._outcomes.items()):
+            outcomes.add_metric([kind, outcome], count)
+        yield outcomes
+        seconds = HistogramMetricFamily(
+            "ringleader_command_seconds",
+            "Latency of commands that go through the log, at the leader: from the proposal of a "
+            "batch to its replies.",
+            labels=["kind"],
+        )
+        for kind, each in metrics._latencies.items():
+            seconds.add_metric([kind], each.buckets(), each.seconds)
+        yield seconds
+        refused = CounterMetricFamily(
+            "ringleader_refused", "Invalid input from clients and peers.", labels=["reason"]
+        )
+        reasons = metrics._refused + Counter(status.get("refused", {}))
+        for reason, count in sorted(reasons.most_common(REASONS_MAX)):
+            refused.add_metric([reason], count)
+        yield refused
+
+    def _shards(self, status: NodeStatus) -> Iterator[Metric]:
+        shards = status.get("shards", [])
+        led = [shard for shard in shards if shard.get("role") == "leader"]
+        yield _gauge("shards", "Shards of which the node has a replica.", len(shards))
+        yield _gauge("shards_led", "Shards that the node leads.", len(led))
+        for key, words in (
+            ("term", "The term, or ballot, of the shard's group."),
+            ("commit", "Index of the last committed log entry."),
+            ("applied", "Index of the last log entry applied on this node."),
+            ("keys", "Keys in the shard."),
+            ("bytes", "Approximate size of the shard's keys and values."),
+        ):
+            family = GaugeMetricFamily(f"ringleader_shard_{key}", words, labels=["shard"])
+            for shard in shards:
+                if isinstance(value := shard.get(key), int | float):
+                    family.add_metric([str(shard.get("id"))], value)
+            yield family
+        lags = GaugeMetricFamily(
+            "ringleader_shard_lag_entries",
+            "Log entries that a replica lacks, according to the leader.",
+            labels=["shard", "node", "dc"],
+        )
+        worst: dict[str, int] = {}
+        for shard in led:
+            for node, behind in shard.get("lag", {}).items():
+                dc = self._metrics._dc_of.get(node, "")
+                lags.add_metric([str(shard.get("id")), node, dc], behind)
+                worst[dc] = max(worst.get(dc, 0), behind)
+        yield lags
+        by_dc = GaugeMetricFamily(
+            "ringleader_lag_entries",
+            "The most log entries that a replica in a datacenter lacks, among shards led here.",
+            labels=["dc"],
+        )
+        for dc, behind in sorted(worst.items()):
+            by_dc.add_metric([dc], behind)
+        yield by_dc
+
+    def _locks(self, status: NodeStatus) -> Iterator[Metric]:
+        locks: dict[str, Any] = dict(status.get("locks") or {})
+        if not locks:
+            return
+        serves = bool(locks.get("leader")) and not locks.get("failed")
+        yield _gauge("locks_ready", "1 if the replica works and knows a leader.", serves)
+        for key, words in (
+            ("zxid", "The last write applied on this node."),
+            ("znodes", "Znodes of the cell."),
+            ("bytes", "Size of the cell's paths, data and ACLs."),
+            ("sessions", "Sessions of the cell."),
+            ("connections", "Connections of this node's ZooKeeper clients."),
+            ("watches", "Watches of this node's ZooKeeper clients."),
+        ):
+            yield _gauge(f"locks_{key}", words, locks.get(key, 0))
+        yield CounterMetricFamily(
+            "ringleader_locks_requests", "Requests of ZooKeeper clients.", locks.get("requests", 0)
+        )
+        for key, words in (
+            ("closed", "Connections of ZooKeeper clients that the node ended."),
+            ("refused", "Requests and connections that met a bound of the lock service."),
+        ):
+            family = CounterMetricFamily(f"ringleader_locks_{key}", words, labels=["reason"])
+            for reason, count in sorted(locks.get(key, {}).items()):
+                family.add_metric([reason], count)
+            yield family
+
+    def _peers(self, status: NodeStatus) -> Iterator[Metric]:
+        peers = status.get("peers", {})
+        connected = GaugeMetricFamily(
+            "ringleader_peer_connected", "1 if the peer is connected.", labels=["peer", "dc"]
+        )
+        rtt = GaugeMetricFamily(
+            "ringleader_peer_rtt_seconds", "Round trip to the peer.", labels=["peer", "dc"]
+        )
+        counters: dict[str, CounterMetricFamily | GaugeMetricFamily] = {}
+        for name, peer in sorted(peers.items()):
+            dc = self._metrics._dc_of.get(name, "")
+            connected.add_metric([name, dc], bool(peer.get("connected")))
+            if (rtt_ms := peer.get("rtt_ms")) is not None:
+                rtt.add_metric([name, dc], rtt_ms / 1000)
+            for key, value in peer.items():
+                if key in _NO_COUNTERS or not _is_count(value):
+                    continue
+                if key not in counters:
+                    made = GaugeMetricFamily if key in _PEER_GAUGES else CounterMetricFamily
+                    counters[key] = made(
+                        f"ringleader_peer_{key}",
+                        f"{key.replace('_', ' ')}, of one peer.".capitalize(),
+                        labels=["peer", "dc"],
+                    )
+                counters[key].add_metric([name, dc], value)
+        yield connected
+        yield rtt
+        yield from counters.values()
+
+    def _clients(self, status: NodeStatus) -> Iterator[Metric]:
+        clients = status.get("clients", {})
+        yield _gauge("clients", "Connections of clients.", clients.get("connected", 0))
+        yield _gauge(
+            "clients_held_bytes",
+            "Memory held for clients: pending commands and unread replies.",
+            clients.get("held_bytes", 0),
+        )
+        for key, value in clients.items():
+            if key not in ("connected", "held_bytes") and _is_count(value):
+                words = f"{key.replace('_', ' ')}, of all clients.".capitalize()
+                yield CounterMetricFamily(f"ringleader_clients_{key}", words, value=value)
+        if isinstance(refused := clients.get("refused"), dict):
+            family = CounterMetricFamily(
+                "ringleader_clients_refused", "Connections refused or closed.", labels=["reason"]
+            )
+            for reason, count in sorted(refused.items())[:REASONS_MAX]:
+                family.add_metric([str(reason)], count)
+            yield family
+
+    def _wal(self, status: NodeStatus) -> Iterator[Metric]:
+        wal = status.get("wal", {})
+        for key, words in (
+            ("batches", "Batches written to the write-ahead log."),
+            ("bytes", "Bytes appended to the write-ahead log."),
+            ("syncs", "Syncs of the write-ahead log."),
+            ("sync_seconds", "Total duration of the syncs of the write-ahead log."),
+        ):
+            if _is_count(value := wal.get(key)):
+                yield CounterMetricFamily(f"ringleader_wal_{key}", words, value=value)
+        yield _gauge(
+            "disk_silent_seconds",
+            "Seconds for which the disk has had work and completed none of it.",
+            status.get("disk_silent_s", 0.0),
+        )
+        yield _gauge("wal_segments", "Files of the write-ahead log.", wal.get("segments", 0))
+        syncs = HistogramMetricFamily(
+            "ringleader_wal_sync_duration_seconds", "Duration of each sync of the write-ahead log."
+        )
+        syncs.add_metric([], self._metrics._syncs.buckets(), self._metrics._syncs.seconds)
+        yield syncs
+        yield _gauge(
+            "clock_ahead_seconds",
+            "How far the system's clock is ahead of the cluster's time.",
+            status.get("clock_ahead_s", 0.0),
+        )
+
+
+def _gauge(name: str, words: str, value: float) -> Metric:
+    return GaugeMetricFamily(f"ringleader_{name}", words, value=float(value))
+
+
+def _is_count(value: Any) -> bool:
+    return isinstance(value, int | float) and not isinstance(value, bool)
+
+
+def resident_bytes() -> int:
+    """Resident memory of this process, from /proc; 0 on systems without it."""
+    try:
+        with open("/proc/self/statm", "rb") as file:
+            return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+    except (OSError, ValueError, IndexError):
+        return 0

@@ -1,0 +1,122 @@
+"""Watches a node's disk: how much space is free, and whether it answers while the log is idle."""
+
+from __future__ import annotations
+
+import errno
+import heapq
+import os
+import shutil
+import tempfile
+import threading
+import time
+from collections.abc import Iterable
+from pathlib import Path
+
+from ringleader.limits import ATTEND_PERIOD_S, SNAPSHOTS_SAVED_MAX, WAL_FILE_BYTES, WAL_SEGMENTS_MAX
+from ringleader.runtime.monitor.logs import Logger
+
+#: With less than this part of the disk free, a node warns.
+LOW_PART = 0.1
+#: A state ends only this far above its bound, or it would come and go with each file.
+RECOVERED = 1.1
+#: The disk must sync a byte this often.  Without that, only a write would show that it hangs.
+PROBE_PERIOD_S = 5.0
+#: A probe may take this long before it counts.
+PROBE_S_MAX = 3.0
+
+
+def reserve_bytes(total: int, sizes: Iterable[int]) -> int:
+    """Return the room that a disk of `total` bytes needs for the log, and for the snapshots in
+    progress of groups of these sizes."""
+    log_bytes = min(WAL_SEGMENTS_MAX * WAL_FILE_BYTES, total // 4)
+    return log_bytes + sum(heapq.nlargest(SNAPSHOTS_SAVED_MAX, sizes))
+
+
+def low_bytes(total: int, reserve: int) -> float:
+    """Return the free space below which a node warns."""
+    return max(total * LOW_PART, 2 * reserve)
+
+
+class Space:
+    """See the module docstring.
+
+    Attributes:
+        usage: the disk's free and total bytes; None while they are unknown.
+        is_low: it is time to warn.
+        is_short: only the reserve is left: room for the log, and for snapshots in progress.
+    """
+
+    def __init__(self, logger: Logger) -> None:
+        self.usage: tuple[int, int] | None = None
+        self.is_low = self.is_short = False
+        self._logger = logger
+        self._stopped = threading.Event()
+        #: When the probe under way began, and when the log last synced.
+        self._probing_s: float | None = None
+        self._synced_s = 0.0
+        self._probed_s = time.monotonic()
+        #: Why the last probe failed, if the disk is at fault.  Such a probe counts as unanswered.
+        self.probe_error = ""
+
+    def start(self, directory: Path) -> None:
+        """Measure in a thread: a disk that hangs must stop neither the loop nor the exit."""
+        threading.Thread(target=self._measure, args=[directory], name="space", daemon=True).start()
+
+    def stop(self) -> None:
+        self._stopped.set()
+
+    def note_sync(self) -> None:
+        """Note that the log has synced, which proves that the disk answers."""
+        self._synced_s = time.monotonic()
+
+    @property
+    def silent_s(self) -> float:
+        """Seconds for which the disk has left a probe unanswered, once that is too long; else 0."""
+        if (probing_s := self._probing_s) is None:
+            return 0.0
+        waited_s = time.monotonic() - max(probing_s, self._synced_s)
+        return waited_s if waited_s >= PROBE_S_MAX else 0.0
+
+    def _measure(self, directory: Path) -> None:
+        while not self._stopped.is_set():
+            self.measure(directory)
+            self._stopped.wait(ATTEND_PERIOD_S)
+
+    def measure(self, directory: Path) -> None:
+        """Read the free space, and probe the disk if that is due.  This can block."""
+        now_s = time.monotonic()
+        self._probing_s = self._probing_s or now_s
+        try:
+            total, _, free = shutil.disk_usage(directory)
+            self.usage = (free, total) if total else None
+            is_due = now_s - max(self._probed_s, self._synced_s) >= PROBE_PERIOD_S
+            if is_due or self.probe_error:
+                self._probed_s = now_s
+                with tempfile.TemporaryFile(buffering=0, dir=directory) as file:
+                    file.write(b"?")
+                    os.fsync(file.fileno())
+        except OSError as error:
+            # Other errors, such as a lack of space or of file descriptors, are no broken disk.
+            if error.errno in (errno.EIO, errno.EROFS):
+                self.probe_error = os.strerror(error.errno)
+                return
+        self._probing_s, self.probe_error = None, ""
+
+    def judge(self, sizes: Iterable[int]) -> None:
+        """Compare the last measurement with what groups of these sizes need, and log a change."""
+        if (usage := self.usage) is None:
+            return
+        free, total = usage
+        reserve = reserve_bytes(total, sizes)
+        before = self.is_low, self.is_short
+        self.is_low = free < low_bytes(total, reserve) * (RECOVERED if self.is_low else 1)
+        self.is_short = free < reserve * (RECOVERED if self.is_short else 1)
+        if before == (self.is_low, self.is_short):
+            return
+        numbers = {"free_bytes": free, "reserve_bytes": reserve}
+        if self.is_short:
+            self._logger.error("the disk is nearly full", **numbers)
+        elif self.is_low:
+            self._logger.warning("disk space is low", **numbers)
+        else:
+            self._logger.info("the disk has room again", **numbers)

@@ -1,0 +1,97 @@
+"""Finds long turns of the event loop, and what they did.
+
+Turns are not timed.  The node's tick calls `beat`, which sets an alarm; only if the next tick is
+late does SIGALRM arrive, and its handler notes the running functions.  So lengths are exact to one
+tick.  A thread could not do this: it would not get the GIL during a long call of C code.
+"""
+
+from __future__ import annotations
+
+import atexit
+import signal
+import threading
+import time
+from types import FrameType
+
+from ringleader.runtime.monitor.logs import Logger
+
+#: A longer turn is counted and logged.
+SLOW_S = 0.05
+#: When the first sample is taken.
+SAMPLE_S = 0.03
+#: A longer wait for the next tick is not counted as part of a turn.
+IDLE_S = 0.01
+#: The innermost functions that are named.  Their arguments never are: they hold clients' data.
+FRAMES_MAX = 8
+
+
+class SlowTurns:
+    """See the module docstring.  `count` and `seconds` are the totals of all slow turns."""
+
+    def __init__(self, logger: Logger, tick_s: float) -> None:
+        self.count = 0
+        self.seconds = 0.0
+        self._logger = logger
+        self._idle_s = max(0.0, tick_s - IDLE_S)
+        self._has_alarm = False
+        self._begin()
+
+    def start(self) -> None:
+        """Take SIGALRM, if it is free.  Without it, slow turns are found but not explained."""
+        if (
+            hasattr(signal, "setitimer")
+            and threading.current_thread() is threading.main_thread()
+            and signal.getsignal(signal.SIGALRM) in (signal.SIG_DFL, signal.SIG_IGN)
+        ):
+            signal.signal(signal.SIGALRM, self._sample)
+            signal.siginterrupt(signal.SIGALRM, False)
+            atexit.register(self.stop)  # once Python has removed its handlers, the alarm kills
+            self._has_alarm = True
+        self._begin()
+
+    def stop(self) -> None:
+        if self._has_alarm:
+            self._has_alarm = False
+            signal.setitimer(signal.ITIMER_REAL, 0)
+            signal.signal(signal.SIGALRM, signal.SIG_IGN)
+            atexit.unregister(self.stop)
+
+    def beat(self) -> None:
+        """The loop has come round."""
+        took_s = time.monotonic() - self._begun_s
+        if took_s > SLOW_S:
+            self.count += 1
+            self.seconds += took_s
+            cpu_s = time.thread_time() - self._cpu_s
+            samples = self._samples.copy()  # the handler may run at any time
+            doing = max(samples, key=samples.__getitem__, default="unknown")
+            if cpu_s < took_s / 2:
+                doing = f"mostly waiting, for a CPU or the system, in: {doing}"
+            self._logger.warning(
+                "slow turn", ms=round(took_s * 1000), cpu_ms=round(cpu_s * 1000), doing=doing
+            )
+        self._begin()
+
+    def _begin(self) -> None:
+        if self._has_alarm:
+            signal.setitimer(signal.ITIMER_REAL, self._idle_s + SAMPLE_S)
+        self._begun_s = self._sampled_s = time.monotonic() + self._idle_s
+        self._cpu_s = time.thread_time()
+        #: Seconds by stack.
+        self._samples: dict[str, float] = {}
+
+    def _sample(self, number: int, frame: FrameType | None) -> None:
+        names: list[str] = []
+        while frame is not None and len(names) < FRAMES_MAX:
+            module = str(frame.f_globals.get("__name__"))
+            if module == "asyncio.runners":
+                break
+            names.append(f"{module.rpartition('.')[2]}.{frame.f_code.co_qualname}")
+            frame = frame.f_back
+        stack = " < ".join(names) or "the event loop"
+        now_s = time.monotonic()
+        self._samples[stack] = self._samples.get(stack, 0.0) + now_s - self._sampled_s
+        self._sampled_s = now_s
+        if self._has_alarm:
+            # Ever more rarely: signals fill the loop's wakeup socket, which SIGTERM needs too.
+            signal.setitimer(signal.ITIMER_REAL, max(SAMPLE_S, now_s - self._begun_s) / 4)

@@ -1,0 +1,310 @@
+"""Computes health from the states of the nodes.  Every command, probe, metric and page uses this.
+
+All functions here are pure.  `assess` judges a cluster, and `node_problems` judges one node.
+
+1. A cluster is healthy if it has no problem above `Severity.WARNING`.
+2. A problem is charged to the node that has it.  A node's probes see only its own problems, so a
+   fault of one node does not fail the probes of the others.
+3. A replica is up to date if its node works, the replica has no fault, and its leader has not found
+   it behind.  Without a leader, no replica is known to be up to date.
+4. A node is safe to stop if every group keeps a majority of up-to-date voters without it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Container, Generator, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import IntEnum
+from typing import Final, NamedTuple, TypeAlias
+
+from ringleader.limits import CELL_GROUP, SHARDS_MAX
+from ringleader.runtime.monitor import state as kinds
+from ringleader.runtime.monitor.state import LAGGING_S, Fault, NodeState
+
+#: A certificate that expires within this many days gets a warning.
+SOON_DAYS: Final = 30
+#: `assess` yields after this many groups.
+GROUPS_PER_STEP: Final = 64
+_SERVICES: Final = {SHARDS_MAX: "the map", CELL_GROUP: "the lock service"}
+
+#: The state of each node, or the words that say why there is none.
+States: TypeAlias = Mapping[str, NodeState | str]
+
+
+class Severity(IntEnum):
+    """Which checks a problem fails.  It also fails those of all lower severities.
+
+    WARNING     none.
+    CLUSTER     `status --check` and `cluster status`.
+    CAPACITY    /health/all.  Such problems tend to hit all nodes at once, and a balancer that
+                checks /health would remove all of them while they still serve.
+    UNHEALTHY   /health.
+    UNREADY     /ready: clients should use another node.
+    """
+
+    WARNING = 0
+    CLUSTER = 1
+    CAPACITY = 2
+    UNHEALTHY = 3
+    UNREADY = 4
+
+
+class Problem(NamedTuple):
+    """Something that is wrong with one node.  `is_refusal`: it only refuses more data."""
+
+    severity: Severity
+    text: str
+    is_refusal: bool = False
+
+
+#: The severity of each kind of fault, and its sentence.
+_FAULTS: Final = {
+    kinds.FAILED: (Severity.UNREADY, "{groups} failed"),
+    kinds.DAMAGED: (
+        Severity.UNHEALTHY,
+        "its snapshot of {groups} is damaged, and the next write there replaces it",
+    ),
+    kinds.MISSING: (Severity.UNHEALTHY, "it lacks {groups}"),
+    kinds.REPAIRING: (Severity.UNHEALTHY, "it is repairing its log of {groups}"),
+    kinds.LOADING: (Severity.UNHEALTHY, "it is loading a snapshot of {groups}"),
+    kinds.LEADERLESS: (Severity.UNHEALTHY, "it does not hear the leader of {groups}"),
+    kinds.LAGGING: (Severity.UNHEALTHY, "it lags behind the leader of {groups}"),
+}
+
+
+@dataclass(slots=True)
+class Health:
+    """The health of a cluster.
+
+    Attributes:
+        leaderless: the groups without a leader.
+        nodes: the problems of each node.
+        unsound: for each group that has such replicas, the nodes whose replica is a problem, each
+            with one word: a kind of fault, "down", or "unavailable" if the node has the fault.
+        unchecked: the nodes of an older release, which reports too little for a safe stop.
+        at_risk: the groups that need a node for an up-to-date majority, by that node and by the
+            reasons why other replicas do not count.  The node "" has those that have no such
+            majority even now.
+    """
+
+    leaderless: list[int] = field(default_factory=list)
+    nodes: dict[str, list[Problem]] = field(default_factory=dict)
+    unsound: dict[int, dict[str, str]] = field(default_factory=dict)
+    unchecked: list[str] = field(default_factory=list)
+    at_risk: defaultdict[str, dict[tuple[tuple[str, str], ...], list[int]]] = field(
+        default_factory=lambda: defaultdict(dict)
+    )
+
+    def texts(self, node: str) -> list[str]:
+        """Return the problems of a node, without its warnings."""
+        return [it.text for it in self.nodes[node] if it.severity > Severity.WARNING]
+
+    def warnings(self, node: str) -> list[str]:
+        """Return the warnings of a node."""
+        return [it.text for it in self.nodes[node] if it.severity == Severity.WARNING]
+
+    def refusals(self, node: str) -> list[str]:
+        """Return those problems of a node that only say that it refuses more data."""
+        return [it.text for it in self.nodes[node] if it.is_refusal]
+
+    def stop_risks(self, node: str) -> list[str]:
+        """Return why it is not safe to stop a node, which need not be a member.  Empty: it is."""
+        by_reason: dict[str, set[int]] = {}
+        for key in {"", node}:
+            for reasons, numbers in self.at_risk.get(key, {}).items():
+                words = "; ".join(text for name, text in reasons if name != node)
+                by_reason.setdefault(words or "it has too few replicas", set()).update(numbers)
+        return sorted(
+            f"{titles(numbers)} would have no up-to-date majority: {words}"
+            for words, numbers in by_reason.items()
+        )
+
+
+def listed(numbers: Sequence[int]) -> str:
+    """Return the first of these shard numbers, for a message."""
+    return ", ".join(map(str, numbers[:16])) + (", ..." if len(numbers) > 16 else "")
+
+
+def titles(numbers: Collection[int]) -> str:
+    """Name groups for a message, as in "shard 0, 3 and the map"."""
+    shards = sorted(number for number in numbers if number not in _SERVICES)
+    names = [f"shard {listed(shards)}"] if shards else []
+    names += [name for number, name in _SERVICES.items() if number in numbers]
+    return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
+
+
+def lagging(node: str, states: Iterable[NodeState]) -> list[int]:
+    """Return the groups whose leaders say that this node's replica lags."""
+    behind = (each for state in states for each in state.replicas.behind.items())
+    return sorted({number for number, nodes in behind if nodes.get(node, 0) >= LAGGING_S})
+
+
+def node_problems(state: NodeState, faults: Mapping[int, Fault]) -> list[Problem]:
+    """Return the problems of one node, whose replicas have these faults."""
+    found = [Problem(Severity.UNREADY, text) for text in _outages(state)]
+    by_fault: dict[Fault, list[int]] = {}
+    for number, fault in faults.items():
+        is_own = fault.kind in (kinds.FAILED, kinds.DAMAGED) and fault.why != state.failed
+        if is_own or not found:  # the other faults follow from the node's outage
+            by_fault.setdefault(fault, []).append(number)
+    for fault, numbers in by_fault.items():
+        severity, words = _FAULTS.get(fault.kind, (Severity.UNHEALTHY, "{groups} is {kind}"))
+        text = words.format(groups=titles(numbers), kind=fault.kind)
+        found.append(Problem(severity, f"{text}: {fault.why}" if fault.why else text))
+    return sorted([*found, *_shortages(state)], key=lambda problem: -problem.severity)
+
+
+def _outages(state: NodeState) -> list[str]:
+    """Return the reasons why none of a node's replicas can be relied on."""
+    found = [state.waiting and f"waiting: {state.waiting}", state.disk_hangs]
+    if state.failed:
+        found.insert(0, f"failed: {state.failed}")
+    elif not state.ready:
+        found.insert(0, "not ready: it is starting or stopping")
+    return [text for text in found if text]
+
+
+def _shortages(state: NodeState) -> Iterable[Problem]:
+    free = f"{(state.disk_free_bytes or 0) // 2**20:,} MiB free"
+    if state.disk_full:
+        yield Problem(Severity.CAPACITY, f"the disk is nearly full: {free}")
+    elif state.disk_low:
+        yield Problem(Severity.WARNING, f"disk space is low: {free}")
+    if state.no_room:
+        text = f"writes that add data to {titles(state.no_room)} are refused with -OOM"
+        yield Problem(Severity.CLUSTER, f"{text}: no majority has disk space", is_refusal=True)
+    if state.memory_full:
+        text = "writes that add data are refused with -OOM in the shards that it leads"
+        why = "its data has reached memory_bytes_max; delete keys or raise the limit"
+        if not state.memory_bytes_max:  # an older release does not tell the two causes apart
+            why = "memory_bytes_max is reached, or no majority has disk space"
+        yield Problem(Severity.CAPACITY, f"{text}: {why}", is_refusal=True)
+    if (left_s := state.certificate_left_s) is not None:
+        if left_s <= 0:
+            yield Problem(Severity.CAPACITY, "its certificate or authority has expired: renew it")
+        elif (days := left_s / 86_400) < SOON_DAYS:
+            text = f"its certificate or authority expires in {days:.1f} days"
+            yield Problem(Severity.WARNING, text)
+    if state.timing_warning:
+        yield Problem(Severity.WARNING, state.timing_warning)
+
+
+def own_faults(state: NodeState, lags: Iterable[int]) -> dict[int, Fault]:
+    """Return the faults of a node's replicas, of which those in `lags` lag."""
+    return dict.fromkeys(lags, Fault(kinds.LAGGING)) | state.replicas.faults
+
+
+def probe(state: NodeState, lags: Iterable[int], least: Severity) -> list[str]:
+    """Return why a node fails the probe for problems of at least this severity."""
+    faults = own_faults(state, lags)
+    unled = [number for number, fault in faults.items() if fault.kind == kinds.LEADERLESS]
+    found = node_problems(state, {n: it for n, it in faults.items() if it.kind != kinds.LEADERLESS})
+    # Clients could not use such a shard through another node either, so the node stays ready.  The
+    # map and the lock service may have lost their majority while all shards serve.
+    if shards := [number for number in unled if number not in _SERVICES]:
+        text = f"no known leader for {titles(shards)}: check that most of its replicas are up"
+        found.append(Problem(Severity.UNHEALTHY, text))
+    if state.cut_off:
+        found.append(Problem(Severity.UNREADY, "it reaches no shard's leader"))
+    return [problem.text for problem in found if problem.severity >= least]
+
+
+def assess(
+    groups: Mapping[int, Sequence[str]], states: States, away: Mapping[str, str] | None = None
+) -> Generator[None, None, Health]:
+    """Judge a cluster, in short steps.
+
+    Args:
+        groups: the nodes that should have a replica of each group.
+        states: the state of every node.
+        away: nodes that no stop may rely on although they work, each with the reason.
+    """
+    up = {name: state for name, state in states.items() if not isinstance(state, str)}
+    leaders: dict[int, list[NodeState]] = {}
+    for state in up.values():
+        for number in state.replicas.leads:
+            leaders.setdefault(number, []).append(state)
+        yield
+    health = Health()
+    health.unchecked = sorted(name for name, it in up.items() if not it.replicas.checks_followers)
+    out = {name: texts[0] for name, state in up.items() if (texts := _outages(state))}
+    # Writes are refused if the majority needs a full disk.
+    unfit = {name: f"the disk of {name} is nearly full" for name in up if up[name].disk_full}
+    unfit = {**(away or {}), **unfit, **{name: f"{name}: {text}" for name, text in out.items()}}
+    faults = {name: dict(state.replicas.faults) for name, state in up.items()}
+    for at, (number, placed) in enumerate(groups.items(), 1):
+        _assess_group(health, number, placed, leaders.get(number, []), faults, out, unfit)
+        if at % GROUPS_PER_STEP == 0:
+            yield
+    for name, answer in states.items():
+        if isinstance(answer, str):
+            health.nodes[name] = [Problem(Severity.UNREADY, answer)]
+            continue
+        health.nodes[name] = node_problems(answer, faults[name]) + [
+            Problem(Severity.CLUSTER, f"not connected to {other}: {why}")
+            for other, why in answer.unreachable.items()
+            if other in up
+        ]
+        yield
+    return health
+
+
+def _assess_group(
+    health: Health,
+    number: int,
+    placed: Sequence[str],
+    leaders: Sequence[NodeState],
+    faults: Mapping[str, dict[int, Fault]],
+    out: Container[str],
+    unfit: Mapping[str, str],
+) -> None:
+    """Add one group to `health`.  `faults` has the nodes that are up, and is corrected by what the
+    leader knows.  A deposed leader may still claim the group, so the worst claim counts."""
+    behind: dict[str, float] = {}
+    voters: list[Sequence[str]] = []
+    for leader in leaders:
+        voters += leader.replicas.voters.get(number) or [placed]
+        for name, seconds in leader.replicas.behind.get(number, {}).items():
+            behind[name] = max(seconds, behind.get(name, 0.0))
+        for name in leader.unreachable:  # the leader of an idle group may not notice that
+            behind.setdefault(name, 0.0)
+    is_checked = all(leader.replicas.checks_followers for leader in leaders)
+    reasons: dict[str, str] = {}
+    for name in sorted({*placed}.union(*voters)):
+        if name not in faults:
+            health.unsound.setdefault(number, {})[name] = "down"
+            reasons[name] = f"{name} is down"
+            continue
+        fault = faults[name].get(number)
+        if fault is not None:
+            reasons[name] = f"the replica on {name} is {_STATES.get(fault.kind, fault.kind)}"
+            # Either the group has no leader, or its leader has heard the replica since.
+            if fault.kind == kinds.LEADERLESS and is_checked and name not in behind:
+                del faults[name][number]
+        elif name in behind:
+            reasons[name] = f"the replica on {name} is behind its leader"
+            if behind[name] >= LAGGING_S:
+                faults[name][number] = Fault(kinds.LAGGING)
+        if name in unfit and (name in out or name not in reasons):
+            reasons[name] = unfit[name]
+        if name in out or number in faults[name]:
+            word = "unavailable" if name in out else faults[name][number].kind
+            health.unsound.setdefault(number, {})[name] = word
+    if not leaders:
+        health.leaderless.append(number)
+        health.at_risk[""].setdefault((("", "there is no leader"),), []).append(number)
+    for names in voters:
+        fit = [name for name in names if name not in reasons]
+        if (spare := len(fit) - (len(names) // 2 + 1)) <= 0:
+            key = tuple(item for item in reasons.items() if item[0] in names)
+            for name in fit if spare == 0 else [""]:
+                health.at_risk[name].setdefault(key, []).append(number)
+
+
+_STATES: Final = {
+    kinds.FAILED: "stopped by a failure",
+    kinds.REPAIRING: "being repaired",
+    kinds.LOADING: "loading a snapshot",
+    kinds.LEADERLESS: "without a leader",
+}

@@ -1,0 +1,325 @@
+"""The status of a whole cluster, combined from the answers of all its nodes.
+
+    {"nodes": [{"name", "dc", "zone", "pid", "host", "port", "peer_port", "http_port", "alive",
+                "ready", "failed", "waiting", "started", "version", "level", "knows", "shards",
+                "leads", "peers", "clients", "wal", "disk_warning", "trouble", "cut_off",
+                "problems", "warnings"}],
+     "shards": [{"id", "slots", "replicas", "leader", "term", "commit", "applied", "lag", "keys",
+                 "bytes", "faults"}],
+     "locks": {"replicas", "hosts", "leader", "term", "zxid", "znodes", "bytes", "sessions",
+               "troubles"},
+     "leaderless": [...], "serving": ...}
+
+A shard's numbers come from its leader.  If no leader answers, `leader` is None, and the numbers are
+those of its most advanced replica.  `lag` is the number of entries that each other replica lacks,
+if that is known.  `faults` has a word for each replica that is not sound; see `verdict.Health`.
+If a node does not answer, its `version`, `level` and `knows` are None.
+A node's `problems` make `ringleader status --check` fail; its `warnings` do not.  `leaderless` has
+the numbers of the groups without a leader, those of the map and the lock service included.
+`serving` is true if there is no problem, except that writes may be refused with -OOM.
+
+`locks` is None without a `[locks]` table.  `hosts` is what ZooKeeper clients connect to, and
+`troubles` has the reason for each replica that does not serve.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Generator, Mapping
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from ringleader.limits import CELL_GROUP, SHARDS_MAX, STATUS_BYTES_MAX
+from ringleader.runtime.config import outline
+from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
+from ringleader.runtime.datadir.level import FIRST
+from ringleader.runtime.monitor import verdict
+from ringleader.runtime.monitor.health import LocksStatus, NodeStatus, known_lag, node_state
+from ringleader.runtime.monitor.state import MISSING, Fault, NodeState
+from ringleader.runtime.monitor.verdict import Health, titles
+
+#: Seconds to wait for a node's answer.
+ANSWER_SECONDS = 2.0
+
+
+async def fetch(
+    host: str, port: int, path: str = "/status", *, seconds: float = ANSWER_SECONDS
+) -> tuple[int, bytes]:
+    """Send one GET request.  Returns the status code and the body.
+
+    Raises:
+        OSError: there was no answer in time.
+        ValueError: the answer is not HTTP, or too long.
+    """
+    try:
+        async with asyncio.timeout(seconds):
+            reader, writer = await asyncio.open_connection(host, port, limit=2**16)
+            try:
+                writer.write(f"GET {path} HTTP/1.0\r\nHost: {host}\r\n\r\n".encode())
+                answer = bytearray()
+                while piece := await reader.read(2**16):
+                    answer += piece
+                    if len(answer) > STATUS_BYTES_MAX:
+                        raise ValueError("the answer is too long")
+            finally:
+                writer.close()
+                with contextlib.suppress(OSError):
+                    await writer.wait_closed()
+    except TimeoutError:
+        raise OSError(f"no answer within {seconds:g} s") from None
+    head, _, body = bytes(answer).partition(b"\r\n\r\n")
+    parts = head.split(b" ", 2)
+    if len(parts) < 3 or not parts[0].startswith(b"HTTP/1.") or not parts[1].isdigit():
+        raise ValueError("another program answers at this port")
+    return int(parts[1]), body
+
+
+async def page_of(node: NodeConfig, path: str, seconds: float = ANSWER_SECONDS) -> bytes | str:
+    """A page of a node, or the reason why there is none."""
+    try:
+        code, body = await fetch(node.host, node.http_port, path, seconds=seconds)
+    except (OSError, ValueError) as error:
+        if (number := getattr(error, "errno", 0) or 0) > 0:  # asyncio's words hide the reason
+            return f"{os.strerror(number).lower()} at {node.host}:{node.http_port}"
+        return getattr(error, "strerror", None) or str(error) or type(error).__name__
+    return body if code == 200 else body[:200].decode(errors="replace").strip()
+
+
+async def ask(node: NodeConfig, *, seconds: float = ANSWER_SECONDS) -> NodeStatus | str:
+    """A node's status, or the reason why there is none."""
+    if isinstance(body := await page_of(node, "/status", seconds), str):
+        return body
+    try:
+        status = msgspec.json.decode(body, type=dict[str, Any])
+    except msgspec.DecodeError:
+        return "its answer is damaged"
+    if status.get("name") != node.name:
+        return f"{node.host}:{node.http_port} is another node, {status.get('name')!r}"
+    return status  # type: ignore[return-value]
+
+
+async def watch(
+    config: ClusterConfig, *, pids: Mapping[str, int] | None = None, seconds: float = ANSWER_SECONDS
+) -> dict[str, Any]:
+    """The status of the whole cluster.  If it has a map, `config` only tells whom to ask first.
+
+    Args:
+        pids: process ids of local nodes, shown for nodes that do not answer.
+        seconds: time to wait for the answers.  All nodes are asked at once.
+    """
+    answers: dict[str, NodeStatus | str] = {}
+    asked: set[tuple[str, str, int]] = set()
+
+    async def hear(node: NodeConfig) -> None:
+        place = node.name, node.host, node.http_port
+        if place not in asked and isinstance(answers.get(node.name, ""), str):
+            asked.add(place)
+            answers[node.name] = await ask(node, seconds=seconds)
+
+    await asyncio.gather(*map(hear, config.nodes))
+    epochs = {name: it.get("epoch", 0) for name, it in answers.items() if not isinstance(it, str)}
+    newest = max(config.nodes, key=lambda node: epochs.get(node.name, 0))
+    if epochs.get(newest.name, 0) > config.epoch:
+        try:
+            _, page = await fetch(newest.host, newest.http_port, "/layout", seconds=seconds)
+            if (found := outline.decode(page)).is_newer(config):
+                config = found.applied(config)
+        except (OSError, ValueError) as error:
+            answers[newest.name] = f"its layout cannot be read: {error}"
+        await asyncio.gather(*map(hear, config.nodes))
+    return merged(config, answers, pids)
+
+
+def merged(
+    config: ClusterConfig,
+    answers: Mapping[str, NodeStatus | str],
+    pids: Mapping[str, int] | None = None,
+) -> dict[str, Any]:
+    """The result of `watch`, from each node's status, or the reason why there is none."""
+    steps = merging(config, answers, pids)
+    try:
+        while True:
+            next(steps)
+    except StopIteration as stop:
+        result: dict[str, Any] = stop.value
+        return result
+
+
+def merging(
+    config: ClusterConfig,
+    answers: Mapping[str, NodeStatus | str],
+    pids: Mapping[str, int] | None = None,
+) -> Generator[None, None, dict[str, Any]]:
+    """`merged` in short steps, for a node's event loop."""
+    by_shard: dict[int, list[tuple[str, Mapping[str, Any]]]] = {}
+    nodes: list[dict[str, Any]] = []
+    health = yield from _health(config, answers)
+    for node in config.nodes:
+        answer = answers.get(node.name, "was not asked")
+        status: NodeStatus = {} if isinstance(answer, str) else answer
+        for shard in status.get("shards", []):
+            by_shard.setdefault(shard.get("id", -1), []).append((node.name, shard))
+            yield
+        nodes.append(
+            {
+                "name": node.name,
+                "dc": node.dc,
+                "zone": node.zone,
+                "pid": status.get("pid", (pids or {}).get(node.name)),
+                "host": node.host,
+                "port": node.port,
+                "peer_port": node.peer_port,
+                "http_port": node.http_port,
+                "alive": not isinstance(answer, str),
+                "ready": bool(status.get("ready")),
+                "failed": status.get("failed"),
+                "waiting": status.get("waiting"),
+                "started": status.get("started"),
+                "version": status.get("version"),
+                # The first release does not report levels.
+                "level": status.get("level", FIRST) if status else None,
+                "knows": status.get("knows", FIRST) if status else None,
+                "shards": len(config.layout.of(node.name)),
+                "cut_off": bool(status.get("cut_off")),
+                "problems": health.texts(node.name),
+                "warnings": health.warnings(node.name),
+                "leads": sum(map(_leads, status.get("shards", []))),
+                "peers": status.get("peers", {}),
+                "clients": status.get("clients", {}),
+                "wal": status.get("wal", {}),
+                "disk_warning": status.get("disk_warning"),
+                "trouble": answer
+                if isinstance(answer, str)
+                else status.get("waiting")
+                or status.get("disk_warning")
+                or status.get("timing_warning"),
+            }
+        )
+        yield
+    shards = []
+    for shard_layout in config.layout.shards:
+        said = by_shard.get(shard_layout.number, [])
+        leaders = [each for each in said if _leads(each[1])]
+        leader, best = max(
+            leaders or said,
+            key=lambda each: (each[1].get("term", 0), each[1].get("commit", 0)),
+            default=(None, {}),
+        )
+        applied = {name: each.get("applied", 0) for name, each in said}
+        commit = best.get("commit", 0)
+        lag = {name: max(0, commit - index) for name, index in applied.items() if name != leader}
+        lag |= known_lag(best.get("lag", {}), commit)  # an older release has not applied this
+        shards.append(
+            {
+                "id": shard_layout.number,
+                "slots": [shard_layout.slots.start, shard_layout.slots.stop - 1],
+                "replicas": list(shard_layout.replicas),
+                "leader": leader if leaders else None,
+                "term": best.get("term", 0),
+                "commit": commit,
+                "applied": best.get("applied", 0),
+                "lag": lag,
+                "keys": best.get("keys"),
+                "bytes": best.get("bytes"),
+                "faults": health.unsound.get(shard_layout.number, {}),
+            }
+        )
+        yield
+    locks = _locks(config, answers, health)
+    for entry in nodes:
+        if not entry["problems"] and locks and (why := locks["troubles"].get(entry["name"])):
+            entry["problems"].append(f"lock service: {why}")
+    serving = not health.leaderless and all(
+        entry["problems"] == health.refusals(entry["name"]) for entry in nodes
+    )
+    summary = {"leaderless": health.leaderless, "serving": serving}
+    return {"nodes": nodes, "shards": shards, "locks": locks, **summary}
+
+
+def _leads(shard: Mapping[str, Any]) -> bool:
+    return shard.get("role") == "leader" and shard.get("failed") is None
+
+
+def _health(
+    config: ClusterConfig, answers: Mapping[str, NodeStatus | str]
+) -> Generator[None, None, Health]:
+    groups = {spec.number: spec.replicas for spec in config.layout.shards}
+    if config.cell is not None:
+        groups[CELL_GROUP] = config.cell.replicas
+    states: dict[str, NodeState | str] = {}
+    for name in (node.name for node in config.nodes):
+        status = answers.get(name, "was not asked")
+        if isinstance(status, str):
+            states[name] = status if status.startswith("no answer") else f"no answer: {status}"
+            continue
+        state = node_state(status | NodeStatus(name=name))
+        # The node may run with another layout than this one, and then does not know what it lacks.
+        held = {shard.get("id") for shard in status.get("shards", [])}
+        lacks = {
+            it.number: Fault(MISSING) for it in config.layout.of(name) if it.number not in held
+        }
+        own = replace(state.replicas, faults=lacks | state.replicas.faults)
+        states[name] = replace(state, replicas=own)
+        # A layout does not say where the map's replicas are, and older releases do not either.
+        if config.epoch and (SHARDS_MAX in own.faults or SHARDS_MAX in own.leads):
+            groups[SHARDS_MAX] = (*groups.get(SHARDS_MAX, ()), name)
+        yield
+    health = yield from verdict.assess(groups, states)
+    if SHARDS_MAX in health.leaderless and not all(
+        isinstance(it, str) or it.replicas.checks_followers for it in states.values()
+    ):
+        health.leaderless.remove(SHARDS_MAX)  # an older release may lead it
+    return health
+
+
+def _locks(
+    config: ClusterConfig, answers: Mapping[str, NodeStatus | str], health: Health
+) -> dict[str, Any] | None:
+    if config.cell is None:
+        return None
+    said: dict[str, LocksStatus] = {}
+    troubles = {}
+    for name in config.cell.replicas:
+        answer = answers.get(name, "")
+        if isinstance(answer, str):
+            troubles[name] = "no answer"
+        elif not (own := answer.get("locks")):
+            source = "map" if config.epoch else "file"
+            troubles[name] = f"it runs with a cluster {source} that gives it no replica"
+        elif why := own.get("failed") or own.get("waiting"):
+            troubles[name] = why
+        else:
+            said[name] = own
+            if not own.get("leader"):
+                troubles[name] = "it knows no leader"
+            elif word := health.unsound.get(CELL_GROUP, {}).get(name):
+                troubles[name] = f"its replica is {word}"
+    leaders = [name for name in said if said[name].get("leader") == name]
+    best = max(leaders or said, key=lambda n: (said[n]["term"], said[n]["zxid"]), default="")
+    numbers = said.get(best, {})
+    return {
+        "replicas": list(config.cell.replicas),
+        "hosts": ",".join(
+            (f"[{node.host}]" if ":" in node.host else node.host) + f":{node.locks_port}"
+            for node in config.nodes
+            if node.name in config.cell.replicas
+        ),
+        "leader": best if leaders else None,
+        **{key: numbers.get(key) for key in ("term", "zxid", "znodes", "bytes", "sessions")},
+        "troubles": troubles,
+    }
+
+
+def problems(status: Mapping[str, Any]) -> list[str]:
+    """All that is wrong in the result of `watch`, in words.  What stops clients comes first."""
+    found = [f"no leader for {titles(status['leaderless'])}"] if status["leaderless"] else []
+    return found + [f"{it['name']}: {words}" for it in status["nodes"] for words in it["problems"]]
+
+
+def is_serving(status: Mapping[str, Any]) -> bool:
+    """Whether the cluster has started: it has no `problems` but writes that it refuses."""
+    return bool(status["serving"])

@@ -1,0 +1,252 @@
+"""A TLS listener that counts connections from the moment they are accepted.
+
+asyncio's own server calls the protocol only after the handshake.  Until then silent connections
+would not be counted, and could use up the file descriptors of the process.
+
+A handshake costs a millisecond or more, and a client may start many at once.  So a handshake begins
+only when the client's hello is complete, and only a few begin in each turn of the event loop.  Idle
+connections cannot keep others out: at the limit, the oldest silent one is closed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from ringleader.limits import (
+    ACCEPT_RETRY_SECONDS,
+    CLIENT_KEEPALIVE_SECONDS,
+    TLS_HANDSHAKES_MAX,
+    TLS_HANDSHAKES_TURN,
+    TLS_HELLO_RETRY_SECONDS,
+    TLS_PATIENCE_SECONDS,
+)
+from ringleader.runtime.net.handshake import reasoned
+
+#: A TLS handshake record: its type, header size and maximum size.
+_HANDSHAKE = 22
+_HEAD_BYTES = 5
+_RECORD_BYTES = _HEAD_BYTES + 2**14
+
+
+class TlsListener:
+    """Listens, and creates a protocol for each connection whose handshake succeeds.
+
+    Args:
+        factory: makes the protocols.
+        context: the server's TLS context.
+        seconds: timeout for a client's hello, and again for the handshake.
+        admits: whether to accept another connection, given the number of unfinished handshakes.  It
+            counts its refusals.  A refused connection is closed silently: TLS has no message for
+            that.
+        failed: called with the address and the error of each failed handshake.
+
+    Attributes:
+        sockets: the listening sockets.
+    """
+
+    def __init__(
+        self,
+        factory: Callable[[], asyncio.BaseProtocol],
+        context: ssl.SSLContext,
+        *,
+        seconds: float,
+        admits: Callable[[int], bool],
+        failed: Callable[[object, Exception], None] = lambda address, error: None,
+    ) -> None:
+        self.sockets: list[socket.socket] = []
+        self._factory = factory
+        self._context = context
+        self._seconds = seconds
+        self._admits = admits
+        self._failed = failed
+        self._loop = asyncio.get_running_loop()
+        #: Connections without a complete hello, and their addresses; oldest first.
+        self._silent: dict[socket.socket, object] = {}
+        #: Connections whose handshake can begin.
+        self._ready: deque[tuple[socket.socket, object]] = deque()
+        self._begins = False
+        #: Handshakes in progress, and when they began.
+        self._handshakes: dict[asyncio.Task[None], float] = {}
+        #: Sockets whose task has not run yet.  If it is cancelled, `_end` must close them.
+        self._fresh: set[socket.socket] = set()
+
+    async def listen(self, host: str, port: int, backlog: int) -> None:
+        """Listen on all addresses of `host`.
+
+        Raises:
+            OSError: an address is not available.  No socket stays open.
+        """
+        found = await self._loop.getaddrinfo(
+            host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+        )
+        made: list[socket.socket] = []
+        try:
+            for family, address in dict.fromkeys((info[0], info[4][:2]) for info in found):
+                made.append(socket.create_server(address, family=family, backlog=backlog))
+        except BaseException:
+            for each in made:
+                each.close()
+            raise
+        for each in made:
+            self.listen_on(each)
+
+    def listen_on(self, listener: socket.socket) -> None:
+        """Accept on a socket that is already listening.  `close` closes it."""
+        listener.setblocking(False)
+        self.sockets.append(listener)
+        self._loop.add_reader(listener, self._accept, listener)
+
+    def _accept(self, listener: socket.socket) -> None:
+        try:
+            sock, address = listener.accept()
+        except (BlockingIOError, InterruptedError, ConnectionError):  # gone already
+            return
+        except OSError:  # out of descriptors: the connection stays in the backlog
+            self._loop.remove_reader(listener)
+            self._loop.call_later(ACCEPT_RETRY_SECONDS, self._accept_again, listener)
+            return
+        count = len(self._silent) + len(self._ready) + len(self._handshakes)
+        if not self._admits(count) and not self._make_room():
+            sock.close()
+            return
+        sock.setblocking(False)
+        self._silent[sock] = address
+        self._loop.add_reader(sock, self._hear, sock)
+        self._loop.call_later(self._seconds, self._drop, sock)
+
+    def _make_room(self) -> bool:
+        """Close the connection that has been silent for the longest time."""
+        for sock in self._silent:
+            self._drop(sock)
+            return True
+        return False
+
+    def _drop(self, sock: socket.socket) -> None:
+        """Close a connection whose hello has not come."""
+        if sock in self._silent:
+            del self._silent[sock]
+            self._loop.remove_reader(sock)
+            sock.close()
+
+    def _hear(self, sock: socket.socket) -> None:
+        """Peek at the received bytes.  If the hello is complete, queue the handshake."""
+        try:
+            data = sock.recv(_RECORD_BYTES, socket.MSG_PEEK)
+        except (BlockingIOError, InterruptedError):
+            return
+        except OSError:
+            data = b""
+        if not data:
+            self._drop(sock)
+            return
+        self._loop.remove_reader(sock)
+        if _is_whole(data):
+            self._ready.append((sock, self._silent.pop(sock)))
+            self._begin_soon()
+        else:  # poll: the unread bytes would trigger the reader in every turn
+            self._loop.call_later(TLS_HELLO_RETRY_SECONDS, self._hear_again, sock)
+
+    def _hear_again(self, sock: socket.socket) -> None:
+        if sock in self._silent:
+            self._loop.add_reader(sock, self._hear, sock)
+
+    def _begin_soon(self) -> None:
+        if not self._begins:
+            self._begins = True
+            self._loop.call_soon(self._begin)
+
+    def _begin(self) -> None:
+        """Begin some handshakes.  At the limit, cancel the oldest, unless it has just begun."""
+        self._begins = False
+        now_s = self._loop.time()
+        for _ in range(min(TLS_HANDSHAKES_TURN, len(self._ready))):
+            if len(self._handshakes) >= TLS_HANDSHAKES_MAX:
+                task, began_s = next(iter(self._handshakes.items()))
+                if now_s - began_s < TLS_PATIENCE_SECONDS:
+                    self._loop.call_later(TLS_HELLO_RETRY_SECONDS, self._begin_soon)
+                    return
+                del self._handshakes[task]
+                task.cancel()
+            sock, address = self._ready.popleft()
+            task = self._loop.create_task(self._shake_hands(sock, address), name="TLS handshake")
+            self._handshakes[task] = now_s
+            self._fresh.add(sock)
+            task.add_done_callback(partial(self._end, sock))
+        if self._ready:
+            self._begin_soon()
+
+    def _end(self, sock: socket.socket, task: asyncio.Task[None]) -> None:
+        self._handshakes.pop(task, None)
+        if sock in self._fresh:
+            self._fresh.discard(sock)
+            sock.close()
+
+    def _accept_again(self, listener: socket.socket) -> None:
+        if listener in self.sockets:
+            self._loop.add_reader(listener, self._accept, listener)
+
+    async def _shake_hands(self, sock: socket.socket, address: object) -> None:
+        self._fresh.discard(sock)
+        try:
+            with reasoned():
+                await self._loop.connect_accepted_socket(
+                    self._factory, sock, ssl=self._context, ssl_handshake_timeout=self._seconds
+                )
+        except (OSError, EOFError) as error:  # the transport has closed the socket
+            self._failed(address, error)
+
+    def close(self) -> None:
+        """Stop accepting, and cancel handshakes.  Established connections stay open."""
+        for listener in self.sockets:
+            self._loop.remove_reader(listener)
+            listener.close()
+        self.sockets.clear()
+        for sock in list(self._silent):
+            self._drop(sock)
+        for sock, _ in self._ready:
+            sock.close()
+        self._ready.clear()
+        for task in self._handshakes:
+            task.cancel()
+
+    async def wait_closed(self) -> None:
+        """Wait until the cancelled handshakes have ended."""
+        await asyncio.gather(*self._handshakes, return_exceptions=True)
+
+
+def host_of(name: object) -> str:
+    """The address without its port, and without the prefix of an IPv4-mapped address."""
+    return str(name[0]).removeprefix("::ffff:") if isinstance(name, tuple) else ""
+
+
+def is_from_here(peer: object, local: object) -> bool:
+    """Whether a connection between these addresses comes from this machine."""
+    host = host_of(peer)  # "" when it is gone already, though it may have sent something
+    return host.startswith("127.") or host == "::1" or host == host_of(local) != ""
+
+
+def _is_whole(data: bytes) -> bool:
+    """Whether the data is a complete client hello, or not a hello at all."""
+    if data[0] != _HANDSHAKE or len(data) == _RECORD_BYTES:
+        return True
+    return len(data) >= _HEAD_BYTES + int.from_bytes(data[3:_HEAD_BYTES])
+
+
+def keep_alive(listener: Any) -> None:
+    """Turn on TCP keepalive to detect dead clients.  Accepted connections inherit it."""
+    interval_s = CLIENT_KEEPALIVE_SECONDS // 3
+    listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in (
+        ("TCP_KEEPIDLE", CLIENT_KEEPALIVE_SECONDS),
+        ("TCP_KEEPALIVE", CLIENT_KEEPALIVE_SECONDS),  # its name on macOS
+        ("TCP_KEEPINTVL", interval_s),
+        ("TCP_KEEPCNT", 3),
+    ):
+        if (option := getattr(socket, name, None)) is not None:
+            listener.setsockopt(socket.IPPROTO_TCP, option, value)

@@ -1,0 +1,182 @@
+"""Looks at a running node for its operator.  It polls, so that commands pay nothing for it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+
+from ringleader.errors import StorageError
+from ringleader.runtime.base.replies import ReplyError
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.datadir import disks
+from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.router import Router
+from ringleader.runtime.monitor import state
+from ringleader.runtime.monitor.health import NodeStatus
+from ringleader.runtime.monitor.leaders import Leaders, label
+from ringleader.runtime.monitor.logs import Logger
+from ringleader.runtime.monitor.space import Space
+from ringleader.runtime.monitor.state import Fault
+from ringleader.runtime.monitor.turns import SlowTurns
+from ringleader.runtime.monitor.verdict import listed
+from ringleader.runtime.peers.peers import Peers
+
+#: Election timeouts without a leader before that is a warning.
+ELECTIONS_QUIET = 10
+#: The log events of faults.  Elections, snapshots and refetches have events of their own.
+_EVENTS = {
+    state.FAILED: "replica failed",
+    state.DAMAGED: "snapshot damaged",
+    state.LAGGING: "replica lags",
+}
+
+
+class Observer:
+    """See the module docstring."""
+
+    def __init__(self, config: ClusterConfig, logger: Logger, router: Router, peers: Peers) -> None:
+        self.logger = logger
+        self.router = router
+        self.peers = peers
+        #: When the certificate in use, or its authority, expires; in seconds since 1970.
+        self.certificate_end_s: float | None = None
+        self.turns = SlowTurns(logger, config.tick_ms / 1000)
+        self.space = Space(logger)
+        self._shards = config.layout.of(peers.name)
+        patience_s = ELECTIONS_QUIET * config.election_ms / 1000
+        self._leaders = Leaders(config.groups_of(peers.name), logger, self._absence, patience_s)
+        self._own_absence = ""
+        # As last logged.
+        self._part = self._own_part()
+        self._is_full = False
+        self._faults: dict[int, Fault] = {}
+        self._replicas: dict[int, tuple[object, int]] = {}
+        self._snapshots: dict[int, int] = {}
+
+    def use(self, config: ClusterConfig) -> None:
+        """Follow the cluster as it is now."""
+        self._shards = config.layout.of(self.peers.name)
+        self._leaders.use(config.groups_of(self.peers.name))
+
+    def start(self, directory: Path) -> None:
+        self.space.start(directory)
+        self.turns.start()
+
+    def stop(self) -> None:
+        self.space.stop()
+        self.turns.stop()
+
+    def attend(
+        self, groups: Mapping[int, Shard], sizes: Iterable[int], *, is_ready: bool, hangs: bool
+    ) -> None:
+        """Log what has changed, and keep disks from filling up.  Called several times a second,
+        with the groups that may have changed, and the sizes of all."""
+        self._own_absence = "has a disk that hangs" if hangs else "" if is_ready else "is stopping"
+        self._follow_groups(groups)
+        self.space.judge(sizes)
+        has_failed = any(isinstance(shard.failed, StorageError) for shard in groups.values())
+        self._guard_disks(has_failed=has_failed)
+        was, self._part = self._part, self._own_part()
+        if was != self._part == disks.MEMBER:
+            why = "the refetch is complete" if was == disks.REFETCHING else "it lost no data"
+            why = "no other replica has its data" if was == disks.LOST else why
+            self.logger.info("this node takes part in all its shards", why=why)
+        if self._is_full != self.router.is_full:
+            self._is_full = self.router.is_full
+            if self._is_full:
+                self.logger.warning("refusing writes", why="the data has reached memory_bytes_max")
+            else:
+                self.logger.info("the data is below memory_bytes_max again")
+
+    def log_faults(self, faults: Mapping[int, Fault]) -> None:
+        """Log the faults of this node's replicas that have begun or ended since the last call."""
+        before, self._faults = self._faults, {n: f for n, f in faults.items() if f.kind in _EVENTS}
+        begun: dict[Fault, list[str]] = {}
+        for number, fault in sorted(self._faults.items()):
+            if before.get(number) != fault:
+                begun.setdefault(fault, []).append(label(number))
+        for fault, labels in begun.items():
+            log = self.logger.warning if fault.kind == state.LAGGING else self.logger.error
+            why = {"why": fault.why} if fault.why else {}
+            log(_EVENTS[fault.kind], shards=",".join(labels), **why)
+        if ended := sorted(before.keys() - self._faults.keys()):
+            self.logger.info("replica fault has ended", shards=",".join(map(label, ended)))
+
+    def _guard_disks(self, *, has_failed: bool) -> None:
+        """Refuse more data for shards whose majority needs a disk without room.  One such disk of
+        three refuses nothing: that would be worse for clients than the loss of its node."""
+        peers = self.peers
+        if peers.no_room != (self.space.is_short or has_failed):
+            peers.no_room = not peers.no_room
+            peers.announce()
+        no_room = {
+            name: about.no_room
+            for name, about in peers.abouts().items()
+            if about is not None and about.part not in (disks.NEW, disks.LOST)
+        } | {peers.name: peers.no_room}
+        refusals = {}
+        for spec in self._shards if any(no_room.values()) else ():
+            voters = [name for name in spec.replicas if name in no_room]
+            short = sorted(name for name in voters if no_room[name])
+            if len(voters) - len(short) <= len(spec.replicas) // 2 < len(voters):
+                refusals[spec.number] = ReplyError(
+                    f"OOM command not allowed: no room on the disk of {' and '.join(short)}"
+                )
+        before, self.router.no_room = self.router.no_room, refusals
+        if begun := sorted(refusals.keys() - before.keys()):
+            why = "no majority has room on its disks"
+            self.logger.error("refusing writes", shards=listed(begun), why=why)
+        if ended := sorted(before.keys() - refusals.keys()):
+            self.logger.info("no longer refusing writes for disk space", shards=listed(ended))
+
+    def _own_part(self) -> str:
+        return disks.MEMBER if self.peers.disks is None else self.peers.disks.part
+
+    def _follow_groups(self, groups: Mapping[int, Shard]) -> None:
+        replicas: dict[int, tuple[object, int]] = {}
+        for number, shard in groups.items():
+            if shard.failed is not None:
+                continue
+            replicas[number] = shard.leader, shard.term
+            if replicas[number] != self._replicas.get(number):
+                self.logger.debug("replica", shards=label(number), **shard.status()._asdict())
+            index = shard.snapshot_index
+            if index != self._snapshots.setdefault(number, index):
+                self._snapshots[number] = index
+                self.logger.debug("snapshot", shards=label(number), index=index)
+        self._replicas = replicas
+        self._leaders.see(replicas, time.monotonic())
+
+    def _absence(self, name: str) -> str:
+        peers = self.peers
+        if name == peers.name:
+            return self._own_absence
+        if name not in peers.names:
+            return "was removed"
+        if peers.draining(name):
+            return "is stopping" if peers.connected(name) else "was stopped"
+        if (about := peers.abouts()[name]) is None:
+            return "is not connected"
+        if peers.silent(name):
+            return "does not answer"
+        return "" if about.part == disks.MEMBER else "lacks its data"
+
+    def status(self) -> NodeStatus:
+        """Its part of the node's status."""
+        leaders = filter(None, map(self.router.known_leader, range(self.router.shard_count)))
+        status = NodeStatus(
+            cut_off=not any(it == self.peers.name or self.peers.connected(it) for it in leaders),
+            refuses_writes=self.router.is_full or bool(self.router.no_room),
+            memory_full=self.router.is_full,
+            no_room=sorted(self.router.no_room),
+            disk_low=self.space.is_low,
+            disk_short=self.space.is_short,
+            slow_turns=self.turns.count,
+            slow_turns_s=self.turns.seconds,
+        )
+        if (usage := self.space.usage) is not None:
+            status["disk_free_bytes"], status["disk_size_bytes"] = usage
+        if self.certificate_end_s is not None:
+            status["certificate_left_s"] = self.certificate_end_s - time.time()
+        return status

@@ -1,0 +1,180 @@
+"""Mutual authentication of two nodes without TLS.  It does no I/O.
+
+A node has up to three secrets: the admin key in its cluster map, and one or two passwords.  Two
+nodes authenticate each other if they share any one of them.  The password admits a node that has an
+empty directory, or that was down while the key changed.  The key keeps nodes together while their
+passwords are added, changed or dropped one node at a time.
+
+    dialler                                       acceptor
+    CHALLENGE  a share for each secret         >
+                                               <  CHALLENGE  its shares, and a tag for each pair
+    PROOF      the tag of a pair that matched  >
+
+Each pair of shares is one run of CPace (`cpace.py`), so no frame allows an offline guess of a
+password.  The cluster's name and the acceptor's name enter every tag without being sent.  So a
+stranger at the address of a stopped node cannot pass the challenge on to a node that runs.
+
+The frames after the handshake are neither encrypted nor signed.  Only TLS protects them from
+somebody who can read or change the traffic.
+"""
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from ringleader.errors import FormatError
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.datadir import identity
+from ringleader.runtime.peers import codec as c
+from ringleader.runtime.peers import cpace
+
+#: From this level on, a node that has a password refuses peers that do not authenticate.
+LEVEL: Final = 5
+
+#: The texts of refusals.  Strangers receive them, so they say nothing about the cluster.
+NOT_OFFERED: Final = (
+    "the cluster has a password, and the connecting node did not prove it: give that node the "
+    "cluster's password_file, and a release that authenticates peers"
+)
+NOT_SHARED: Final = (
+    "the two nodes share no password and no admin key: give both the same password_file, and check "
+    "the cluster's name and the nodes' addresses in their cluster files"
+)
+OLDER_RELEASE: Final = (
+    "it runs an older release, which cannot prove the password to a node with a new directory: "
+    "upgrade it, or start this node with --refetch if its disk is lost for good"
+)
+
+
+class Credentials:
+    """The secrets with which one node authenticates.  With TLS, a node needs and has none.
+
+    Args:
+        cluster: the cluster's name.
+        is_unused: certificates authenticate the peers, so all secrets are ignored.
+        is_new: a release that authenticates peers has made the node's directory.
+        refetches: the node was started with --refetch.
+    """
+
+    def __init__(
+        self,
+        cluster: str,
+        *,
+        is_unused: bool = False,
+        is_new: bool = False,
+        refetches: bool = False,
+    ) -> None:
+        self.is_new = is_new
+        self.refetches = refetches
+        self._is_unused = is_unused
+        self._channel = cluster.encode()
+        self._key = b""
+        self._of_key: list[bytes] = []
+        self._of_passwords: list[bytes] = []
+
+    @classmethod
+    def of(cls, config: ClusterConfig, directory: Path, *, refetches: bool) -> Credentials:
+        """Return a node's credentials, without the admin key.  Raises as `identity.read`."""
+        is_new = identity.level(directory).made_at >= LEVEL
+        made = cls(config.name, is_unused=config.tls.peers, is_new=is_new, refetches=refetches)
+        made.set_passwords(config.password, config.second_password)
+        return made
+
+    def set_passwords(self, *passwords: str) -> None:
+        """Use these passwords for new connections.  Empty ones are skipped."""
+        encoded = [each.encode(errors="surrogateescape") for each in passwords]
+        self._of_passwords = self._generators(b"password ", encoded)
+
+    def set_key(self, key: bytes) -> None:
+        """Use this admin key for new connections."""
+        if key != self._key:
+            self._key, self._of_key = key, self._generators(b"key ", [key])
+
+    def _generators(self, kind: bytes, secrets: Sequence[bytes]) -> list[bytes]:
+        if self._is_unused:
+            return []
+        return [cpace.generator(secret, kind + self._channel) for secret in secrets if secret]
+
+    @property
+    def passwords_count(self) -> int:
+        """The number of passwords that a peer can prove to this node."""
+        return len(self._of_passwords)
+
+    @property
+    def generators(self) -> list[bytes]:
+        """One CPace generator for each secret."""
+        return self._of_key + self._of_passwords
+
+
+class Handshake:
+    """One side of the handshake on one connection.
+
+    Args:
+        acceptor: the name of the node that was dialled.
+
+    Attributes:
+        is_over: whether the other side's last frame has arrived.
+        is_proven: whether the other side has proved a shared secret.
+        lacks_password: this side has dialled and has a password, but only the key has matched.
+    """
+
+    def __init__(self, credentials: Credentials, acceptor: str) -> None:
+        self.is_over = self.is_proven = self.lacks_password = False
+        self._generators = credentials.generators
+        self._passwords_count = credentials.passwords_count
+        self._acceptor = acceptor
+        self._is_dialler = False
+        self._parties: list[cpace.Party] = []
+        #: The acceptor takes these proofs.  It is None until the acceptor has answered.
+        self._proofs: list[bytes] | None = None
+
+    def challenge(self) -> bytes:
+        """Make this side the dialler, and return its first frame."""
+        self._is_dialler = True
+        return c.frame(c.CHALLENGE, c.Challenge(self._make_shares()))
+
+    def receive(self, kind: int, value: Any) -> bytes:
+        """Take the other side's next frame.  Returns the frame to send back, or b"".
+
+        Raises:
+            FormatError: the frame is not the one that is due, or has an impossible share.
+        """
+        if self.is_over or kind != (c.CHALLENGE if self._proofs is None else c.PROOF):
+            raise FormatError(f"a frame of kind {kind} is not due in this handshake")
+        if self._proofs is not None:
+            self.is_over = True
+            self.is_proven = any(hmac.compare_digest(value, each) for each in self._proofs)
+            return b""
+        return self._prove(value) if self._is_dialler else self._answer(value)
+
+    def _answer(self, challenge: c.Challenge) -> bytes:
+        shares = self._make_shares()
+        pairs = [self._tags(own, other) for other in challenge.shares for own in self._parties]
+        self._proofs = [of_dialler for of_dialler, _ in pairs]
+        return c.frame(c.CHALLENGE, c.Challenge(shares, [of_acceptor for _, of_acceptor in pairs]))
+
+    def _prove(self, answer: c.Challenge) -> bytes:
+        if len(answer.tags) != len(self._parties) * len(answer.shares):
+            raise FormatError("a challenge is not answered with one tag for each pair of shares")
+        pairs = [self._tags(own, other) for own in self._parties for other in answer.shares]
+        right = [at for at, tag in enumerate(answer.tags) if hmac.compare_digest(pairs[at][1], tag)]
+        self.is_over, self.is_proven = True, bool(right)
+        if right and self._passwords_count:  # the pairs of the key come first
+            of_key_count = len(pairs) - self._passwords_count * len(answer.shares)
+            self.lacks_password = right[-1] < of_key_count
+        return c.frame(c.PROOF, pairs[right[0]][0] if right else b"")
+
+    def _make_shares(self) -> list[bytes]:
+        self._parties = [cpace.Party(point) for point in self._generators]
+        return [party.share for party in self._parties]
+
+    def _tags(self, own: cpace.Party, other: bytes) -> tuple[bytes, bytes]:
+        """Return the dialler's tag and the acceptor's tag for one pair of shares."""
+        first, second = (own.share, other) if self._is_dialler else (other, own.share)
+        dialler = cpace.Message(first, b"dialler")
+        acceptor = cpace.Message(second, b"acceptor " + self._acceptor.encode())
+        key = own.key(dialler, acceptor)
+        return cpace.tag(key, dialler), cpace.tag(key, acceptor)

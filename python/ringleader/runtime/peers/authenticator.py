@@ -1,0 +1,179 @@
+"""Runs the handshake of `auth.py` on a node's connections, and decides when it is mandatory."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Collection
+from typing import Any, Final
+
+import structlog
+
+from ringleader.errors import FormatError
+from ringleader.runtime.datadir.level import FIRST, Level
+from ringleader.runtime.peers import auth
+from ringleader.runtime.peers import codec as c
+from ringleader.runtime.peers.link import Link
+from ringleader.runtime.peers.peer import Peer
+from ringleader.runtime.peers.rpc import PeerCheck
+
+#: A release that cannot authenticate answers a challenge with this.
+_OF_OLDER_RELEASE: Final = c.Bye("format", f"unknown frame kind {c.CHALLENGE}")
+_OTHER_PASSWORD: Final = (
+    "give it this node's password.  Until then, it admits strangers if it has none, and it cannot "
+    "return if the admin key changes while it is down"
+)
+
+
+class Authenticator:
+    """See the module's docstring.
+
+    Args:
+        name: this node's name.
+        peers: returns the node's present peers.
+        refuse: closes a link, with a reason and a text.
+        say_hello: sends this node's HELLO on a link that it has dialled.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        credentials: auth.Credentials,
+        level: Level,
+        peers: Callable[[], Collection[Peer]],
+        refuse: Callable[[Link[Peer], str, str], None],
+        say_hello: Callable[[Peer, Link[Peer]], None],
+    ) -> None:
+        self.credentials = credentials
+        self._name = name
+        self._level = level
+        self._peers = peers
+        self._refuse = refuse
+        self._say_hello = say_hello
+        self._log = structlog.get_logger("ringleader.peers").bind(node=name)
+        #: Challenges that wait for their answer; oldest first.
+        self._challenges: deque[tuple[Link[Peer], c.Challenge]] = deque()
+        #: Peers whose address was last answered by a release that cannot authenticate.
+        self._older: set[str] = set()
+        #: Peers that have refused this node for want of a proof.
+        self._insisting: set[str] = set()
+
+    @property
+    def needs_proof(self) -> bool:
+        """Whether this node refuses everybody who has not authenticated.
+
+        Below `auth.LEVEL`, its peers may run a release that cannot authenticate.  But a node with a
+        new directory does not take a stranger's word for that.  It must hear it from a peer that
+        has authenticated or, with --refetch, at the addresses of most of its peers.
+        """
+        credentials, level = self.credentials, self._level
+        if not credentials.passwords_count:
+            return False
+        if level.in_force >= auth.LEVEL:
+            return True
+        if not credentials.is_new or level.in_force > FIRST or level.is_old:
+            return False
+        if credentials.refetches and 2 * len(self._older) > len(self._peers()):
+            return False
+        heard = [peer.about for peer in self._peers() if peer.incarnation >= 0]
+        return not any(it.old or (it.made_at < auth.LEVEL and not it.refetched) for it in heard)
+
+    def _begins_with_challenge(self, name: str) -> bool:
+        """A node without a password proves its key too, because its peer may have a password.
+
+        A node that has missed the rise of the level learns of it only on a connection that it has
+        dialled, because it calls every caller back.  So it also proves itself on demand.
+        """
+        is_expected = self._level.in_force >= auth.LEVEL or name in self._insisting
+        return (is_expected and bool(self.credentials.generators)) or self.needs_proof
+
+    def trusts(self, link: Link[Peer]) -> bool:
+        """Return whether the other end may be told and believed anything."""
+        return link.is_authenticated or not self.needs_proof
+
+    def peer_check(self, name: str) -> PeerCheck:
+        """Return the check with which a visit to this peer begins."""
+        challenges = self._begins_with_challenge(name)
+        handshake = auth.Handshake(self.credentials, name) if challenges else None
+        return PeerCheck(name, handshake, self.needs_proof)
+
+    def missing(self, level: int) -> list[str]:
+        """Name the connected peers that this level would shut out, with the remedy."""
+        if level < auth.LEVEL or not self.credentials.passwords_count:
+            return []
+        return [
+            f"{peer.name} has not proved the password of {self._name}: give both the same password"
+            for peer in self._peers()
+            if peer.out is not None and not peer.out.is_authenticated
+        ]
+
+    def on_dialled(self, peer: Peer, link: Link[Peer]) -> None:
+        """Send the first frame of a connection that this node has dialled."""
+        if self._begins_with_challenge(peer.name):
+            self._challenge(peer, link)
+        else:
+            self._say_hello(peer, link)
+
+    def on_ready(self, peer: Peer, link: Link[Peer]) -> None:
+        """Authenticate a dialled link after the HELLOs, so that it stays when the level rises."""
+        can_answer = peer.about.knows >= auth.LEVEL
+        if link.handshake is None and can_answer and self.credentials.generators:
+            self._challenge(peer, link)
+
+    def on_bye(self, link: Link[Peer], bye: c.Bye) -> c.Bye:
+        """Note whether a peer needs a challenge, or knows none.  Returns the BYE to report."""
+        if bye.reason == "password" and link.peer is not None:
+            self._insisting.add(link.peer.name)
+        if bye != _OF_OLDER_RELEASE or link.peer is None:
+            return bye
+        self._insisting.discard(link.peer.name)
+        self._older.add(link.peer.name)
+        return c.Bye("password", auth.OLDER_RELEASE)
+
+    def on_frame(self, link: Link[Peer], kind: int, value: Any) -> None:
+        """Handle a CHALLENGE or a PROOF, on a link that may be ready already."""
+        is_opening = kind == c.CHALLENGE and not link.dialled
+        if link.handshake is not None and not is_opening:
+            self._continue(link, kind, value)
+        elif link.handshake is None and is_opening:
+            link.handshake = auth.Handshake(self.credentials, self._name)
+            self._challenges.append((link, value))
+            if len(self._challenges) == 1:
+                link.loop.call_soon(self._answer_next)
+        else:
+            self._refuse(link, "format", f"a frame of kind {kind} is not due")
+
+    def _challenge(self, peer: Peer, link: Link[Peer]) -> None:
+        link.handshake = auth.Handshake(self.credentials, peer.name)
+        link.write([link.handshake.challenge()], peer.delay_seconds)
+
+    def _answer_next(self) -> None:
+        """Answer one challenge in each turn, so that many strangers cannot stall the node."""
+        while self._challenges:
+            link, challenge = self._challenges.popleft()
+            if not link.is_closing:
+                if self._challenges:
+                    link.loop.call_soon(self._answer_next)
+                self._continue(link, c.CHALLENGE, challenge)
+                return
+
+    def _continue(self, link: Link[Peer], kind: int, value: Any) -> None:
+        handshake, peer = link.handshake, link.peer
+        assert handshake is not None
+        try:
+            answer = handshake.receive(kind, value)
+        except FormatError as error:
+            self._refuse(link, "format", str(error))
+            return
+        if answer:
+            link.write([answer], peer.delay_seconds if peer is not None else 0.0)
+        if not handshake.is_over:
+            return
+        if handshake.lacks_password and peer is not None:
+            event = "a peer has another password, or none"
+            self._log.warning(event, peer=peer.name, advice=_OTHER_PASSWORD)
+        if not self.trusts(link):
+            self._refuse(link, "password", auth.NOT_SHARED)
+        elif link.dialled and not link.ready:
+            assert peer is not None
+            self._older.discard(peer.name)
+            self._say_hello(peer, link)

@@ -1,0 +1,75 @@
+"""Accepts a caller only after the same process has answered at the address of its node.
+
+A copy of a node's directory has the name, disk id, keys and certificate of that node.  Only the
+address tells the two apart.  So when an unknown process dials, the node answers its HELLO, stops
+reading, and dials the address that it has for that name.  It reads on when the HELLO from there has
+the caller's incarnation.  Otherwise it refuses the caller, and has recorded nothing of it.
+
+Callers do nothing for this, so it works with every release.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from ringleader.limits import PEER_CALLBACK_SECONDS
+from ringleader.runtime.peers.codec import Hello
+from ringleader.runtime.peers.link import Link
+from ringleader.runtime.peers.peer import Peer
+
+
+class Callback:
+    """The callers that wait for this node to dial them back.
+
+    Args:
+        refuse: is called with a caller's link and an explanation.
+    """
+
+    def __init__(self, refuse: Callable[[Link[Peer], str], None]) -> None:
+        self._refuse = refuse
+        #: For each name, the incarnation that last answered at its address.
+        self._answered: dict[str, int] = {}
+        self._held: dict[Link[Peer], Hello] = {}
+
+    def holds(self, link: Link[Peer], peer: Peer, hello: Hello) -> bool:
+        """Return whether the link has to wait.  If so, stop reading it, and dial the peer."""
+        if link.dialled or hello.incarnation in (peer.incarnation, self._answered.get(peer.name)):
+            return False
+        self._held[link] = hello
+        link.transport.pause_reading()
+        if link.deadline is not None:
+            link.deadline.cancel()
+        link.deadline = link.loop.call_later(PEER_CALLBACK_SECONDS, self._give_up, link, peer)
+        peer.wake.set()
+        return True
+
+    def released(self, link: Link[Peer], hello: Hello) -> list[tuple[Link[Peer], Hello]]:
+        """Note a HELLO.  If it answers a dial, return the held links of the same process."""
+        if not link.dialled or link.peer is None or link.peer.name != hello.name:
+            return []
+        self._answered[hello.name] = hello.incarnation
+        same = [
+            (held, first)
+            for held, first in self._held.items()
+            if (first.name, first.incarnation) == (hello.name, hello.incarnation)
+        ]
+        return [(held, first) for held, first in same if self._read_on(held)]
+
+    def forget(self, link: Link[Peer]) -> None:
+        """Drop a link that has ended."""
+        self._held.pop(link, None)
+
+    def _read_on(self, link: Link[Peer]) -> bool:
+        if self._held.pop(link, None) is None or link.transport.is_closing():
+            return False
+        link.transport.resume_reading()
+        return True
+
+    def _give_up(self, link: Link[Peer], peer: Peer) -> None:
+        if self._read_on(link):
+            where = f"{peer.node.host} port {peer.node.peer_port}"
+            self._refuse(
+                link,
+                f"the caller {peer.name!r} does not answer at that node's address, {where}: "
+                "correct the address or the firewall, or stop the caller if it is a copy",
+            )

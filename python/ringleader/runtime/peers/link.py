@@ -1,0 +1,256 @@
+"""One connection to another node, with optional simulated latency.
+
+A `Link` decodes frames and passes them to its owner.  It can delay outgoing bytes, in order, so
+that a cluster on one machine has the latencies of a real one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import time
+from collections import deque
+from typing import Any, Generic, Protocol, TypeVar
+
+from ringleader.consensus.wire import Codec
+from ringleader.errors import FormatError
+from ringleader.limits import PEER_BULK_BYTES
+from ringleader.runtime.datadir.about import About
+from ringleader.runtime.peers.auth import Handshake
+from ringleader.runtime.peers.codec import Frames
+
+__all__ = ["Link"]
+
+#: Delayed bytes may leave this much early, because uvloop's timers count whole milliseconds.  So
+#: does its clock, which is why times come from `time.monotonic`.
+_EARLY_SECONDS = 0.0005
+#: With more unsent bytes than this, the link counts as paused.
+_HIGH_WATER_BYTES = 2**20
+#: How long a closing connection may take to send its last bytes.
+_CLOSE_SECONDS = 1.0
+#: A closing connection reads in pieces of this size, and discards them.
+_IGNORED_BYTES = 2**14
+
+#: The owner's record of a peer.  A link only holds it.
+P = TypeVar("P")
+
+
+class Owner(Protocol[P]):
+    """The node that a link belongs to, and its callbacks."""
+
+    name: str
+    loop: asyncio.AbstractEventLoop
+
+    def on_link(self, link: Link[P]) -> None: ...
+    def on_link_lost(self, link: Link[P], error: Exception | None) -> None: ...
+    def on_bytes(self, link: Link[P], count: int) -> None: ...
+    def on_bulk(self, source: Link[P] | None, size: int) -> None: ...
+    def on_bad_bytes(self, link: Link[P], error: FormatError) -> None: ...
+    def on_frame(self, link: Link[P], kind: int, value: Any) -> None: ...
+
+
+class Link(asyncio.BufferedProtocol, Generic[P]):
+    """One connection, dialled or accepted.
+
+    Attributes:
+        peer: the other end.  On an accepted connection, None until its HELLO arrives.
+        ready: whether both sides have sent their HELLO.
+        done: completes when the connection is closed.
+        quiet: the owner's ticks since bytes last arrived.
+        was_ready: whether it was ever ready.
+        ended: whether the owner has handled the disconnect.
+        told: the last `About` that this node sent on it.
+        slow: whether it was closed for a lasting reason, so that the next dial should wait.
+        handshake: the authentication of the other end, once one has begun.
+    """
+
+    def __init__(self, owner: Owner[P], codec: Codec, dialled: P | None) -> None:
+        self.owner = owner
+        self.peer = dialled
+        self.dialled = dialled is not None
+        self.ready = False
+        self.was_ready = False
+        self.ended = False
+        self.told: About | None = None
+        self.slow = False
+        self.handshake: Handshake | None = None
+        self.paused = False
+        self.quiet = 0
+        #: Ping number -> when it was sent, by `time.monotonic`; oldest first.
+        self.pings: dict[int, float] = {}
+        self.loop = owner.loop
+        self.done: asyncio.Future[None] = self.loop.create_future()
+        self.deadline: asyncio.TimerHandle | None = None
+        self.transport: Any = None
+        self._frames = Frames(codec)
+        self._closing = False
+        #: Delayed writes: (due time, pieces, size).
+        self._held: deque[tuple[float, list[bytes], int]] = deque()
+        self._held_bytes = 0
+        #: Total bytes written.
+        self.written_bytes = 0
+        self._timer: asyncio.TimerHandle | None = None
+
+    # --- called by asyncio --------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = transport
+        if self.done.done():  # given up while it was being made
+            self.transport.abort()
+            return
+        self.transport.set_write_buffer_limits(high=_HIGH_WATER_BYTES)
+        sock = transport.get_extra_info("socket")
+        if sock is not None:
+            with contextlib.suppress(OSError):
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        self.owner.on_link(self)
+
+    def connection_lost(self, error: Exception | None) -> None:
+        if self.done.done():
+            return
+        self._closing = True
+        self._forget_held()
+        if self.deadline is not None:
+            self.deadline.cancel()
+            self.deadline = None
+        self.owner.on_link_lost(self, error)
+        self.done.set_result(None)
+
+    def get_buffer(self, sizehint: int) -> memoryview | bytearray:
+        return bytearray(_IGNORED_BYTES) if self._closing else self._frames.room()
+
+    def buffer_updated(self, nbytes: int) -> None:
+        if self._closing:
+            return
+        frames = self._frames
+        frames.wrote(nbytes)
+        self.quiet = 0
+        self.owner.on_bytes(self, nbytes)
+        while not self._closing:
+            try:
+                frame = frames.next()
+            except FormatError as error:
+                self.owner.on_bad_bytes(self, error)
+                return
+            if frame is None:
+                if frames.wanted_bytes > PEER_BULK_BYTES:
+                    self.owner.on_bulk(self, frames.wanted_bytes)
+                return
+            self.owner.on_frame(self, *frame)
+
+    def eof_received(self) -> bool:
+        return False
+
+    def pause_writing(self) -> None:
+        self.paused = True
+
+    def resume_writing(self) -> None:
+        self.paused = False
+
+    # --- called by the owner --------------------------------------------------------------------
+
+    def introduce(self, peer: P, name: str) -> None:
+        """Mark the link as ready, after a valid HELLO."""
+        self.peer = peer
+        self.ready = True
+        self._frames.introduce(name, self.owner.name)
+        if self.deadline is not None:
+            self.deadline.cancel()
+            self.deadline = None
+
+    def trust(self, seconds: float) -> None:
+        """Let a visitor that has proved its key send a large frame, and stay for this long."""
+        self._frames.trust()
+        if self.deadline is not None:
+            self.deadline.cancel()
+        self.deadline = self.loop.call_later(seconds, self.abort)
+
+    @property
+    def is_authenticated(self) -> bool:
+        """Whether the other end has proved the password or the admin key."""
+        return self.handshake is not None and self.handshake.is_proven
+
+    @property
+    def is_closing(self) -> bool:
+        return self._closing
+
+    def queued_bytes(self) -> int:
+        """Bytes that are delayed, or that the socket has not taken."""
+        if self._closing:
+            return 0
+        return self._held_bytes + int(self.transport.get_write_buffer_size())
+
+    def write(self, pieces: list[bytes], delay_seconds: float = 0.0) -> None:
+        """Sends the pieces after all earlier ones, `delay_seconds` from now."""
+        if self._closing:
+            return
+        size = sum(map(len, pieces))
+        self.written_bytes += size
+        if size > PEER_BULK_BYTES and (largest := max(map(len, pieces))) > PEER_BULK_BYTES:
+            self.owner.on_bulk(None, largest)
+        if delay_seconds > 0 or self._held:
+            self._held.append((time.monotonic() + delay_seconds, pieces, size))
+            self._held_bytes += size
+            if self._timer is None:
+                self._timer = self.loop.call_later(delay_seconds, self._release)
+        else:
+            self._write(pieces)
+
+    def _write(self, pieces: list[bytes]) -> None:
+        if len(pieces) == 1:
+            self.transport.write(pieces[0])
+        else:
+            self.transport.writelines(pieces)
+
+    def _release(self) -> None:
+        self._timer = None
+        now = time.monotonic()
+        pieces: list[bytes] = []
+        while self._held and self._held[0][0] <= now + _EARLY_SECONDS:
+            _, some, size = self._held.popleft()
+            pieces += some
+            self._held_bytes -= size
+        if pieces and not self._closing:
+            self._write(pieces)
+        if self._held:
+            self._timer = self.loop.call_later(self._held[0][0] - now, self._release)
+
+    def _forget_held(self) -> None:
+        self._held.clear()
+        self._held_bytes = 0
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def close(self, *last: bytes) -> None:
+        """Sends all queued bytes and `last`, then closes.  Further input is ignored.
+
+        The other side gets `_CLOSE_SECONDS` to close first: closing a socket with unread input can
+        lose its last output.
+        """
+        if self._closing:
+            return
+        pieces = [piece for _, some, _ in self._held for piece in some]
+        self._forget_held()
+        pieces += last
+        if pieces:
+            self._write(pieces)
+        self._closing = True
+        self.ready = False
+        if self.transport.can_write_eof():  # not with TLS
+            self.transport.write_eof()
+        else:
+            self.transport.close()
+        if self.deadline is not None:
+            self.deadline.cancel()
+        self.deadline = self.loop.call_later(_CLOSE_SECONDS, self.abort)
+
+    def abort(self) -> None:
+        """Closes at once.  Unsent bytes are lost."""
+        self._closing = True
+        self.ready = False
+        self._forget_held()
+        if self.transport is not None:
+            self.transport.abort()

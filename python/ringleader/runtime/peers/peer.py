@@ -1,0 +1,179 @@
+"""The state of one peer: its links, queues, unanswered requests and counters."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Protocol
+
+from ringleader.limits import (
+    PEER_UNTAKEN_BYTES_MAX,
+    SHARDS_MAX,
+)
+from ringleader.runtime.datadir.about import About
+from ringleader.runtime.peers import codec as c
+from ringleader.runtime.peers.codec import Request, Response
+from ringleader.runtime.peers.link import Link
+
+#: Number of round trips kept for each peer.
+_ROUND_TRIPS = 32
+
+Done = Callable[[Response], None]
+
+
+class PeerNode(Protocol):
+    """The part of `config.NodeConfig` that connections need."""
+
+    @property
+    def name(self) -> str: ...
+    @property
+    def dc(self) -> str: ...
+    @property
+    def host(self) -> str: ...
+    @property
+    def listen(self) -> str: ...
+    @property
+    def peer_port(self) -> int: ...
+    @property
+    def second_port(self) -> int: ...
+
+
+@dataclass(slots=True)
+class Counters:
+    """Totals for one peer since the start.  They only grow."""
+
+    bytes_in: int = 0
+    bytes_out: int = 0
+    frames_in: int = 0
+    messages_in: int = 0
+    messages_out: int = 0
+    messages_dropped: int = 0
+    requests_in: int = 0
+    requests_out: int = 0
+    requests_unsent: int = 0
+    requests_lost: int = 0
+    #: Requests refused because the peer does not read its responses.
+    requests_refused: int = 0
+    responses_in: int = 0
+    responses_out: int = 0
+    responses_dropped: int = 0
+    #: Responses to requests that were given up.
+    responses_late: int = 0
+    connects: int = 0
+    failures: int = 0
+    #: Connections closed because nothing arrived.
+    silent: int = 0
+
+
+class Peer:
+    """One other node, as this one sees it."""
+
+    def __init__(self, node: PeerNode, delay_seconds: float, writer: c.MessagesWriter) -> None:
+        self.node = node
+        self.name = node.name
+        self.delay_seconds = delay_seconds
+        self.writer = writer
+        self.counters = Counters()
+        #: The connection that this node dialled, after both HELLOs.
+        self.out: Link[Peer] | None = None
+        #: The connection that the peer dialled.
+        self.incoming: Link[Peer] | None = None
+        #: The incarnation in its last accepted HELLO; -1: none yet.
+        self.incarnation = -1
+        #: The `About` in its last HELLO.
+        self.about = About()
+        self.respond: Responder | None = None
+        self.requests: list[Request] = []
+        self.responses: list[Response] = []
+        #: Unanswered requests: id -> (callback, deadline).
+        self.calls: dict[int, tuple[Done, float]] = {}
+        #: Bytes that may still be queued, as of the last check; 0: not connected.
+        self.room = 0
+        #: Bytes of the requests, and of the responses, that wait for `flush`.
+        self.request_bytes = 0
+        self.response_bytes = 0
+        #: Responses that the socket has not taken: (end offset in the link's stream, size); and
+        #: their total size.
+        self.written_answers: deque[tuple[int, int]] = deque()
+        self.written_answer_bytes = 0
+        #: Ticks for which the peer has not dialled back.
+        self.one_way_ticks = 0
+        self.is_dirty = False
+        self.is_draining = False
+        #: Set when there is a reason to dial at once.
+        self.wake = asyncio.Event()
+        self.round_trips: deque[tuple[float, float]] = deque(maxlen=_ROUND_TRIPS)  # both in ms
+        self.smoothed_ms: float | None = None
+        self.is_skewed = False
+        self.trouble = ""
+        self.trouble_at = 0.0
+
+    @property
+    def answering(self) -> Link[Peer] | None:
+        """The link that responses leave on."""
+        return self.out if self.out is not None else self.incoming
+
+    def answer_bytes(self) -> int:
+        """Bytes of responses that wait, here or in the socket.  O(1), amortized."""
+        link = self.answering
+        if link is None:
+            return 0
+        answers = self.written_answers
+        taken_bytes = link.written_bytes - link.queued_bytes()
+        while answers and answers[0][0] <= taken_bytes:
+            self.written_answer_bytes -= answers.popleft()[1]
+        return self.written_answer_bytes + self.response_bytes
+
+    def forget_answers(self) -> None:
+        """Reset the count of written responses, because `answering` changes."""
+        self.written_answers.clear()
+        self.written_answer_bytes = 0
+
+    @property
+    def skew_ms(self) -> float | None:
+        """How far the peer's clock is ahead.  Uses the fastest recent round trip, because the error
+        is up to half of a round trip."""
+        return min(self.round_trips)[1] if self.round_trips else None
+
+
+class Responder:
+    """Sends responses to one incarnation of one peer, at most one for each request.
+
+    Requests for a shard are executed in the order in which they were sent.  After a refusal, all
+    requests of that epoch or an earlier one are refused too.  The caller begins a new epoch only
+    when it has seen the refusal.
+    """
+
+    __slots__ = ("_incarnation", "_peer", "_refused", "_respond")
+
+    def __init__(
+        self, respond: Callable[[Peer, int, Response], None], peer: Peer, incarnation: int
+    ) -> None:
+        #: Shard -> the last epoch with a refused request.
+        self._refused: dict[int, int] = {}
+        self._respond = respond
+        self._peer = peer
+        self._incarnation = incarnation
+
+    def __call__(self, response: Response) -> None:
+        """Queues a response.  While `is_full`, a reply longer than `limits.PEER_LONG_REPLY_BYTES`
+        is replaced by the status "unknown"."""
+        self._respond(self._peer, self._incarnation, response)
+
+    def refuse(self, id: int, shard: int, epoch: int, leader: str = "") -> None:
+        """Queues the response that a request was not executed."""
+        if epoch > self._refused.get(shard, -1) and shard < SHARDS_MAX:
+            self._refused[shard] = epoch
+        self(Response(id, "refused", b"", leader))
+
+    def refuses(self, shard: int, epoch: int) -> bool:
+        """Whether a request must be refused because an earlier one was."""
+        return epoch <= self._refused.get(shard, -1)
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the peer has so many unread responses that long ones are dropped.  Callers can
+        check this to avoid encoding them."""
+        return self._peer.answer_bytes() > PEER_UNTAKEN_BYTES_MAX

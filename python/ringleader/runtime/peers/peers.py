@@ -1,0 +1,645 @@
+"""The other nodes: consensus messages, requests and pings, over one connection per direction.
+
+Each node dials every other one, so a pair of nodes has two connections.  On the dialled one, a node
+sends its messages, requests, responses and pings.  On the accepted one it sends pongs, and also
+responses while the dialled one is down.
+
+    flush()     once per loop turn: one frame of each kind to each peer with something waiting
+    send()      never fails: a message that cannot leave now is dropped, as consensus allows
+    call()      reports the outcome of a request exactly once
+
+`dial.py` opens and checks the connections, and `peer.py` has the state of each peer.  The memory
+used for a peer is bounded by `limits.PEER_*`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import asdict
+from typing import Any
+
+from ringleader.consensus.message import Message, SnapshotChunk
+from ringleader.errors import (
+    FormatError,
+    NodeNotFound,
+)
+from ringleader.limits import (
+    CLOCK_SKEW_MS_MAX,
+    PEER_ANSWER_BYTES_MAX,
+    PEER_BULK_BYTES_PER_MS,
+    PEER_BULK_SECONDS,
+    PEER_CALLS_MAX,
+    PEER_LONG_REPLY_BYTES,
+    PEER_PING_SECONDS,
+    PEER_QUEUE_BYTES_MAX,
+    PEER_QUIET_TICKS,
+    PEER_REQUESTS_TOGETHER,
+    PEER_SILENT_SECONDS,
+    PEER_UNTAKEN_BYTES_MAX,
+)
+from ringleader.runtime.base import replies
+from ringleader.runtime.base.scheduler import Lane, Work
+from ringleader.runtime.datadir.about import About
+from ringleader.runtime.datadir.disks import MEMBER, Disks
+from ringleader.runtime.datadir.level import Level
+from ringleader.runtime.datadir.replica_ids import node_of
+from ringleader.runtime.peers import codec as c
+from ringleader.runtime.peers.auth import Credentials
+from ringleader.runtime.peers.codec import Request, Response
+from ringleader.runtime.peers.dial import Connections, PeerConfig
+from ringleader.runtime.peers.link import Link
+from ringleader.runtime.peers.peer import Counters, Done, Peer, Responder
+
+__all__ = ["Peers"]
+
+#: Weight of a new round trip in the smoothed one (RFC 6298, section 2).
+_ALPHA = 0.125
+#: Number of unanswered pings kept for each link.
+_PINGS_MAX = 64
+#: A peer that has not dialled back for this many ticks may not know our address.
+_ONE_WAY_TICKS = 6
+_DROPPED = "message dropped"
+#: UNCERTAIN, because this module does not know whether the command was a write.
+_TOO_LARGE = replies.pack(
+    replies.ReplyError(
+        "UNCERTAIN the command was executed, and its reply is too large to be passed on between "
+        "nodes: ask the leader of the shard itself"
+    )
+)
+#: Approximate size of a request without its arguments.
+_REQUEST_BYTES = 64
+
+
+class Peers(Connections):
+    """Sends and receives the messages, requests and pings of one node.
+
+    All callbacks but `on_call` run on the loop, never within `send`, `call` or `flush`.
+
+    Args:
+        config: the cluster.
+        name: this node.
+        loop: the event loop.
+        on_messages: called with a peer's name and its consensus messages, [(group, message), ...].
+        on_requests: called with a peer's name, a few of its requests, and their `Responder`.
+            Responses leave with the next `flush`.  If they pile up, the remaining requests are
+            refused without a call.
+        on_data: called with a peer's name and its node data.
+        on_peer: called when a peer becomes reachable (True) or unreachable.
+        on_call: called within `call`, when a request waits for `flush`.
+        work: takes bursts of requests and responses, so that heartbeats pass them.
+        level: the cluster's level.  It rises when a peer reports a higher one.
+        disks: the disk ids of all nodes; None: they are not checked.
+        credentials: the secrets with which nodes authenticate; None: this node has none.
+        incarnation: grows with each start of this node; the default is the time in ms.
+        server_ssl, client_ssl: for mutual TLS; both or none.
+        verify_names: with TLS, a peer's certificate must have its node's name as a DNS name in
+            subjectAltName or, if there is none, as the common name.
+        queue_bytes_max: limit of queued bytes for one peer.
+        silent_seconds: a connection is closed if nothing arrives for this long.
+        listen: a socket to accept on, in place of the address in `config`.
+        wall_ms: the clock, in ms since 1970.
+
+    Raises:
+        NodeNotFound: `config` has no node of this name.
+        SettingError: an unknown consensus, or one SSL context without the other.
+    """
+
+    def __init__(
+        self,
+        config: PeerConfig,
+        name: str,
+        loop: asyncio.AbstractEventLoop,
+        on_messages: Callable[[str, list[tuple[int, Message]]], None],
+        on_requests: Callable[[str, list[Request], Responder], None],
+        *,
+        on_data: Callable[[str, bytes], None] = lambda name, data: None,
+        on_peer: Callable[[str, bool], None] = lambda name, connected: None,
+        on_call: Callable[[], None] = lambda: None,
+        work: Work | None = None,
+        level: Level | None = None,
+        disks: Disks | None = None,
+        credentials: Credentials | None = None,
+        incarnation: int | None = None,
+        server_ssl: ssl.SSLContext | None = None,
+        client_ssl: ssl.SSLContext | None = None,
+        verify_names: bool = False,
+        queue_bytes_max: int = PEER_QUEUE_BYTES_MAX,
+        silent_seconds: float = PEER_SILENT_SECONDS,
+        listen: socket.socket | None = None,
+        wall_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000,
+    ) -> None:
+        super().__init__(
+            config,
+            name,
+            loop,
+            level=level,
+            disks=disks,
+            credentials=credentials,
+            incarnation=incarnation,
+            server_ssl=server_ssl,
+            client_ssl=client_ssl,
+            verify_names=verify_names,
+            listen=listen,
+            wall_ms=wall_ms,
+        )
+        self._on_messages = on_messages
+        self._on_requests = on_requests
+        self._on_data = on_data
+        self._on_peer = on_peer
+        self._on_call = on_call
+        self.work = work or Work()
+        self._requests = Lane(self.work)
+        self._outcomes = Lane(self.work)
+        self._queue_bytes_max = queue_bytes_max
+        self._quiet_ticks_max = max(2, round(silent_seconds / PEER_PING_SECONDS))
+        #: Called with the sender of a very large frame; within `flush` with "".
+        self.on_slower: Callable[[str], None] = lambda sender: None
+        #: Is offered each piece of a snapshot for a later life.  True: it has taken the piece.
+        self.holds: Callable[[int, SnapshotChunk], bool] = lambda group, chunk: False
+        #: Stands for all nodes that the map does not have: it is never connected.
+        self._nobody = Peer(self._own, 0.0, c.MessagesWriter(self._codec))
+        self._nobody.trouble = "is not in the cluster map"
+        self._bulk_ms = 0
+        self._bulk_until_s = 0.0
+        self._dirty: list[Peer] = []
+        self._next_request = 1
+        self._next_ping = 1
+        self._ticking: asyncio.TimerHandle | None = None
+        self._is_draining = False
+
+    # --- start and stop -------------------------------------------------------------------------
+
+    async def start(self) -> None:
+        """Listens, dials, and starts the pings; see `Connections.start`."""
+        await super().start()
+        self._ticking = self.loop.call_later(PEER_PING_SECONDS, self._tick)
+
+    async def stop(self) -> None:
+        """Sends the queues and a BYE, and closes everything.  Unanswered calls end as "lost"."""
+        if self._is_stopping:
+            return
+        self._requests.finish()
+        self.flush()
+        if self._ticking is not None:
+            self._ticking.cancel()
+        await super().stop()
+        for peer in self._peers.values():
+            self._lose_calls(peer)
+        await asyncio.sleep(0)  # lets their callbacks run
+        self._outcomes.finish()
+
+    def drain(self) -> None:
+        """Tells the peers that this node is stopping, so that none hands leadership to it."""
+        self._is_draining = True
+        for peer in self._peers.values():
+            if peer.out is not None:
+                self._ping(peer, peer.out)
+
+    # --- sending --------------------------------------------------------------------------------
+
+    def send(self, group: int, messages: Sequence[Message], *, may_wait: bool = True) -> None:
+        """Queues the messages of one group, each for the node of the member that it names.
+
+        If that node is not connected or its queue is full, the message is dropped and counted.
+        Without `may_wait`, none is offered to `holds`.
+        """
+        for message in messages:
+            peer = self._peers.get(message.to)
+            number = group
+            if peer is None or message.sender != self.name:
+                peer = self._peers.get(node_of(message.to))
+                if peer is None:
+                    if not self.epoch:  # a group's log may be ahead of the map, or behind it
+                        why = "it is not in the cluster"
+                        self._complain(str(message.to), "unknown", why, _DROPPED)
+                    continue
+                if may_wait and isinstance(message, SnapshotChunk) and self.holds(group, message):
+                    continue
+                number += c.lives_bits(message.sender, message.to)
+            writer = peer.writer
+            if writer.bytes >= peer.room and not self._find_room(peer):
+                peer.counters.messages_dropped += 1
+                continue
+            try:
+                writer.add(number, message)
+            except FormatError as error:
+                peer.counters.messages_dropped += 1
+                self._complain(peer.name, "message", str(error), _DROPPED)
+                continue
+            if not peer.is_dirty:
+                peer.is_dirty = True
+                self._dirty.append(peer)
+
+    def send_data(self, peer_name: str, data: bytes) -> bool:
+        """Queues node data, which travels with the messages.  Returns False if it was dropped.
+
+        Raises:
+            FormatError: it is too large for any frame.
+            NodeNotFound: there is no such peer.
+        """
+        peer = self._peer(peer_name)
+        if peer.writer.bytes >= peer.room and not self._find_room(peer):
+            peer.counters.messages_dropped += 1
+            return False
+        peer.writer.add_data(data)
+        self._mark(peer)
+        return True
+
+    def call(self, peer_name: str, request: Request, done: Done) -> bool:
+        """Queues a request and sets `request.id`.  Returns False if it cannot be queued.
+
+        `done` is called exactly once, in a later turn of the loop, with the peer's response.  If
+        the connection breaks or the budget runs out, the status is "unsent" (certainly not
+        executed) or "lost" (possibly executed).
+
+        Raises:
+            NodeNotFound: there is no such peer.
+        """
+        peer = self._peer(peer_name)
+        request.id = self._next_request
+        self._next_request += 1
+        has_room = peer.request_bytes < peer.room or self._find_room(peer)
+        if not has_room or len(peer.calls) >= PEER_CALLS_MAX:
+            peer.counters.requests_unsent += 1
+            self.loop.call_soon(done, Response(request.id, "unsent"))
+            return False
+        peer.calls[request.id] = done, self.loop.time() + request.budget_ms / 1000
+        peer.requests.append(request)
+        peer.request_bytes += sum(map(len, request.args)) + _REQUEST_BYTES
+        self._mark(peer)
+        self._on_call()
+        return True
+
+    def flush(self) -> None:
+        """Sends all queues.  Call it once at the end of each turn of the loop that queued
+        something.  O(peers with a non-empty queue)."""
+        dirty, self._dirty = self._dirty, []
+        for peer in dirty:
+            peer.is_dirty = False
+            self._flush(peer)
+
+    def _flush(self, peer: Peer) -> None:
+        counters = peer.counters
+        link = peer.out
+        pieces: list[bytes] = []
+        if link is not None:
+            if peer.writer.count:
+                counters.messages_out += peer.writer.count
+                pieces = peer.writer.take()
+            if peer.requests:
+                requests, peer.requests = peer.requests, []
+                made, too_large = c.frames(c.REQUESTS, requests)
+                pieces += made
+                counters.requests_out += len(requests) - len(too_large)
+                for request in too_large:
+                    self._settle_soon(peer, request.id, "unsent")
+            peer.request_bytes = 0
+            if pieces:
+                self._write(peer, link, pieces)
+        if peer.responses:
+            self._flush_responses(peer)
+        if link is not None:
+            peer.room = self._queue_bytes_max - link.queued_bytes()
+
+    def _flush_responses(self, peer: Peer) -> None:
+        responses, peer.responses = peer.responses, []
+        peer.response_bytes = 0
+        link = peer.answering
+        if link is None:
+            peer.counters.responses_dropped += len(responses)
+            return
+        made, too_large = c.frames(c.RESPONSES, responses)
+        if too_large:
+            peer.counters.responses_dropped += len(too_large)
+            self._complain(peer.name, "response", "it is too large for any frame", _DROPPED)
+            # Send an error, so that the caller neither waits nor retries.
+            more, _ = c.frames(
+                c.RESPONSES, [Response(each.id, "done", _TOO_LARGE) for each in too_large]
+            )
+            made += more
+        peer.counters.responses_out += len(responses) - len(too_large)
+        if not made:
+            return
+        self._write(peer, link, made)
+        size = sum(map(len, made))
+        peer.written_answers.append((link.written_bytes, size))
+        peer.written_answer_bytes += size
+
+    def _write(self, peer: Peer, link: Link[Peer], pieces: list[bytes]) -> None:
+        peer.counters.bytes_out += sum(map(len, pieces))
+        link.write(pieces, peer.delay_seconds)
+
+    def _mark(self, peer: Peer) -> None:
+        if not peer.is_dirty:
+            peer.is_dirty = True
+            self._dirty.append(peer)
+
+    def _find_room(self, peer: Peer) -> bool:
+        """Updates `peer.room`, as the socket may have drained.  Returns whether more fits."""
+        if peer.out is None:
+            return False
+        peer.room = self._queue_bytes_max - peer.out.queued_bytes()
+        return max(peer.writer.bytes, peer.request_bytes) < peer.room
+
+    def _respond(self, peer: Peer, incarnation: int, response: Response) -> None:
+        link = peer.answering
+        if (
+            peer.incarnation != incarnation
+            or link is None
+            or peer.response_bytes + link.queued_bytes() >= self._queue_bytes_max
+        ):
+            peer.counters.responses_dropped += 1
+            return
+        is_long = len(response.reply) > PEER_LONG_REPLY_BYTES
+        if is_long and peer.answer_bytes() > PEER_UNTAKEN_BYTES_MAX:
+            # Replies from the log come in bursts, long after `_serve` admitted their requests.
+            peer.counters.responses_dropped += 1
+            response = Response(response.id, "unknown")
+        peer.responses.append(response)
+        peer.response_bytes += len(response.reply) + _REQUEST_BYTES
+        self._mark(peer)
+
+    def _serve(
+        self, peer: Peer, respond: Responder, requests: list[Request], came_s: float
+    ) -> Iterator[None]:
+        """Passes requests to `on_requests`, as long as the peer reads the responses."""
+        for start in range(0, len(requests), PEER_REQUESTS_TOGETHER):
+            some = requests[start : start + PEER_REQUESTS_TOGETHER]
+            if (waited_s := self.loop.time() - came_s) > PEER_PING_SECONDS:
+                for request in some:
+                    request.budget_ms -= int(waited_s * 1000)
+            if peer.answer_bytes() > PEER_ANSWER_BYTES_MAX:
+                peer.counters.requests_refused += len(some)
+                for request in some:
+                    respond.refuse(request.id, request.shard, request.epoch)
+            else:
+                self._on_requests(peer.name, some, respond)
+            yield None
+
+    # --- status of peers ------------------------------------------------------------------------
+
+    def _peer(self, name: str) -> Peer:
+        peer = self._peers.get(name)
+        if peer is None:
+            if self.epoch:  # a hint or a group can name a node before the map does, and after
+                return self._nobody
+            raise NodeNotFound(f"the node {self.name!r} has no peer {name!r}")
+        return peer
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """All other nodes, in the order of the cluster file."""
+        return tuple(peer.name for peer in self._peers.values())
+
+    def connected(self, peer_name: str) -> bool:
+        """Whether messages and requests can leave for this peer now."""
+        peer = self._peers.get(peer_name)
+        return peer is not None and peer.out is not None
+
+    def silent(self, peer_name: str) -> bool:
+        """Whether nothing has arrived for `PEER_QUIET_TICKS`.  A working peer answers pings, so
+        this one is cut off or stalled."""
+        peer = self._peer(peer_name)
+        links = [link for link in (peer.out, peer.incoming) if link is not None]
+        return all(link.quiet >= PEER_QUIET_TICKS for link in links)
+
+    def draining(self, peer_name: str) -> bool:
+        """Whether the peer said that it is stopping, and has not reconnected since."""
+        return self._peer(peer_name).is_draining
+
+    def rtt_ms(self, peer_name: str) -> float | None:
+        """The smoothed round trip time in ms; None: none was measured yet."""
+        return self._peer(peer_name).smoothed_ms
+
+    def rtt_max_ms(self, peer_name: str) -> float | None:
+        """The longest of the last round trips (about 8 seconds of them), in ms."""
+        round_trips = self._peer(peer_name).round_trips
+        return max(round_trips)[0] if round_trips else None
+
+    def skew_ms(self, peer_name: str) -> float | None:
+        """How far the peer's clock is ahead of this node's, in ms; see `Peer.skew_ms`."""
+        return self._peer(peer_name).skew_ms
+
+    def abouts(self) -> dict[str, About | None]:
+        """The last `About` of each peer; None if it is unreachable."""
+        return {
+            peer.name: None if peer.out is None else peer.about for peer in self._peers.values()
+        }
+
+    def is_whole(self, peer_name: str) -> bool:
+        """Whether the peer is connected and says that it has its data."""
+        peer = self._peer(peer_name)
+        return peer.out is not None and peer.about.part == MEMBER
+
+    def tried(self, peer_name: str) -> bool:
+        """Whether this peer is connected, or an attempt to connect has failed."""
+        peer = self._peer(peer_name)
+        return peer.out is not None or bool(peer.trouble)
+
+    def counters(self, peer_name: str) -> Counters:
+        """The totals for this peer."""
+        return self._peer(peer_name).counters
+
+    def status(self) -> list[dict[str, Any]]:
+        """The state and counters of each peer, ready for JSON."""
+        return [
+            {
+                "name": peer.name,
+                "dc": peer.node.dc,
+                "connected": peer.out is not None,
+                "accepted": peer.incoming is not None,
+                "draining": peer.is_draining,
+                "paused": peer.out is not None and peer.out.paused,
+                "incarnation": peer.incarnation if peer.incarnation >= 0 else None,
+                "queued_bytes": peer.out.queued_bytes() if peer.out is not None else 0,
+                "waiting_calls": len(peer.calls),
+                "rtt_ms": peer.smoothed_ms,
+                "rtt_max_ms": self.rtt_max_ms(peer.name),
+                "skew_ms": peer.skew_ms,
+                "trouble": peer.trouble,
+                "level": peer.about.level if peer.incarnation >= 0 else None,
+                "knows": peer.about.knows if peer.incarnation >= 0 else None,
+                **asdict(peer.counters),
+            }
+            for peer in self._peers.values()
+        ]
+
+    # --- called by links and by `Connections` ----------------------------------------------------
+
+    def on_frame(self, link: Link[Peer], kind: int, value: Any) -> None:
+        """Handles a received frame."""
+        peer = link.peer
+        if not link.ready:
+            self._on_first_frame(link, kind, value)
+            return
+        assert peer is not None
+        counters = peer.counters
+        counters.frames_in += 1
+        if self._peers.get(peer.name) is not peer and kind in (c.MESSAGES, c.HELLO):
+            return  # it was removed: see `use`
+        if kind == c.MESSAGES:
+            messages, data = value
+            if messages:
+                counters.messages_in += len(messages)
+                self._on_messages(peer.name, messages)
+            for piece in data:
+                self._on_data(peer.name, piece)
+        elif kind == c.REQUESTS:
+            counters.requests_in += len(value)
+            assert peer.respond is not None
+            self._requests.add(self._serve(peer, peer.respond, value, self.loop.time()))
+        elif kind == c.RESPONSES:
+            counters.responses_in += len(value)
+            outcomes = []
+            for response in value:
+                call = peer.calls.pop(response.id, None)
+                if call is None:
+                    counters.responses_late += 1
+                else:
+                    outcomes.append((call[0], response))
+            self._outcomes.add(self._tell(outcomes))
+        elif kind == c.PING:
+            peer.is_draining = value.draining
+            if self.clock is not None and link.told and link.told.ahead_ms != self.clock.tell():
+                self.announce()  # first, so that the peer reads the pong's clock correctly
+            self._write(peer, link, [c.frame(c.PONG, c.Pong(value.number, self._wall_ms()))])
+        elif kind == c.PONG:
+            self._on_pong(peer, link, value)
+        elif kind == c.BYE:
+            self._on_bye(link, value)
+        elif kind == c.HELLO:
+            self._on_news(link, peer, value)
+        elif kind in (c.CHALLENGE, c.PROOF):
+            self.auth.on_frame(link, kind, value)
+        else:
+            self._refuse(link, "format", f"a frame of kind {kind} is for visits only")
+
+    @property
+    def bulk_ms(self) -> int:
+        """How late heartbeats may be now, because of a very large frame."""
+        return self._bulk_ms if self.loop.time() < self._bulk_until_s else 0
+
+    def on_bulk(self, source: Link[Peer] | None, size: int) -> None:
+        bulk_ms = size // PEER_BULK_BYTES_PER_MS
+        if bulk_ms >= self.bulk_ms:
+            self._bulk_ms = bulk_ms
+            self._bulk_until_s = self.loop.time() + PEER_BULK_SECONDS + bulk_ms / 1000
+        self.on_slower(source.peer.name if source and source.peer else "")
+
+    def _on_incarnation(self, peer: Peer) -> None:
+        peer.respond = Responder(self._respond, peer, peer.incarnation)
+        peer.responses.clear()
+        peer.response_bytes = 0
+
+    def _on_connect(self, peer: Peer, link: Link[Peer]) -> None:
+        peer.room = self._queue_bytes_max
+        self._ping(peer, link)
+        self._on_peer(peer.name, True)
+
+    def _on_disconnect(self, peer: Peer) -> None:
+        peer.room = 0
+        peer.counters.messages_dropped += peer.writer.count
+        peer.writer.take()
+        peer.request_bytes = 0
+        self._lose_calls(peer)
+        self._on_peer(peer.name, False)
+
+    # --- time -----------------------------------------------------------------------------------
+
+    def _tick(self) -> None:
+        """Runs every PEER_PING_SECONDS.  A stall of the loop counts as one tick, so pending input
+        is read before a peer is considered silent."""
+        self._ticking = self.loop.call_later(PEER_PING_SECONDS, self._tick)
+        now = self.loop.time()
+        for link in list(self._links):
+            if not link.ready:
+                continue
+            peer = link.peer
+            assert peer is not None
+            link.quiet += 1
+            if link.quiet > self._quiet_ticks_max:
+                peer.counters.silent += 1
+                link.abort()
+                self._end(link, "stopped responding")
+            elif peer.out is link:
+                self._ping(peer, link)
+                peer.one_way_ticks = peer.one_way_ticks + 1 if peer.incoming is None else 0
+                if peer.one_way_ticks >= _ONE_WAY_TICKS:
+                    self.on_estranged(peer.node)
+        for peer in self._peers.values():
+            late = [number for number, (_, until) in peer.calls.items() if until < now]
+            if late:
+                waiting = {request.id for request in peer.requests}
+                for number in late:
+                    self._settle(peer, number, "unsent" if number in waiting else "lost")
+                peer.requests = [request for request in peer.requests if request.id in peer.calls]
+
+    def _ping(self, peer: Peer, link: Link[Peer]) -> None:
+        number, self._next_ping = self._next_ping, self._next_ping + 1
+        link.pings[number] = time.monotonic()
+        if len(link.pings) > _PINGS_MAX:
+            del link.pings[next(iter(link.pings))]
+        self._write(peer, link, [c.frame(c.PING, c.Ping(number, self._is_draining))])
+
+    def _on_pong(self, peer: Peer, link: Link[Peer], pong: c.Pong) -> None:
+        sent = link.pings.pop(pong.number, None)
+        if sent is None:
+            return
+        rtt_ms = (time.monotonic() - sent) * 1000
+        skew_ms = pong.wall_ms - (self._wall_ms() - rtt_ms / 2)
+        peer.round_trips.append((rtt_ms, skew_ms))
+        if self.clock is not None:
+            self.clock.hear(peer.name, pong.wall_ms, rtt_ms, peer.about.ahead_ms)
+        before = peer.smoothed_ms
+        peer.smoothed_ms = rtt_ms if before is None else before + _ALPHA * (rtt_ms - before)
+        skew = peer.skew_ms
+        assert skew is not None
+        if abs(skew) > CLOCK_SKEW_MS_MAX and not peer.is_skewed:
+            peer.is_skewed = True
+            self._log.warning("clocks differ", peer=peer.name, ahead_ms=round(skew))
+        elif abs(skew) < 0.8 * CLOCK_SKEW_MS_MAX and peer.is_skewed:
+            peer.is_skewed = False
+            self._log.info("clocks agree again", peer=peer.name, ahead_ms=round(skew))
+
+    # --- outcomes -------------------------------------------------------------------------------
+
+    def _tell(self, outcomes: list[tuple[Done, Response]]) -> Iterator[None]:
+        for start in range(0, len(outcomes), PEER_REQUESTS_TOGETHER):
+            for done, response in outcomes[start : start + PEER_REQUESTS_TOGETHER]:
+                try:
+                    done(response)
+                except Exception as error:  # the other callbacks must still run
+                    self.loop.call_exception_handler(
+                        {"message": "a call's `done` raised", "exception": error}
+                    )
+            yield None
+
+    def _settle(self, peer: Peer, number: int, status: c.Status) -> None:
+        call = peer.calls.pop(number, None)
+        if call is None:
+            return
+        if status == "unsent":
+            peer.counters.requests_unsent += 1
+        else:
+            peer.counters.requests_lost += 1
+        self._outcomes.add(self._tell([(call[0], Response(number, status))]))
+        if status == "unsent":
+            # Until the caller knows, its later requests could overtake this one on a new link.
+            self._outcomes.finish()
+
+    def _settle_soon(self, peer: Peer, number: int, status: c.Status) -> None:
+        self.loop.call_soon(self._settle, peer, number, status)
+
+    def _lose_calls(self, peer: Peer) -> None:
+        """Ends all calls to a peer: sent ones as "lost", queued ones as "unsent"."""
+        unsent, peer.requests = peer.requests, []
+        for request in unsent:
+            self._settle_soon(peer, request.id, "unsent")
+        waiting = {request.id for request in unsent}
+        for number in list(peer.calls):
+            if number not in waiting:
+                self._settle_soon(peer, number, "lost")

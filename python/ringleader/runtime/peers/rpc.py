@@ -1,0 +1,177 @@
+"""A visit: one encrypted request to a node's peer port, and its reply.  Both sides.
+
+Visitors are not peers: the operator's commands, a node that joins, a node with another map.
+
+    visitor                                    node
+    KNOCK   purpose, which key, public key  >
+                                            <  KNOCK, or BYE if it has no such key
+    SEALED  nothing: proves the key         >  from now on, it takes a large frame
+    SEALED  the request                     >
+                                            <  SEALED  the reply
+
+A node that visits another node first authenticates as a peer does (`auth.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import ssl
+from collections.abc import Callable, Collection
+from typing import Any, NamedTuple
+
+from ringleader.consensus.raft.wire import CODEC
+from ringleader.errors import FormatError, RefusedError, UnreachableError
+from ringleader.limits import PEER_HANDSHAKE_SECONDS, PEER_READ_BYTES, PEER_VISIT_SECONDS
+from ringleader.runtime.net.handshake import names_of, reasoned, verdict
+from ringleader.runtime.peers import auth
+from ringleader.runtime.peers import codec as c
+from ringleader.runtime.peers.link import Link
+from ringleader.runtime.peers.seal import Seal, label
+
+#: Reasons of a BYE that another try may not meet.
+_PASSING = frozenset({"early", "strangers", "timeout"})
+
+
+class Office(NamedTuple):
+    """Serves the visits of one purpose.
+
+    Attributes:
+        keys: the keys that are valid now.
+        serve: takes a request, and calls `Visit.reply` now or later.  May raise `FormatError`.
+        wrong_key: what a visitor with another key is told.
+        is_for_peers: if peers have to authenticate, so have these visitors.
+    """
+
+    keys: Collection[bytes]
+    serve: Callable[[Visit, bytes], None]
+    wrong_key: str
+    is_for_peers: bool = False
+
+    def key_for(self, knock: c.Knock) -> bytes | None:
+        return next((key for key in self.keys if label(key) == knock.label), None)
+
+
+class PeerCheck(NamedTuple):
+    """How a node makes sure that it visits a peer, before it sends its request.
+
+    Attributes:
+        name: the peer's name.  With TLS, its certificate must have this name.
+        handshake: authenticates both sides without TLS; None: it is skipped.
+        needs_proof: the visit ends unless the peer has proved a shared secret.
+    """
+
+    name: str
+    handshake: auth.Handshake | None
+    needs_proof: bool
+
+
+class Visit:
+    """The node's side.  It answers the knock at once.  Raises as `Seal.meet`."""
+
+    def __init__(self, link: Link[Any], knock: c.Knock, office: Office, key: bytes) -> None:
+        self.key = key
+        self.host: str = (link.transport.get_extra_info("peername") or [""])[0]
+        certificate = link.transport.get_extra_info("peercert")
+        #: The names in the visitor's certificate; None without TLS.
+        self.names = names_of(certificate) if certificate else None
+        self._link = link
+        self._office = office
+        self._texts_count = 0
+        self._seal = Seal(knock.purpose, key)
+        self._seal.meet(knock, is_visitor=False)
+        link.write([c.frame(c.KNOCK, self._seal.knock)])
+
+    def receive(self, kind: int, value: Any) -> None:
+        """Takes the visitor's next frame.
+
+        Raises:
+            FormatError: it is not sealed with the key, or is one too many.
+        """
+        if kind != c.SEALED or self._texts_count == 2:
+            raise FormatError(f"a frame of kind {kind} is no part of this visit")
+        text = self._seal.open(value)
+        self._texts_count += 1
+        if self._texts_count == 1:
+            self._link.trust(PEER_VISIT_SECONDS)
+        else:
+            self._office.serve(self, text)
+
+    def reply(self, text: bytes) -> None:
+        """Does nothing if the visitor has gone."""
+        self._link.write([c.frame(c.SEALED, self._seal.close(text))])
+
+
+async def visit(
+    address: tuple[str, int],
+    context: ssl.SSLContext | None,
+    purpose: str,
+    key: bytes,
+    request: bytes,
+    seconds: float = PEER_VISIT_SECONDS,
+    *,
+    peer: PeerCheck | None = None,
+) -> bytes:
+    """The visitor's side.  Returns the reply.
+
+    Raises:
+        RefusedError: the key or a certificate is not accepted, or no node listens there.
+        UnreachableError: no reply came.  The request may have arrived.
+    """
+    where = "{} port {}".format(*address)
+    try:
+        async with asyncio.timeout(min(seconds, PEER_HANDSHAKE_SECONDS)) as limit:
+            end_s = asyncio.get_running_loop().time() + seconds
+            with reasoned():
+                reader, writer = await asyncio.open_connection(*address, ssl=context)
+            try:
+                seal, frames = Seal(purpose, key), c.Frames(CODEC)
+                if peer is not None:
+                    await _check(peer, reader, writer, frames)
+                writer.write(c.frame(c.KNOCK, seal.knock))
+                seal.meet(await _next(reader, frames, c.KNOCK), is_visitor=True)
+                limit.reschedule(end_s)
+                frames.trust()
+                writer.writelines(c.frame(c.SEALED, seal.close(text)) for text in (b"", request))
+                return seal.open(await _next(reader, frames, c.SEALED))
+            finally:
+                writer.transport.abort()
+    except (RefusedError, UnreachableError) as error:
+        raise type(error)(f"{where}: {error}") from None
+    except (FormatError, UnicodeError) as error:
+        raise RefusedError(f"{where} is not a peer port of this cluster: {error}") from error
+    except OSError as error:
+        if getattr(error, "reason", "") == "WRONG_VERSION_NUMBER":
+            raise RefusedError(f"{where} speaks no TLS: name no authority") from error
+        if text := verdict(error)[1]:
+            raise RefusedError(f"{where}: {text}") from error
+        why = os.strerror(error.errno or 0) if isinstance(error, ConnectionRefusedError) else error
+        raise UnreachableError(f"{where}: {str(why) or 'no answer in time'}") from error
+
+
+async def _check(
+    peer: PeerCheck, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, frames: c.Frames
+) -> None:
+    certificate = writer.get_extra_info("peercert")
+    if certificate and peer.name not in names_of(certificate):
+        raise RefusedError(f"its certificate is not for {peer.name}")
+    if (handshake := peer.handshake) is not None:
+        writer.write(handshake.challenge())
+        writer.write(handshake.receive(c.CHALLENGE, await _next(reader, frames, c.CHALLENGE)))
+    if peer.needs_proof and not (handshake and handshake.is_proven):
+        raise RefusedError(auth.NOT_SHARED)
+
+
+async def _next(reader: asyncio.StreamReader, frames: c.Frames, kind: int) -> Any:
+    while (frame := frames.next()) is None:
+        if not (data := await reader.read(PEER_READ_BYTES)):
+            hint = ": it may need TLS, or be no peer port" if kind == c.KNOCK else ""
+            raise UnreachableError(f"it closed the connection{hint}")
+        frames.feed(data)
+    found, value = frame
+    if found == c.BYE:
+        failure = UnreachableError if value.reason in _PASSING else RefusedError
+        raise failure(c.printable(value.text))
+    if found != kind:
+        raise FormatError(f"it sent a frame of kind {found}")
+    return value

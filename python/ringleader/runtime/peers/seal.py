@@ -1,0 +1,74 @@
+"""Encrypts one conversation between two sides that share a random key.  No I/O.
+
+Each side makes an X25519 key for this conversation alone.  HKDF-SHA256 turns their exchange and the
+shared key into one ChaCha20-Poly1305 key for each direction, and the nonces count the texts.  So:
+
+  - A text that opens proves that its sender has the shared key.
+  - A recorded text opens in no other conversation, direction or order.
+  - A shared key that leaks later, as from a shell's history, opens no recording.
+
+The shared key must not be a password: `label` would let an observer test guesses.
+"""
+
+from __future__ import annotations
+
+import hmac
+from itertools import count
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
+from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+
+from ringleader.errors import FormatError
+from ringleader.runtime.peers.codec import Knock
+
+_KEY_BYTES = 32
+_NONCE_BYTES = 12
+
+
+def label(key: bytes) -> bytes:
+    """Says which key is meant, and does not show it."""
+    return hmac.digest(key, b"ringleader label 1", "sha256")[:16]
+
+
+class Seal:
+    """One side of a conversation.  Send `knock`, and pass the other side's to `meet`."""
+
+    def __init__(self, purpose: str, key: bytes) -> None:
+        self._key = key
+        self._private = X25519PrivateKey.generate()
+        self._sent, self._received = count(), count()
+        self.knock = Knock(purpose, label(key), self._private.public_key().public_bytes_raw())
+
+    def meet(self, other: Knock, *, is_visitor: bool) -> None:
+        """Derive the keys.
+
+        Raises:
+            FormatError: the other side's public key is impossible.
+        """
+        try:
+            shared = self._private.exchange(X25519PublicKey.from_public_bytes(other.public))
+        except ValueError as error:
+            raise FormatError("an impossible public key") from error
+        visitor, node = (self.knock, other) if is_visitor else (other, self.knock)
+        info = b"ringleader visit 1" + visitor.public + node.public + visitor.purpose.encode()
+        keys = HKDF(SHA256(), 2 * _KEY_BYTES, self._key, info).derive(shared)
+        there, back = ChaCha20Poly1305(keys[:_KEY_BYTES]), ChaCha20Poly1305(keys[_KEY_BYTES:])
+        self._out, self._in = (there, back) if is_visitor else (back, there)
+
+    def close(self, text: bytes) -> bytes:
+        """Encrypt the next text."""
+        return self._out.encrypt(next(self._sent).to_bytes(_NONCE_BYTES), text, None)
+
+    def open(self, sealed: bytes) -> bytes:
+        """Decrypt the other side's next text.
+
+        Raises:
+            FormatError: it was made with another key, or changed.
+        """
+        try:
+            return self._in.decrypt(next(self._received).to_bytes(_NONCE_BYTES), sealed, None)
+        except InvalidTag:
+            raise FormatError("it does not have the key") from None

@@ -1,0 +1,1 @@
+"""The services that run on `ringleader.runtime`. No service imports another."""

@@ -1,0 +1,154 @@
+"""When sessions expire (S4), such that an outage extends a deadline by its own length only.
+
+Deadlines are measured in *uptime*: a clock that runs while a leader confirms news, and stands still
+during stalls, elections and the loss of a quorum.  It never runs faster than real time.
+
+Pings do not go through the log.  So a new leader must assume that the old one answered a ping of
+every session at its last moment, unless the log says otherwise.  `Checkpoint` commands do that:
+
+D1  A session is *overdue* if it has been silent for `_OVERDUE` of its timeout, has lost its
+    connection, or has not been heard since the election.  The leader records its deadline.
+D2  While any deadline is recorded, the leader also records the uptime, every `CELL_CHECKPOINT_S`.
+D3  No leader confirms a session whose deadline is recorded, or may be on its way into the log.  It
+    first has the deadline removed.  So a recorded deadline is never before the end of a lease.
+D4  A new leader goes on from the recorded uptime and deadlines.  Other sessions get a whole
+    timeout.
+
+A cell whose clients all ping in time writes nothing.  A dead client gains at most `_OVERDUE` of its
+timeout from the first election, and the time since the last checkpoint from each further one.
+
+Checkpoints need level `CELL_CHECKPOINT_LEVEL`, because leaders of older releases do not keep D3.
+Below it, stalls are handled in the same way, but an election starts all timeouts again.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping
+from itertools import islice
+
+from ringleader.limits import CELL_CHECKPOINT_ITEMS, CELL_CHECKPOINT_S, CELL_NEWS_S
+from ringleader.services.locks import commands as c
+from ringleader.services.locks.machine import Machine, Session
+
+#: A share of the timeout.  Most clients ping after a third.
+_OVERDUE = 0.4
+
+
+class Deadlines:
+    """What one leader knows during one term.  Sessions are named by their attachments.
+
+    Args:
+        stall_s: a longer wait for a confirmation, or for a checkpoint, is an outage.
+        now_s: here and below, the node's steady clock.  All other times are uptimes.
+
+    uptime_s    as of the last confirmation.
+    expired     sessions whose `Expire` may be on its way.  Their news is refused.
+    pending     the checkpoint that has been proposed and not applied yet.
+    """
+
+    def __init__(self, machine: Machine, stall_s: float, now_s: float) -> None:
+        self.machine = machine
+        self.uptime_s = machine.recorded.uptime_ms / 1000
+        self.expired: set[int] = set()
+        self.pending: c.Checkpoint | None = None
+        self._stall_s = stall_s
+        self._confirmed_s = self._proposed_s = now_s
+        #: Session -> when it expires.
+        self._until_s: dict[int, float] = {}
+        #: Session -> when it becomes overdue.  Those that are overdue are missing.
+        self._overdue_s: dict[int, float] = {}
+        for attachment, session in machine.attached.items():
+            if (until_ms := machine.recorded.deadlines.get(attachment)) is not None:
+                self._until_s[attachment] = until_ms / 1000
+            else:
+                self._until_s[attachment] = self.uptime_s + session.timeout_ms / 1000
+                self._overdue_s[attachment] = self.uptime_s + CELL_CHECKPOINT_S
+
+    # --- the clock ------------------------------------------------------------------------------
+
+    def advance(self, now_s: float) -> None:
+        """The leader is about to confirm news.  Its own comes every `CELL_NEWS_S`."""
+        passed_s, self._confirmed_s = now_s - self._confirmed_s, now_s
+        if self.pending and self.pending.number <= self.machine.recorded.number:
+            self.pending = None
+        if self.pending and now_s - self._proposed_s > self._stall_s:
+            return  # while the log is stuck, no client can reconnect or have its deadline removed
+        self.uptime_s += CELL_NEWS_S if passed_s > self._stall_s else passed_s
+
+    def latest_s(self, now_s: float) -> float:
+        """The most that the uptime can be now, between two confirmations."""
+        return self.uptime_s + min(now_s - self._confirmed_s, self._stall_s)
+
+    # --- sessions -------------------------------------------------------------------------------
+
+    def renew(self, attachment: int) -> bool:
+        """The session was heard.  Returns whether it may be told so.  Call `advance` first."""
+        session = self.machine.attached.get(attachment)
+        if session is None or attachment in self.expired:
+            return False
+        self._start(session, self.uptime_s)
+        is_recorded = attachment in self.machine.recorded.deadlines
+        return not (is_recorded or (self.pending and attachment in self.pending.added))
+
+    def disconnect(self, attachments: Iterable[int]) -> None:
+        """These sessions have lost their connections.  Call `advance` first."""
+        for session in filter(None, map(self.machine.attached.get, attachments)):
+            if session.attachment not in self._until_s:
+                self._start(session, self.uptime_s)
+            self._overdue_s.pop(session.attachment, None)
+
+    def left_s(self, attachment: int) -> float | None:
+        until_s = self._until_s.get(attachment)
+        return None if until_s is None else max(0.0, until_s - self.uptime_s)
+
+    def review(self, now_s: float) -> None:
+        """Find the sessions that are new, gone, overdue or expired."""
+        attached, until_s, uptime_s = self.machine.attached, self._until_s, self.uptime_s
+        for new in attached.keys() - until_s.keys():
+            self._start(attached[new], self.latest_s(now_s))
+        if len(until_s) > len(attached):
+            for gone in until_s.keys() - attached.keys():
+                del until_s[gone]
+                self._overdue_s.pop(gone, None)
+                self.expired.discard(gone)
+        for overdue in [each for each, at_s in self._overdue_s.items() if at_s < uptime_s]:
+            del self._overdue_s[overdue]
+        if len(until_s) > len(self._overdue_s):
+            self.expired.update([each for each, end_s in until_s.items() if end_s < uptime_s])
+
+    def _start(self, session: Session, from_s: float) -> None:
+        timeout_s = session.timeout_ms / 1000
+        self._until_s[session.attachment] = from_s + timeout_s
+        self._overdue_s[session.attachment] = from_s + timeout_s * _OVERDUE
+
+    # --- checkpoints ----------------------------------------------------------------------------
+
+    def checkpoint(self, now_s: float, delays_s: Mapping[int, float]) -> c.Checkpoint | None:
+        """The checkpoint to propose now, if any.  It is the same one until it has been applied.
+
+        Args:
+            delays_s: the czxid of each placeholder -> when its lock-delay ends, by `now_s`.
+        """
+        recorded, until_s = self.machine.recorded, self._until_s
+        if self.pending and self.pending.number > recorded.number:
+            return self.pending
+        has_overdue = len(until_s) > len(self._overdue_s)
+        overdue = until_s.keys() - self._overdue_s.keys() if has_overdue else set()
+        known = recorded.deadlines
+        ends_s = {each: until_s[each] for each in _some(overdue.difference(known))}
+        for czxid in _some(delays_s.keys() - known.keys()):
+            ends_s[czxid] = self.latest_s(now_s) + max(0.0, delays_s[czxid] - now_s)
+        removed = _some(known.keys() - overdue - delays_s.keys())
+        is_old = self.uptime_s >= recorded.uptime_ms / 1000 + CELL_CHECKPOINT_S
+        self.pending = None
+        if ends_s or removed or (known and is_old):
+            added = {each: math.ceil(end_s * 1000) for each, end_s in ends_s.items()}
+            term, uptime_ms = self.machine.term, math.floor(self.uptime_s * 1000)
+            self.pending = c.Checkpoint(term, recorded.number + 1, uptime_ms, added, removed)
+            self._proposed_s = now_s
+        return self.pending
+
+
+def _some(keys: Iterable[int]) -> list[int]:
+    return sorted(islice(keys, CELL_CHECKPOINT_ITEMS))

@@ -1,0 +1,70 @@
+"""Locks in the tree: sequencers and lock-delay.  `locks.claims` has the rule of who holds."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import count
+
+from msgspec.structs import replace
+
+from ringleader.locks import claims
+from ringleader.locks.claims import Claim, Sequencer
+from ringleader.locks.jute import Code
+from ringleader.services.locks import paths
+from ringleader.services.locks.commands import PLACEHOLDER, Refused
+from ringleader.services.locks.tree import Tree, Znode
+
+#: Where a claim's name has its marker, be it the longest.
+_MARKER = slice(-19, -10)
+
+
+def holders(
+    tree: Tree, lock: bytes, names: Iterable[bytes] | None = None
+) -> list[tuple[Claim, Znode]]:
+    """The claims that hold a lock.  A placeholder excludes others, but never holds."""
+    queue = claims.among(tree.children.get(lock, ()) if names is None else names)
+    nodes = {claim: tree.nodes[paths.join(lock, claim.name)] for claim in queue}
+    queue.sort(key=lambda claim: nodes[claim].czxid)  # anybody can make up a low number
+    first = [(claim, nodes[claim]) for claim in claims.holding(queue)]
+    return [(claim, node) for claim, node in first if node.kind != PLACEHOLDER]
+
+
+def held(tree: Tree, path: bytes) -> Znode:
+    """The claim that a path below `claims.HELD` names, if it holds its lock."""
+    if wanted := Sequencer.parse(path.removeprefix(claims.HELD)):
+        for claim, node in holders(tree, wanted.lock, _deciding(tree, wanted)):
+            if node.czxid == wanted.generation and claim.is_shared == wanted.is_shared:
+                return node
+    raise Refused(Code.NO_NODE)
+
+
+def _deciding(tree: Tree, wanted: Sequencer) -> list[bytes]:
+    """The names that decide on a sequencer: its own, and one older name for each marker.
+
+    To parse and sort thousands of claims for each check would stall the node.
+    """
+    names, generation = tree.children.get(wanted.lock, {}), wanted.generation
+    own = [name for name, czxid in names.items() if czxid == generation]
+    older = {
+        name[_MARKER]: name
+        for name, czxid in (names.items() if own else ())
+        if czxid < generation and name[_MARKER.stop :].isdigit()
+    }
+    return [*older.values(), *own]
+
+
+def delay_locks(tree: Tree, session: int) -> None:
+    """Add a placeholder wherever an expiring session holds a lock that has a lock-delay.
+
+    The claim itself cannot stay: its client would find it again, and believe that it holds.
+    """
+    tries = count()
+    for lock in dict.fromkeys(paths.split(path)[0] for path in tree.ephemerals.get(session, ())):
+        delay_ms = tree.nodes[lock].delay_ms
+        for claim, node in holders(tree, lock) if delay_ms else ():
+            if node.owner != session:
+                continue
+            begin, end = paths.join(lock, claims.DELAYED), b"%b%010d" % (claim.marker, claim.number)
+            while begin + end in tree.nodes:  # numbers can be made up
+                begin = paths.join(lock, b"%b-%d" % (claims.DELAYED, next(tries)))
+            tree.add(begin + end, replace(node, kind=PLACEHOLDER, owner=0, life_ms=delay_ms))

@@ -1,0 +1,116 @@
+"""A cell on a `Shard`.  No I/O: the node and the simulator both use it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from ringleader.errors import MisuseError
+from ringleader.limits import BATCH_BYTES
+from ringleader.runtime.groups.replica import Shard
+from ringleader.services.locks import commands as c
+from ringleader.services.locks.cell import Cell
+from ringleader.services.locks.group import Settings
+from ringleader.services.locks.machine import Machine
+from ringleader.services.locks.throttler import Gate
+
+
+class CellMachine(Machine):
+    """The cell's machine as a `shards.machine.Machine`.  The shard only carries its writes: the
+    cell reads by itself, and nothing in it expires without a command."""
+
+    answering = False
+    generation = 0
+    expires = ()
+    next_due_ms = None
+
+    @property
+    def now(self) -> int:
+        return self.tree.now
+
+    @property
+    def count(self) -> int:
+        return len(self.tree.nodes)
+
+    @property
+    def size(self) -> int:
+        return self.tree.size
+
+    def read(self, args: list[bytes], *, hide_due_ms: int | None = None) -> Any:
+        raise MisuseError("a cell is not read through its shard")
+
+    def is_due(self, command: Any, args: list[bytes], wall_ms: int) -> bool:
+        return False
+
+
+def ignore(*_: object) -> None:
+    """For all outcomes of the shard.  Results come through the log; what is lost is sent again."""
+
+
+class CellGroup:
+    """A `services.locks.group.Group`, and the `Cell` on it.
+
+    Args:
+        shard: its machine is a `CellMachine`.
+        send: sends bytes to another node, which passes them to `receive`.
+        wake: asks for a turn.
+    """
+
+    resolve = staticmethod(ignore)
+
+    def __init__(
+        self,
+        settings: Settings,
+        shard: Shard,
+        send: Callable[[str, bytes], object],
+        wake: Callable[[], None],
+    ) -> None:
+        assert isinstance(shard.machine, CellMachine)
+        self.name = settings.name
+        self.shard = shard
+        self.wake = wake
+        self.now_s = shard.clock.now_s
+        self.time_ms = shard.time_ms
+        self.when_current = shard.when_current
+        self._send = send
+        self._gate = Gate(shard.machine, self._enqueue)
+        self.cell = Cell(settings, shard.machine, self)
+
+    def leadership(self) -> tuple[str | None, int]:
+        leader = self.shard.leader
+        return None if leader is None else str(leader), self.shard.term
+
+    def propose(self, commands: Sequence[Any]) -> None:
+        if self.shard.leads:
+            self._gate.settle(self.shard.settled)
+            self._gate.add(commands)
+
+    def admit(self) -> None:
+        if self._gate.waiting:
+            if self.shard.leads:
+                self._gate.settle(self.shard.settled)
+            else:
+                self._gate.clear()
+
+    def _enqueue(self, command: Any) -> int:
+        return self.shard.enqueue(command, self)
+
+    def send(self, node: str, message: c.Message) -> None:
+        if node == self.name:
+            self.cell.receive(node, message)
+            return
+        data = c.encode(message)
+        if len(data) > BATCH_BYTES and isinstance(message, c.Do):
+            for command in message.commands:
+                self._send(node, c.encode(c.Do([command])))
+        else:
+            self._send(node, data)
+
+    def receive(self, node: str, data: bytes | memoryview) -> None:
+        """Bytes from another replica.
+
+        Raises:
+            FormatError: they are no message.
+        """
+        self.cell.receive(node, c.decode(c.MESSAGE, data))
+        self.wake()

@@ -1,0 +1,150 @@
+"""The sockets of ZooKeeper clients."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import ssl
+from collections import Counter
+from typing import Any, cast
+
+from ringleader.limits import CELL_STRANGERS_MAX, CLIENT_BACKLOG_MAX, CLIENT_TLS_SECONDS
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.net.listener import TlsListener, host_of, is_from_here
+from ringleader.services.locks.cell import Cell
+from ringleader.services.locks.connection import Speaker
+
+_SHORT_NAMES = {
+    "commonName": "CN",
+    "countryName": "C",
+    "domainComponent": "DC",
+    "localityName": "L",
+    "organizationName": "O",
+    "organizationalUnitName": "OU",
+    "stateOrProvinceName": "ST",
+    "streetAddress": "STREET",
+    "userId": "UID",
+}
+_SPECIAL = re.compile(r'[,+"\\<>;=]|^[ #]| $')
+
+
+def subject_of(certificate: Any) -> str:
+    """The subject of a certificate from `SSLObject.getpeercert`, as in RFC 2253."""
+
+    def attribute(key: str, value: str) -> str:
+        return _SHORT_NAMES.get(key, key) + "=" + _SPECIAL.sub(r"\\\g<0>", value)
+
+    parts = reversed(certificate["subject"])
+    return ",".join("+".join(attribute(*pair) for pair in part) for part in parts)
+
+
+class Port:
+    """Listens, and hands connections to `cell`.  While that is None, it closes them.
+
+    `refused` counts the connections that never reached the cell, by reason.
+    """
+
+    def __init__(self, config: ClusterConfig, clients_max: int) -> None:
+        self.config = config
+        self.clients_max = clients_max
+        self.cell: Cell | None = None
+        self.refused: Counter[str] = Counter()
+        self._listener: asyncio.Server | TlsListener | None = None
+
+    @property
+    def is_open(self) -> bool:
+        return self._listener is not None
+
+    async def start(self, host: str, port: int, context: ssl.SSLContext | None) -> None:
+        """Listen.
+
+        Raises:
+            OSError: the address is not available.
+        """
+        if context is None:
+            self._listener = await asyncio.get_running_loop().create_server(
+                lambda: _Connection(self), host, port, backlog=CLIENT_BACKLOG_MAX
+            )
+        else:
+            listener = TlsListener(
+                lambda: _Connection(self),
+                context,
+                seconds=CLIENT_TLS_SECONDS,
+                admits=lambda count: count < min(CELL_STRANGERS_MAX, self.clients_max),
+            )
+            await listener.listen(host, port, CLIENT_BACKLOG_MAX)
+            self._listener = listener
+
+    def stop(self, reason: str = "node stops") -> None:
+        """Close everything.  Clients go on at other nodes, with their sessions."""
+        if self._listener is not None:
+            self._listener.close()
+        if self.cell is not None:
+            self.cell.close_all(reason)
+        self.cell = self._listener = None
+
+    def accept(self, transport: asyncio.Transport) -> Speaker | None:
+        config, cell, about = self.config, self.cell, transport.get_extra_info
+        is_protected = config.protected_mode and not config.password
+        if cell is None:
+            reason = "not ready"
+        elif is_protected and not is_from_here(about("peername"), about("sockname")):
+            reason = "protected mode"
+        elif not cell.make_room(self.clients_max):
+            reason = "locks.clients_max"
+        else:
+            host, port = host_of(about("peername")), (about("peername") or ("", 0))[1]
+            who = [f"ip:{host}"]
+            if certificate := about("peercert"):
+                who.append(f"x509:{subject_of(certificate)}")
+            address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+            return cell.accept(transport, tuple(each.encode() for each in who), address)
+        self.refused[reason] += 1
+        transport.abort()
+        return None
+
+    def bound_memory(self) -> None:
+        """Above `limits.clients_bytes_max`, close the connections that hold most."""
+        if self.cell is None:
+            return
+        speakers, watches = self.cell.floor.speakers, self.cell.watches
+        held_bytes = watches.memory_bytes + sum(each.buffered_bytes for each in speakers)
+        held_bytes -= sum(map(watches.held_bytes, watches.leaving))  # is about to be freed
+        excess = held_bytes - self.config.limits.clients_bytes_max
+        sizes = {
+            each: each.buffered_bytes + watches.held_bytes(each) for each in speakers if excess > 0
+        }
+        by_size = sorted(sizes, key=sizes.__getitem__)
+        while excess > 0 and by_size:
+            largest = by_size.pop()
+            excess -= sizes[largest]
+            largest.close("limits.clients_bytes_max")
+
+
+class _Connection(asyncio.Protocol):
+    __slots__ = ("port", "speaker")
+
+    def __init__(self, port: Port) -> None:
+        self.port = port
+        self.speaker: Speaker | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.speaker = self.port.accept(cast("asyncio.Transport", transport))
+
+    def data_received(self, data: bytes) -> None:
+        if self.speaker is not None:
+            self.speaker.feed(data)
+
+    def eof_received(self) -> None:
+        # `echo ruok | nc` closes its side at once, and still wants the answer.
+        if self.speaker is not None:
+            self.speaker.turn(0.0)
+            self.speaker.flush()
+
+    def resume_writing(self) -> None:
+        if self.speaker is not None:
+            self.speaker.wake()
+
+    def connection_lost(self, error: Exception | None) -> None:
+        if self.speaker is not None:
+            self.speaker.close()

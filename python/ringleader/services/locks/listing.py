@@ -1,0 +1,197 @@
+"""Who holds which lock and who waits, for people.  It reads in short steps, and changes nothing.
+
+It shows what a client could find by listing the tree from its root, if it had shown the cluster's
+password and nothing else.  The console has asked for that password.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+from typing import Final, Literal, TypeVar
+
+from msgspec import Struct
+
+from ringleader.locks import claims
+from ringleader.services.locks import acl, paths
+from ringleader.services.locks.commands import PLACEHOLDER
+from ringleader.services.locks.machine import Machine, Session
+from ringleader.services.locks.tracker import Tracker
+from ringleader.services.locks.tree import Tree, Znode
+
+T = TypeVar("T")
+Steps = Generator[None, None, T]
+
+LOCKS_SHOWN: Final = 50
+#: Of one lock, the oldest.
+CLAIMS_SHOWN: Final = 12
+SESSIONS_SHOWN: Final = 50
+PATH_BYTES_SHOWN: Final = 512
+DATA_BYTES_SHOWN: Final = 128
+_SLICE: Final = 128
+
+
+class Claim(Struct, frozen=True):
+    """One place in a lock's queue.
+
+    Attributes:
+        state: "delays": it stands for an expired holder, until the lock-delay has passed.
+        who: its data, where clients put their names; "" if its ACL hides that.
+        node: the one that its session is connected to.
+        since_s: its age.
+    """
+
+    state: Literal["holds", "waits", "delays"]
+    is_shared: bool
+    generation: int
+    who: str
+    session: str
+    node: str
+    since_s: float
+    is_in_doubt: bool
+
+
+class Lock(Struct, frozen=True):
+    """`count` is of all its claims."""
+
+    path: str
+    count: int
+    claims: list[Claim]
+
+
+class Doubt(Struct, frozen=True):
+    """A session that was silent for two thirds of its timeout (S5).  It expires in `left_s`."""
+
+    session: str
+    node: str
+    timeout_s: float
+    left_s: float
+    ephemerals: int
+
+
+class Survey(Struct, frozen=True):
+    """The locks with the longest queues, and the sessions that expire first.
+
+    Attributes:
+        count, doubt_count: of all that could be listed.
+        hidden: locks that ACLs hide, whatever was searched for.
+        knows_doubts: only the leader does.
+        at_ms: the cell's time when it began.
+    """
+
+    locks: list[Lock]
+    count: int
+    hidden: int
+    doubts: list[Doubt]
+    doubt_count: int
+    knows_doubts: bool
+    at_ms: int
+
+
+def text(data: bytes, bytes_max: int) -> str:
+    """The beginning of some bytes, for people."""
+    return data[:bytes_max].decode(errors="backslashreplace") + "…" * (len(data) > bytes_max)
+
+
+def survey(machine: Machine, tracker: Tracker, part: bytes) -> Steps[Survey]:
+    """The locks whose paths contain `part`.  The tree may change between two steps."""
+    tree, at_ms = machine.tree, tracker.group.time_ms()
+    counts: dict[bytes, int] = {}
+    for path in _owned(tree):
+        lock, name = paths.split(path)
+        if lock in counts or claims.among([name]):  # the count only decides which are shown
+            counts[lock] = counts.get(lock, 0) + 1
+        yield
+    longest: list[tuple[int, bytes]] = []
+    count = hidden = 0
+    while counts:
+        lock, length = counts.popitem()  # or all would be freed in one step
+        if not (yield from _is_visible(tree, lock)):
+            hidden += 1
+        elif part in lock:
+            count += 1
+            longest.append((-length, lock))
+            if len(longest) > LOCKS_SHOWN + _SLICE:
+                longest = sorted(longest)[:LOCKS_SHOWN]
+    locks = []
+    for _, lock in sorted(longest)[:LOCKS_SHOWN]:
+        if (found := (yield from _lock(machine, tracker, lock))).claims:
+            locks.append(found)
+    doubts, doubt_count = yield from _doubts(machine, tracker)
+    knows_doubts = tracker.group.leadership()[0] == tracker.settings.name
+    return Survey(locks, count, hidden, doubts, doubt_count, knows_doubts, at_ms)
+
+
+def _owned(tree: Tree) -> Iterator[bytes]:
+    yield from list(tree.placeholders)
+    for session in list(tree.ephemerals):
+        yield from list(tree.ephemerals.get(session, ()))
+
+
+def _is_readable(node: Znode) -> bool:
+    return acl.allows(node.acl, (acl.DEFAULT,), acl.READ)
+
+
+def _is_visible(tree: Tree, lock: bytes) -> Steps[bool]:
+    for path in paths.upwards(lock):
+        yield
+        node = tree.nodes.get(path)
+        if node is None or not _is_readable(node):
+            return False
+    return True
+
+
+def _lock(machine: Machine, tracker: Tracker, lock: bytes) -> Steps[Lock]:
+    tree = machine.tree
+    names = list(tree.children.get(lock, ()))
+    oldest: list[tuple[int, claims.Claim]] = []
+    count = 0
+    for at in range(0, len(names), _SLICE):
+        yield
+        born = tree.children.get(lock, {})
+        more = [
+            (born[it.name], it) for it in claims.among(names[at : at + _SLICE]) if it.name in born
+        ]
+        count += len(more)
+        oldest = sorted(oldest + more)[:CLAIMS_SHOWN]
+    queue = [claim for _, claim in oldest if paths.join(lock, claim.name) in tree.nodes]
+    holding, now_ms = claims.holding(queue), tracker.group.time_ms()
+    shown = []
+    for claim in queue:
+        node = tree.nodes[paths.join(lock, claim.name)]
+        session = machine.sessions.get(node.owner)
+        data = node.data if _is_readable(node) else None
+        shown.append(
+            Claim(
+                "delays" if node.kind == PLACEHOLDER else "holds" if claim in holding else "waits",
+                claim.is_shared,
+                node.czxid,
+                text(data or b"", DATA_BYTES_SHOWN),
+                f"{session.id:#x}" if session else "",
+                session.node if session else "",
+                max(0, now_ms - node.ctime) / 1000,
+                session is not None and _doubted(tracker, session) is not None,
+            )
+        )
+    return Lock(text(lock, PATH_BYTES_SHOWN), count, shown)
+
+
+def _doubted(tracker: Tracker, session: Session) -> float | None:
+    """The time that a session in doubt has left."""
+    left_s = tracker.left_s(session.attachment)
+    return left_s if left_s is not None and 3000 * left_s < session.timeout_ms else None
+
+
+def _doubts(machine: Machine, tracker: Tracker) -> Steps[tuple[list[Doubt], int]]:
+    first: list[Doubt] = []
+    count = 0
+    if not _is_readable(machine.tree.nodes[b"/"]):  # as `claims.SESSIONS`
+        return first, count
+    for it in list(machine.sessions.values()):
+        yield
+        if (left_s := _doubted(tracker, it)) is not None:
+            count += 1
+            owned = len(machine.tree.ephemerals.get(it.id, ()))
+            first.append(Doubt(f"{it.id:#x}", it.node, it.timeout_ms / 1000, left_s, owned))
+            first.sort(key=lambda each: each.left_s)
+            del first[SESSIONS_SHOWN:]
+    return first, count

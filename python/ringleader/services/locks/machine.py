@@ -1,0 +1,338 @@
+"""The cell's replicated state: sessions and the tree.  Rules S1 and S2.
+
+Time changes nothing by itself.  What is due goes by a command of the leader.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, Literal
+
+import msgspec
+
+from ringleader.consensus.log import Entries
+from ringleader.consensus.ready import SnapshotSource
+from ringleader.errors import FormatError
+from ringleader.limits import CELL_CACHES_MAX, CLOCK_MS_MAX
+from ringleader.locks.jute import INT, Code
+from ringleader.services.locks import acl, holders, paths, pieces
+from ringleader.services.locks import commands as c
+from ringleader.services.locks.commands import Bounds, Int32, Natural, Record, Refused, Time
+from ringleader.services.locks.tree import Change, Tree, Znode
+from ringleader.services.locks.writes import Writes
+
+#: A session's id is this plus the zxid that opened it.
+SESSION_BASE: Final = 2**56
+#: The memory of one subtree that one session caches, besides its path.
+_CACHE_BYTES = 320
+
+
+class Session(Record):
+    """A session, as the snapshot stores it.
+
+    secret       the hash of its password.
+    attachment   the zxid at which its connection attached; never used again.
+    token, node  that connection, and the node that has it.
+    written      the number of the attachment's last write.
+    cache_ms     how long its caches may be trusted after a ping.
+    caches       the subtrees that it caches.
+    """
+
+    id: Natural
+    secret: bytes
+    timeout_ms: Int32
+    cache_ms: Int32
+    attachment: Natural = 0
+    token: bytes = b""
+    node: str = ""
+    written: Natural = 0
+    caches: tuple[bytes, ...] = ()
+
+
+@dataclass
+class Recorded:
+    """What the checkpoints have recorded for later leaders.  `services.locks.deadlines` has the
+    rules.
+
+    number      of the last checkpoint.
+    deadlines   the attachment of an overdue session, or the czxid of a placeholder -> the uptime at
+                which it ends.  Both are zxids, and never the same one.
+    """
+
+    number: int = 0
+    uptime_ms: int = 0
+    deadlines: dict[int, int] = field(default_factory=dict)
+
+
+#: A snapshot is one array: version, zxid, time, term and bounds; the sessions; the znodes.  After
+#: the first checkpoint it has version 2, with the fields of `Recorded` before the sessions.
+_HEAD_FIELDS = 5
+_FIELDS = {1: 7, 2: 10}
+_HEAD = msgspec.msgpack.Decoder(tuple[Literal[1, 2], Natural, Time, int, Bounds])
+_CHECKPOINT = msgspec.msgpack.Decoder(tuple[Natural, Natural])
+_DEADLINES = msgspec.msgpack.Decoder(dict[Natural, Natural])
+_SESSIONS = msgspec.msgpack.Decoder(list[Session])
+_NODES = msgspec.msgpack.Decoder(dict[bytes, Znode])
+
+
+class Observer:
+    """Hears of each command right after it, before the next one runs.  This one ignores all."""
+
+    def on_connect(self, token: bytes, session: Session | None) -> None:
+        """An `Open` or `Attach` ran.  It succeeded if the session has this token now."""
+
+    def on_detach(self, attachment: int) -> None:
+        """Its session has expired, or has another connection now."""
+
+    def on_write(self, attachment: int, code: int, body: bytes, changes: list[Change]) -> None:
+        """A write ran.  The leader's own have the attachment 0."""
+
+    def on_restore(self) -> None:
+        """A snapshot replaced the state: commands were skipped."""
+
+
+class Machine:
+    """A `consensus.driver.StateMachine`.
+
+    term        of the newest leader whose `Lead` has run.
+    sessions    by id.
+    attached    the same by attachment.
+    cached      subtree -> the sessions that cache it, by id.  `cached_bytes` estimates its memory.
+    """
+
+    def __init__(self) -> None:
+        self.observer = Observer()
+        self.tree = Tree()
+        self.term = 0
+        self.recorded = Recorded()
+        self.writes = Writes(self.tree, Bounds())
+        self.sessions: dict[int, Session] = {}
+        self.attached: dict[int, Session] = {}
+        self._by_secret: dict[bytes, Session] = {}
+        self.cached: dict[bytes, dict[int, Session]] = {}
+        self.cached_bytes = 0
+
+    # --- the log --------------------------------------------------------------------------------
+
+    def encode(self, time_ms: int, commands: Sequence[Any], /) -> bytes:
+        """The log entry that runs these commands at this time."""
+        return c.encode((max(0, min(time_ms, CLOCK_MS_MAX)), commands))
+
+    def apply(self, entries: Entries) -> list[list[None]]:
+        """Run batches.  Results go to the observer, so each command's is None here.
+
+        Raises:
+            FormatError: an entry is not a batch.
+        """
+        results = []
+        for payload in entries.commands():
+            time_ms, commands = c.decode(c.BATCH, payload)
+            self.tree.now = max(self.tree.now, time_ms)
+            for command in commands:
+                self.run(command)
+            results.append([None] * len(commands))
+        return results
+
+    def snapshot(self) -> bytes:
+        return self._head() + c.encode(self.tree.nodes)
+
+    def cut(self) -> pieces.Cut:
+        """The `snapshot` as of now, to be read while the machine goes on."""
+        return pieces.Cut(self._head(), self.tree.nodes.copy())
+
+    def _head(self) -> bytes:
+        tree, recorded = self.tree, self.recorded
+        version = 2 if recorded.number else 1
+        fields: list[object] = [version, tree.zxid, tree.now, self.term, self.writes.bounds]
+        if recorded.number:
+            fields += recorded.number, recorded.uptime_ms, recorded.deadlines
+        fields.append(list(self.sessions.values()))
+        return b"".join([pieces.header(pieces.ARRAY, _FIELDS[version]), *map(c.encode, fields)])
+
+    def restore(self, source: SnapshotSource) -> None:
+        """Replace the state.
+
+        Raises:
+            FormatError: this is no snapshot of a cell; nothing has changed.
+        """
+        for _ in self.restoring(source):
+            pass
+
+    def restoring(self, source: SnapshotSource) -> Iterator[None]:
+        """`restore` in slices.  Clients read the old state until the new one is whole."""
+        scanner, new, tree = pieces.Scanner(source), Machine(), Tree(is_bare=True)
+        if (count := scanner.count(pieces.ARRAY)) not in _FIELDS.values():
+            raise FormatError("this is no snapshot of the lock service")
+        version, tree.zxid, tree.now, saved_term, bounds = scanner.values(_HEAD_FIELDS, _HEAD)
+        if count != _FIELDS[version]:
+            raise FormatError(f"a snapshot of version {version} cannot have {count} fields")
+        if version == 2:
+            new.recorded = Recorded(*scanner.values(2, _CHECKPOINT))
+            for deadlines in scanner.parts(pieces.MAP, _DEADLINES):
+                new.recorded.deadlines |= deadlines
+                yield
+        for sessions in scanner.parts(pieces.ARRAY, _SESSIONS):
+            for session in sessions:
+                new._load(session, tree.zxid)
+            yield
+        yield from tree.loading(scanner.parts(pieces.MAP, _NODES))
+        scanner.end()
+        if not tree.ephemerals.keys() <= new.sessions.keys():
+            raise FormatError("an ephemeral znode has no session")
+        old, sessions_before = self.tree, self.sessions
+        self.tree, self.writes = tree, Writes(tree, bounds)
+        self.term = saved_term
+        self.recorded = new.recorded
+        self.sessions, self.attached = new.sessions, new.attached
+        self._by_secret, self.cached = new._by_secret, new.cached
+        self.cached_bytes = new.cached_bytes
+        self.observer.on_restore()
+        tables = old.children, old.listing_bytes, old.ephemerals, old.timed, old.nodes
+        yield from pieces.emptying(sessions_before, *tables)
+
+    def _load(self, session: Session, zxid: int) -> None:
+        id, attachment, secret = session.id, session.attachment, session.secret
+        if id in self.sessions or attachment in self.attached or secret in self._by_secret:
+            raise FormatError("two sessions have the same id, attachment or secret")
+        is_past = 0 < id - SESSION_BASE <= attachment <= zxid
+        if not is_past or len(set(session.caches)) < len(session.caches):
+            raise FormatError(f"the session {id:#x} is invalid")
+        self.sessions[id] = self.attached[attachment] = self._by_secret[secret] = session
+        for path in session.caches:
+            self._index_cache(session, path)
+
+    # --- commands -------------------------------------------------------------------------------
+
+    def run(self, command: c.Command) -> None:
+        if isinstance(command, c.Write):
+            self._write(command)
+        elif isinstance(command, c.Open):
+            self._open(command)
+        elif isinstance(command, c.Attach):
+            self._attach(command)
+        elif isinstance(command, c.Expire):
+            self._expire(command)
+        elif isinstance(command, c.Reap):
+            self._reap(command)
+        elif isinstance(command, c.Prune):
+            self._prune(command)
+        elif isinstance(command, c.Checkpoint):
+            self._checkpoint(command)
+        elif command.term > self.term:
+            self.term, self.writes.bounds = command.term, command.bounds
+
+    def _write(self, write: c.Write) -> None:
+        session = self.attached.get(write.attachment)
+        if session is None or write.number != session.written + 1:
+            return
+        session.written = write.number
+        self.tree.zxid += 1
+        op, code, body = write.operation, Code.OK, b""
+        try:
+            if type(op) is c.Close:
+                self._end(session)
+            elif type(op) is c.Cache:
+                body = self._cache(session, op, write.who)
+            else:
+                body = self.writes.run(op, session.id, write.who)
+        except Refused as refusal:
+            code = refusal.code
+        self._report(write.attachment, code, body)
+
+    def _report(self, attachment: int = 0, code: int = Code.OK, body: bytes = b"") -> None:
+        changes, self.tree.changes = self.tree.changes, []
+        self.observer.on_write(attachment, code, body, changes)
+
+    def _open(self, command: c.Open) -> None:
+        session, bounds = self._by_secret.get(command.secret), self.writes.bounds
+        if session is None and len(self.sessions) < bounds.sessions_max:
+            id = SESSION_BASE + self.tree.zxid + 1
+            session = Session(id, command.secret, command.timeout_ms, bounds.cache_ms)
+            self.sessions[id] = self._by_secret[command.secret] = session
+            self._connect(session, command)
+        self.observer.on_connect(command.token, session)
+
+    def _attach(self, command: c.Attach) -> None:
+        session = self._by_secret.get(command.secret)
+        if session is None or session.id != command.session:
+            session = None
+        elif session.attachment == command.replaces:
+            del self.attached[session.attachment]
+            self.observer.on_detach(session.attachment)
+            self._connect(session, command)
+        self.observer.on_connect(command.token, session)
+
+    def _connect(self, session: Session, command: c.Open | c.Attach) -> None:
+        self.tree.zxid += 1
+        session.attachment, session.written = self.tree.zxid, 0
+        session.token, session.node = command.token, command.node
+        self.attached[session.attachment] = session
+
+    def _expire(self, command: c.Expire) -> None:
+        session = self.attached.get(command.attachment)
+        if session is not None and command.term == self.term:
+            self.tree.zxid += 1
+            self.observer.on_detach(session.attachment)
+            holders.delay_locks(self.tree, session.id)
+            self._end(session)
+            self._report()
+
+    def _end(self, session: Session) -> None:
+        for path in list(self.tree.ephemerals.get(session.id, ())):
+            self.tree.remove(path)
+        for path in session.caches:
+            self._uncache(session, path)
+        del self.sessions[session.id], self._by_secret[session.secret]
+        del self.attached[session.attachment]
+
+    def _reap(self, command: c.Reap) -> None:
+        tree, path = self.tree, command.path
+        # A lock-delay is measured by the leader's steady clock: the log's time can jump ahead.
+        is_due = path in tree.placeholders or tree.is_due(path, tree.now)
+        if is_due and tree.nodes[path].czxid == command.czxid:
+            tree.zxid += 1
+            tree.remove(path)
+            self._report()
+
+    def _prune(self, command: c.Prune) -> None:
+        tree, path = self.tree, command.path
+        node = tree.nodes.get(path)
+        if node is None or node.kind != c.CONTAINER or path in tree.children:
+            return
+        if max(node.pzxid, node.mzxid) == command.zxid and node.delay_ms == command.delay_ms:
+            tree.zxid += 1
+            tree.remove(path)
+            self._report()
+
+    def _checkpoint(self, command: c.Checkpoint) -> None:
+        recorded = self.recorded
+        if command.term == self.term and command.number == recorded.number + 1:
+            recorded.number, recorded.uptime_ms = command.number, command.uptime_ms
+            for key in command.removed:
+                recorded.deadlines.pop(key, None)
+            recorded.deadlines |= command.added
+
+    def _cache(self, session: Session, op: c.Cache, who: c.Identities) -> bytes:
+        if op.begins and op.path not in session.caches:
+            nodes = self.tree.nodes
+            nearest = next(nodes[path] for path in paths.upwards(op.path) if path in nodes)
+            acl.require(nearest.acl, who, acl.READ)
+            if len(session.caches) >= CELL_CACHES_MAX:
+                raise self.writes.beyond("caches of a session")
+            session.caches += (op.path,)
+            self._index_cache(session, op.path)
+        elif not op.begins and op.path in session.caches:
+            session.caches = tuple(path for path in session.caches if path != op.path)
+            self._uncache(session, op.path)
+        return INT.pack(session.cache_ms)
+
+    def _index_cache(self, session: Session, path: bytes) -> None:
+        self.cached_bytes += len(path) + _CACHE_BYTES
+        self.cached.setdefault(path, {})[session.id] = session
+
+    def _uncache(self, session: Session, path: bytes) -> None:
+        self.cached_bytes -= len(path) + _CACHE_BYTES
+        del self.cached[path][session.id]
+        if not self.cached[path]:
+            del self.cached[path]

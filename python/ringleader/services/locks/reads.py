@@ -1,0 +1,312 @@
+"""The requests that a replica answers by itself: reads, and those about watches."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Iterator
+from itertools import chain
+
+from msgspec.structs import replace
+
+from ringleader.errors import FormatError
+from ringleader.limits import CELL_PATH_BYTES_MAX, CELL_REPLY_BYTES_MAX
+from ringleader.locks import claims, jute
+from ringleader.locks.jute import CONFIG, INT, Code, Event, Op, Reader
+from ringleader.services.locks import acl, holders, quotas, requests, watches
+from ringleader.services.locks.commands import Refused
+from ringleader.services.locks.machine import Machine
+from ringleader.services.locks.tree import Znode
+from ringleader.services.locks.watches import Watcher, Watches
+
+#: The types of `removeWatches`, and the modes of `addWatch`.
+_TYPES = {
+    1: watches.CHILDREN,
+    2: watches.DATA,
+    3: watches.ANY,
+    4: watches.PERSISTENT,
+    5: watches.RECURSIVE,
+}
+_MODES = {0: watches.PERSISTENT, 1: watches.RECURSIVE}
+#: The lists of `setWatches2`, in order; `setWatches` has three.  The second is of missing znodes.
+_LISTS = (watches.DATA, watches.DATA, watches.CHILDREN, watches.PERSISTENT, watches.RECURSIVE)
+#: The event that ends a one-time watch, and claims neither a creation nor a deletion.
+_WAKES = {watches.DATA: Event.CHANGED, watches.CHILDREN: Event.CHILDREN}
+_BELOW_OWN = claims.OWN + b"/"
+#: These go through `Reads.set_watches` before they are answered, so many paths at a time.
+SET_WATCHES = (Op.SET_WATCHES, Op.SET_WATCHES2)
+_SLICE = 1_000
+
+
+class WatchesFired(Refused):
+    """A `setWatches` is refused, and its client has an event for each of the watches."""
+
+
+def needs_sync(op: int, frame: bytes) -> bool:
+    """Whether the replica must be current first.  An old state may never judge a sequencer."""
+    return op == Op.SYNC or claims.HELD in frame
+
+
+class Reads:
+    """Answers from one replica."""
+
+    def __init__(self, machine: Machine, table: Watches) -> None:
+        self.machine = machine
+        self.watches = table
+        #: Stands in for `CONFIG` once the cell has moved.  It comes from the node, not the log.
+        self.config: Znode | None = None
+        self._handlers: dict[int, Callable[[int, Reader, Watcher], bytes]] = {
+            Op.EXISTS: self._exists,
+            Op.GET_DATA: self._get,
+            Op.GET_CHILDREN: self._get,
+            Op.GET_CHILDREN2: self._get,
+            Op.GET_ACL: self._acl,
+            Op.SYNC: lambda op, reader, client: jute.buffer(reader.string()),
+            Op.MULTI_READ: self._multi,
+            Op.GET_EPHEMERALS: self._ephemerals,
+            Op.COUNT_DESCENDANTS: self._descendants,
+            Op.WHO_AM_I: self._who,
+            Op.ADD_WATCH: self._add_watch,
+            Op.CHECK_WATCHES: self._find_watches,
+            Op.REMOVE_WATCHES: self._find_watches,
+            **dict.fromkeys(SET_WATCHES, lambda op, reader, client: b""),
+        }
+
+    def answer(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        """The body of the reply.
+
+        Raises:
+            Refused: the reply is an error.
+            FormatError: the bytes are no request.
+        """
+        handler = self._handlers.get(op)
+        if handler is None:
+            raise Refused(Code.RECONFIG_DISABLED if op == Op.RECONFIG else Code.UNIMPLEMENTED)
+        return handler(op, reader, client)
+
+    def is_long(self, op: int, frame: bytes) -> bool:
+        """Whether the answer may take milliseconds."""
+        if op not in (Op.GET_CHILDREN, Op.GET_CHILDREN2):
+            return op in (Op.MULTI_READ, Op.GET_EPHEMERALS, Op.COUNT_DESCENDANTS)
+        path = Reader(frame, jute.REQUEST.size).string()
+        return path == claims.SESSIONS or len(self.machine.tree.children.get(path, ())) > _SLICE
+
+    def _find(self, path: bytes) -> Znode:
+        """A znode of the tree, or one that the server makes up."""
+        tree = self.machine.tree
+        node = tree.nodes.get(path)
+        if node is not None:
+            if tree.used and (used := tree.used.get(quotas.subject(path, quotas.STATS))):
+                return replace(node, data=b"count=%d,bytes=%d" % used)
+            return self.config if self.config and path == CONFIG else node
+        if path.startswith(claims.HELD):
+            return holders.held(tree, path)
+        if path.startswith(claims.DELAY + b"/"):
+            lock = tree.get(path.removeprefix(claims.DELAY))
+            if lock.delay_ms:
+                return Znode(b"%d" % lock.delay_ms, lock.acl)
+        if path == claims.SESSIONS:
+            return Znode(b"", tree.nodes[b"/"].acl)
+        raise Refused(Code.NO_NODE if len(path) <= CELL_PATH_BYTES_MAX else Code.BAD_ARGUMENTS)
+
+    def _readable(self, path: bytes, client: Watcher, wanted: int = acl.READ) -> Znode:
+        node = self._find(path)
+        acl.require(node.acl, client.who, wanted)
+        return node
+
+    def _watch(self, client: Watcher, path: bytes, kind: int) -> None:
+        if path.startswith(_BELOW_OWN):
+            raise Refused(Code.BAD_ARGUMENTS)  # it would never fire
+        self.watches.check_room(client, {requests.checked(path)})
+        self.watches.check_memory(client, path)
+        self.watches.add(client, [path], kind)
+
+    # --- reads ----------------------------------------------------------------------------------
+
+    def _exists(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        path = reader.string()
+        if reader.flag():
+            self._watch(client, path, watches.DATA)
+        return self.machine.tree.stat(path, self._find(path))
+
+    def _get(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        return self._read(op, reader.string(), reader.flag(), client)
+
+    def _read(self, op: int, path: bytes, watch: bool, client: Watcher) -> bytes:
+        node, tree = self._readable(path, client), self.machine.tree
+        if watch:
+            self._watch(client, path, watches.DATA if op == Op.GET_DATA else watches.CHILDREN)
+        if op == Op.GET_DATA:
+            return jute.buffer(node.data) + tree.stat(path, node)
+        names = self._sessions() if path == claims.SESSIONS else tree.children.get(path, ())
+        return _listing(names) + (tree.stat(path, node) if op == Op.GET_CHILDREN2 else b"")
+
+    def _sessions(self) -> list[bytes]:
+        owned = self.machine.tree.ephemerals
+        return [
+            f"{each.id:#x} {each.node} {each.timeout_ms} {len(owned.get(each.id, ()))}".encode()
+            for each in self.machine.sessions.values()
+        ]
+
+    def _acl(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        path = reader.string()
+        node = self._readable(path, client, acl.READ | acl.ADMIN)
+        return acl.shown(node.acl, client.who) + self.machine.tree.stat(path, node)
+
+    def _multi(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        asked = []
+        for part in requests.parts(reader):
+            if part not in (Op.GET_DATA, Op.GET_CHILDREN):
+                raise FormatError(f"operation {part} cannot be part of a multiRead")
+            asked.append((part, reader.string(), reader.flag()))
+        requests.check_sequencers(path for _, path, _ in asked)
+        nodes = (self.machine.tree.nodes.get(each[1].removeprefix(claims.DELAY)) for each in asked)
+        requests.check_acls({node.acl for node in nodes if node})
+        body = bytearray()
+        for part, path, watch in asked:
+            try:
+                body += jute.PART.pack(part, False, Code.OK) + self._read(part, path, watch, client)
+            except Refused as refusal:
+                body += jute.failed_part(refusal.code)
+            if len(body) > CELL_REPLY_BYTES_MAX:
+                raise Refused(Code.BAD_ARGUMENTS, "reply of a multiRead")
+        return bytes(body) + jute.END
+
+    def _ephemerals(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        prefix, own = reader.string(), self.machine.tree.ephemerals.get(client.session, ())
+        found = [path for path in own if path.startswith(prefix)]
+        if sum(map(len, found)) > CELL_REPLY_BYTES_MAX:
+            raise Refused(Code.BAD_ARGUMENTS, "reply of getEphemerals")
+        return jute.strings(found)
+
+    def _descendants(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        path = reader.string()
+        self._readable(path, client)
+        return INT.pack(self.machine.tree.descendants(path))
+
+    def _who(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        _, who = acl.split(client.who)
+        body = INT.pack(len(who))
+        for identity in who:
+            scheme, _, id = identity.partition(b":")
+            user = id.partition(b":")[0] if scheme == b"digest" else id
+            body += jute.buffer(scheme) + jute.buffer(user)
+        return body
+
+    # --- watches --------------------------------------------------------------------------------
+
+    def _add_watch(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        path, kind = reader.string(), _MODES.get(reader.int32())
+        if kind is None:
+            raise Refused(Code.BAD_ARGUMENTS)
+        self._watch(client, path, kind)
+        return INT.pack(Code.OK)
+
+    def _find_watches(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        path, kinds = reader.string(), _TYPES.get(reader.int32(), 0)
+        if not self.watches.kinds(client, path) & kinds:
+            raise Refused(Code.NO_WATCHER)
+        if op == Op.REMOVE_WATCHES:
+            self.watches.remove(client, path, kinds)
+        return b""
+
+    def set_watches(self, op: int, reader: Reader, client: Watcher) -> Iterator[bool]:
+        """A client has reconnected.  Its watches fire at once if it missed their change.
+
+        There can be very many, so this yields True wherever others may have a turn.  If it raises,
+        it has set no watch.
+
+        Raises:
+            WatchesFired: there is no memory for them, so all have fired.  The client reads again,
+                and gets an error for each watch that still does not fit.
+            Refused: they can be neither set nor fired.  Clients ignore the reply to this request,
+                so the connection must be closed, or they would wait for events that never come.
+            FormatError: the bytes are no request.
+        """
+        try:
+            yield from self._set_watches(op, reader, client)
+        finally:
+            self.watches.release(client)
+
+    def _set_watches(self, op: int, reader: Reader, client: Watcher) -> Iterator[bool]:
+        seen, unread = reader.int64(), self._slices(op, reader)
+        slices: deque[tuple[int, list[bytes]]] = deque()
+        wanted: set[bytes] = set()
+        for place, listed in unread:
+            wanted.update(listed)
+            if len(wanted) > self.watches.watches_max:
+                raise Refused(Code.BAD_ARGUMENTS, "locks.watches_max")
+            slices.append((place, listed))
+            if not self.watches.reserve(client, listed):
+                self.watches.release(client)
+                yield from self._fire_all(chain(slices, unread), seen, client)
+                raise WatchesFired(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
+            yield True
+        self.watches.check_room(client, wanted)
+        while slices:
+            yield True
+            place, listed = slices.popleft()
+            unchanged = self._fire_missed(place, listed, seen, client)
+            self.watches.release(client, listed)
+            self.watches.add(client, unchanged, _LISTS[place])
+
+    def _slices(self, op: int, reader: Reader) -> Iterator[tuple[int, list[bytes]]]:
+        """The paths of a `setWatches`, some at a time, each with the place of their list."""
+        for place in range(3 if op == Op.SET_WATCHES else len(_LISTS)):
+            if (count := reader.int32()) > self.watches.watches_max:
+                raise Refused(Code.BAD_ARGUMENTS, "locks.watches_max")
+            for left in range(count, 0, -_SLICE):
+                # As in ZooKeeper, an invalid path is no error.  Its watch never fires.
+                listed = [reader.string() for _ in range(min(left, _SLICE))]
+                if max(map(len, listed)) > CELL_PATH_BYTES_MAX:
+                    raise Refused(Code.BAD_ARGUMENTS, "length of a path")
+                yield place, listed
+
+    def _fire_missed(
+        self, place: int, listed: list[bytes], seen: int, client: Watcher
+    ) -> list[bytes]:
+        """Send the events since the zxid `seen`.  Returns the paths that had none."""
+        kind, nodes, unchanged = _LISTS[place], self.machine.tree.nodes, []
+        for path in listed:
+            since = -1 if self.config and path == CONFIG else seen  # it changes without a zxid
+            if missed := _missed(nodes.get(path), kind, since, existed=place != 1):
+                client.tell(jute.event(missed, path))
+            else:
+                unchanged.append(path)
+        return unchanged
+
+    def _fire_all(
+        self, slices: Iterable[tuple[int, list[bytes]]], seen: int, client: Watcher
+    ) -> Iterator[bool]:
+        for place, listed in slices:
+            if (event := _WAKES.get(_LISTS[place])) is None:
+                raise Refused(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
+            unchanged = self._fire_missed(place, listed, seen, client)
+            client.tell(b"".join([jute.event(event, path) for path in unchanged]))
+            yield True
+
+
+def _listing(names: Collection[bytes]) -> bytes:
+    """As `jute.strings`.  Children have no order, and names of one length are joined at once."""
+    if len(names) <= _SLICE:
+        return jute.strings(names)
+    ordered, pieces, at = sorted(names, key=len), [INT.pack(len(names))], 0
+    while at < len(ordered):
+        size = len(ordered[at])
+        end = bisect_right(ordered, size, at, min(at + _SLICE, len(ordered)), key=len)
+        pieces.append(INT.pack(size).join([b"", *ordered[at:end]]))
+        at = end
+    return b"".join(pieces)
+
+
+def _missed(node: Znode | None, kind: int, seen: int, *, existed: bool) -> int:
+    """The event that would have fired a one-time watch since the zxid `seen`, or 0."""
+    if kind not in (watches.DATA, watches.CHILDREN):
+        return 0
+    if node is None:
+        return Event.DELETED if existed else 0
+    if not existed:
+        return Event.CREATED
+    if kind == watches.DATA:
+        return Event.CHANGED if node.mzxid > seen else 0
+    return Event.CHILDREN if node.pzxid > seen else 0

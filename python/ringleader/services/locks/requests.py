@@ -1,0 +1,156 @@
+"""The border for writes: a client's bytes become an operation here, before they reach the log.
+
+Bytes that are no request raise `FormatError`.  A request that cannot succeed is `Refused`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from ringleader.errors import FormatError
+from ringleader.limits import (
+    CELL_DATA_BYTES_MAX,
+    CELL_MULTI_ACL_BYTES_MAX,
+    CELL_MULTI_MAX,
+    CELL_PATH_BYTES_MAX,
+    CELL_QUOTA_DEPTH_MAX,
+    CELL_REQUEST_BYTES_MAX,
+    CELL_SEQUENCERS_MAX,
+)
+from ringleader.locks import claims, jute
+from ringleader.locks.jute import Code, Op, Reader
+from ringleader.services.locks import acl as rights
+from ringleader.services.locks import commands as c
+from ringleader.services.locks import quotas
+from ringleader.services.locks.commands import Identities, Refused
+
+_CREATES = frozenset((Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL))
+WRITES: Final = _CREATES | {
+    *(Op.DELETE, Op.SET_DATA, Op.SET_ACL, Op.MULTI, Op.CACHE, Op.UNCACHE, Op.CLOSE)
+}
+#: ZooKeeper's modes of `create` -> the kind of znode, and whether it gets a number.
+_MODES = {
+    0: (c.PERSISTENT, False),
+    1: (c.EPHEMERAL, False),
+    2: (c.PERSISTENT, True),
+    3: (c.EPHEMERAL, True),
+    4: (c.CONTAINER, False),
+    5: (c.TTL, False),
+    6: (c.TTL, True),
+}
+_TTL_MS_MAX = 2**40 - 1
+
+
+def checked(path: bytes) -> bytes:
+    if len(path) > CELL_PATH_BYTES_MAX:
+        raise Refused(Code.BAD_ARGUMENTS, "length of a path")
+    if not jute.is_path(path):
+        raise Refused(Code.BAD_ARGUMENTS)
+    return path
+
+
+def parts(reader: Reader) -> Iterator[int]:
+    """The operation code of each part of a multi.  The caller reads the part itself."""
+    for _ in range(CELL_MULTI_MAX + 1):
+        op, is_end, _ = reader.record(jute.PART)
+        if is_end:
+            return
+        yield op
+    raise Refused(Code.BAD_ARGUMENTS, "operations of a multi")
+
+
+def operation(op: int, reader: Reader, who: Identities) -> c.Operation:
+    """The operation in a request of `WRITES`."""
+    if op == Op.MULTI:
+        return _multi(reader, who)
+    if op == Op.CLOSE:
+        return c.Close()
+    if op in (Op.CACHE, Op.UNCACHE):
+        return c.Cache(checked(reader.string()), op == Op.CACHE)
+    if op == Op.SET_ACL:
+        path, acl, version = reader.string(), rights.take(reader), reader.int32()
+        return c.SetAcl(checked(path), _valid(acl, who), version)
+    return _finished(_part(op, reader), who)
+
+
+def _multi(reader: Reader, who: Identities) -> c.Multi:
+    found = []
+    for op in parts(reader):
+        found.append(part := _part(op, reader))
+        if op == Op.CREATE2 and type(part) is c.Create:
+            part.wants_stat = False  # as in ZooKeeper 3.8
+    creates = [part for part in found if type(part) is c.Create]
+    check_acls({part.acl for part in creates})
+    if sum(bool(quotas.subject(part.path, quotas.LIMITS)) for part in creates) > 1:
+        raise Refused(Code.BAD_ARGUMENTS, "quotas of a multi")  # each counts its whole subtree
+    check_sequencers(part.path for part in found if type(part) is c.Check)
+    acl_bytes = 0
+    for place, part in enumerate(found):
+        try:
+            _finished(part, who)
+        except Refused as refusal:
+            found[place:] = [c.Fail(refusal.code)] * (len(found) - place)
+            break
+        # The scheme "auth" makes an ACL longer than it was sent.
+        acl_bytes += len(part.acl) if type(part) is c.Create else 0
+        if acl_bytes > CELL_REQUEST_BYTES_MAX:
+            raise Refused(Code.BAD_ARGUMENTS, "ACLs of a multi")
+    return c.Multi(found)
+
+
+def check_acls(acls: set[bytes]) -> None:
+    if sum(map(len, acls)) > CELL_MULTI_ACL_BYTES_MAX:
+        raise Refused(Code.BAD_ARGUMENTS, "ACLs of a multi")
+
+
+def check_sequencers(paths: Iterable[bytes]) -> None:
+    if sum(path.startswith(claims.HELD) for path in paths) > CELL_SEQUENCERS_MAX:
+        raise Refused(Code.BAD_ARGUMENTS, "sequencers of a multi")
+
+
+def _part(op: int, reader: Reader) -> c.Part:
+    """The fields as they were sent."""
+    path = reader.string()
+    if op == Op.SET_DATA:
+        return c.SetData(path, _data(reader), reader.int32())
+    if op in (Op.DELETE, Op.CHECK):
+        return (c.Delete if op == Op.DELETE else c.Check)(path, reader.int32())
+    if op not in _CREATES:
+        raise FormatError(f"operation {op} cannot be part of a multi")
+    data, acl, mode = _data(reader), rights.take(reader), reader.int32()
+    ttl_ms = reader.int64() if op == Op.CREATE_TTL else 0
+    if mode not in _MODES:
+        return c.Fail(Code.BAD_ARGUMENTS)
+    kind, is_sequential = _MODES[mode]
+    if not (0 < ttl_ms <= _TTL_MS_MAX if kind == c.TTL else ttl_ms <= 0):
+        return c.Fail(Code.BAD_ARGUMENTS)
+    return c.Create(path, data, acl, kind, is_sequential, max(0, ttl_ms), op != Op.CREATE)
+
+
+def _finished(part: c.Part, who: Identities) -> c.Part:
+    """The same part, with its path checked, and its ACL as it is kept."""
+    if isinstance(part, c.Fail):
+        raise Refused(part.code)
+    if type(part) is c.Create:
+        checked(part.path + b"0000000000" if part.is_sequential else part.path)
+        if quotas.subject(part.path, quotas.LIMITS).count(b"/") > CELL_QUOTA_DEPTH_MAX:
+            raise Refused(Code.BAD_ARGUMENTS, "depth of a quota")
+        part.acl = _valid(part.acl, who)
+    else:
+        checked(part.path)
+    return part
+
+
+def _data(reader: Reader) -> bytes | None:
+    data = reader.buffer()
+    if data is not None and len(data) > CELL_DATA_BYTES_MAX:
+        raise FormatError(f"{len(data)} bytes of data: at most {CELL_DATA_BYTES_MAX}")
+    return data
+
+
+def _valid(given: bytes, who: Identities) -> bytes:
+    acl = given and rights.kept(given, who)
+    if acl is None:
+        raise Refused(Code.INVALID_ACL)
+    return acl

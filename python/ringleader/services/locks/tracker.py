@@ -1,0 +1,188 @@
+"""The leader's part: it confirms news (S3), expires sessions (S4), and reaps what is due."""
+
+from __future__ import annotations
+
+import math
+from functools import partial
+
+from ringleader.limits import (
+    CELL_CHECKPOINT_LEVEL,
+    CELL_LISTING_BYTES_MAX,
+    CELL_PRUNE_DELAY_SHARE,
+    CELL_PRUNE_MS,
+    CELL_PRUNE_SHARE,
+    CELL_REMOVALS_MAX,
+    CELL_STALL_S,
+    CELL_SWEEP_ZNODES,
+)
+from ringleader.services.locks import commands as c
+from ringleader.services.locks import paths
+from ringleader.services.locks.deadlines import Deadlines
+from ringleader.services.locks.group import Group, Settings
+from ringleader.services.locks.machine import Machine
+
+
+class Tracker:
+    """Runs on every replica, and acts while that one leads."""
+
+    def __init__(self, settings: Settings, machine: Machine, group: Group) -> None:
+        self.settings = settings
+        self.machine = machine
+        self.group = group
+        self._stall_s = max(CELL_STALL_S, settings.election_s)
+        #: The term to which the next two fields belong.
+        self._term = -1
+        self._deadlines = Deadlines(machine, self._stall_s, group.now_s())
+        #: Encoded commands that are still due -> when they were first proposed, and when last.
+        self._proposed_s: dict[bytes, tuple[float, float]] = {}
+        #: Placeholder and its czxid -> when its delay ends.  Followers keep this too, so that an
+        #: election does not extend the delay.  After a restart, the recorded deadline ends it.
+        self._delays: dict[tuple[bytes, int], float] = {}
+        #: Containers and TTL znodes that this sweep has not seen yet.
+        self._unswept: list[bytes] = []
+
+    def announce(self) -> None:
+        """As a new leader, propose `Lead`."""
+        leader, term = self.group.leadership()
+        if leader == self.settings.name and term > self.machine.term:
+            self._propose([c.Lead(term, self.settings.bounds)], self.group.now_s())
+
+    def _is_in_office(self) -> bool:
+        """Whether this replica leads, and no earlier leader can expire a session any more."""
+        if self.group.leadership() != (self.settings.name, self.machine.term):
+            return False
+        if self._term != self.machine.term:
+            self._term, self._proposed_s = self.machine.term, {}
+            self._deadlines = Deadlines(self.machine, self._stall_s, self.group.now_s())
+        return True
+
+    @property
+    def _has_level(self) -> bool:
+        """Whether all replicas know `Checkpoint` and `Prune`."""
+        return self.machine.recorded.number > 0 or self.settings.level() >= CELL_CHECKPOINT_LEVEL
+
+    def left_s(self, attachment: int) -> float | None:
+        """Until a session expires without further news.  None: this replica cannot tell."""
+        if self.group.leadership() != (self.settings.name, self._term):
+            return None
+        return self._deadlines.left_s(attachment)
+
+    def hear(self, node: str, news: c.News) -> None:
+        if self._is_in_office():
+            self.group.when_current(partial(self._confirm, node, news))
+
+    def _confirm(self, node: str, news: c.News) -> None:
+        if not self._is_in_office():
+            return
+        now_s, deadlines = self.group.now_s(), self._deadlines
+        deadlines.advance(now_s)
+        refused = [each for each in news.attachments if not deadlines.renew(each)]
+        deadlines.disconnect(news.closed)
+        self.group.send(node, c.Confirmed(news.round, self.machine.tree.zxid, refused))
+        # The node repeats refused news in its next round.  By then, the deadlines should be gone.
+        if refused and not deadlines.pending:
+            self._find_delays(now_s)
+            for checkpoint in self._checkpoint(now_s):
+                self._proposed_s[c.encode(checkpoint)] = now_s, now_s
+                self.group.propose([checkpoint])
+
+    def attend(self) -> None:
+        """Propose what is due.  Called every `CELL_NEWS_S`."""
+        self._find_delays(now_s := self.group.now_s())
+        if self._is_in_office():
+            self._deadlines.review(now_s)
+            self._propose([*self._checkpoint(now_s), *self._expiries(), *self._reaps(now_s)], now_s)
+        else:
+            self.announce()
+
+    def _find_delays(self, now_s: float) -> None:
+        tree, known, self._delays = self.machine.tree, self._delays, {}
+        for path in tree.placeholders:
+            node = tree.nodes[path]
+            key = path, node.czxid
+            self._delays[key] = known.get(key, now_s + node.life_ms / 1000)
+
+    def _propose(self, due: list[c.Command], now_s: float) -> None:
+        """Repeat a command ever more rarely.  Copies would clog a slow log, so that clients could
+        not attach, and still more sessions would expire."""
+        known, self._proposed_s = self._proposed_s, {}
+        patience_s = self.settings.election_s / 2
+        for command in due:
+            first_s, last_s = known.get(key := c.encode(command), (now_s, now_s))
+            if key not in known or now_s - last_s > last_s - first_s + patience_s:
+                last_s = now_s
+                self.group.propose([command])
+            self._proposed_s[key] = first_s, last_s
+
+    def _checkpoint(self, now_s: float) -> list[c.Checkpoint]:
+        if not self._has_level:
+            return []
+        ends_s: dict[int, float] = {}
+        for (_, czxid), end_s in self._delays.items():  # the claims of one multi share a czxid
+            ends_s[czxid] = max(end_s, ends_s.get(czxid, end_s))
+        checkpoint = self._deadlines.checkpoint(now_s, ends_s)
+        return [checkpoint] if checkpoint else []
+
+    def _expiries(self) -> list[c.Expire]:
+        attached, expiries, removals = self.machine.attached, [], 0
+        for attachment in sorted(self._deadlines.expired):
+            expiries.append(c.Expire(attachment, self._term))
+            removals += 1 + len(self.machine.tree.ephemerals.get(attached[attachment].id, ()))
+            if removals >= CELL_REMOVALS_MAX:
+                break
+        return expiries
+
+    def _reaps(self, now_s: float) -> list[c.Reap | c.Prune]:
+        tree, time_ms = self.machine.tree, self.group.time_ms()
+        recorded, uptime_ms = self.machine.recorded.deadlines, 1000 * self._deadlines.uptime_s
+        due: list[c.Reap | c.Prune] = []
+        for (path, czxid), end_s in self._delays.items():
+            is_over = end_s <= now_s or recorded.get(czxid, math.inf) <= uptime_ms
+            if is_over and len(due) < CELL_REMOVALS_MAX:
+                due.append(c.Reap(path, czxid))
+        unswept = self._unswept = self._unswept or list(tree.timed)
+        crowded = self._short_of_room(CELL_PRUNE_SHARE) if unswept and self._has_level else ()
+        nearly_full = crowded and self._short_of_room(CELL_PRUNE_DELAY_SHARE)
+        for _ in range(min(len(unswept), CELL_SWEEP_ZNODES)):
+            if len(due) >= CELL_REMOVALS_MAX:
+                break
+            if self._has_written_data(path := unswept.pop()):
+                continue
+            if tree.is_due(path, time_ms):
+                due.append(self._removal(path))
+            elif path.startswith(crowded) and self._is_left_empty(path, time_ms):
+                has_delay = tree.nodes[path].delay_ms > 0
+                if not has_delay or path.startswith(nearly_full):
+                    due.append(self._removal(path))
+        return due
+
+    def _removal(self, path: bytes) -> c.Reap | c.Prune:
+        """Only `Prune` spares a container that gets data while the command is under way."""
+        node = self.machine.tree.nodes[path]
+        if node.kind == c.CONTAINER and self._has_level:
+            return c.Prune(path, max(node.pzxid, node.mzxid), node.delay_ms)
+        return c.Reap(path, node.czxid)
+
+    def _has_written_data(self, path: bytes) -> bool:
+        """Whether this is a container that stays, because somebody has written data to it.
+
+        `Cell.lock` creates containers, and programs keep data in the znode of a lock.
+        """
+        node = self.machine.tree.nodes.get(path)
+        return node is not None and node.kind == c.CONTAINER and bool(node.version and node.data)
+
+    def _short_of_room(self, share: float) -> tuple[bytes, ...]:
+        """The beginnings of the paths below which more than this share of the room is used."""
+        tree, bounds = self.machine.tree, self.machine.writes.bounds
+        if len(tree.nodes) > bounds.znodes_max * share or tree.size > bounds.bytes_max * share:
+            return (b"/",)
+        sizes, most = tree.listing_bytes, CELL_LISTING_BYTES_MAX * share
+        if max(sizes.values()) <= most:
+            return ()
+        return tuple(paths.join(path, b"") for path, size in sizes.items() if size > most)
+
+    def _is_left_empty(self, path: bytes, time_ms: int) -> bool:
+        node = self.machine.tree.nodes.get(path)
+        if node is None or node.kind != c.CONTAINER or path in self.machine.tree.children:
+            return False
+        return time_ms >= max(node.ctime, node.ptime) + CELL_PRUNE_MS

@@ -1,0 +1,220 @@
+"""Watches.  They are not replicated: they belong to a connection, and end with it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import groupby, islice
+from operator import itemgetter
+from typing import Final, Protocol, TypeAlias
+
+from ringleader.limits import CELL_SWEEP_WATCHES, CELL_WATCH_BYTES_MAX
+from ringleader.locks import jute
+from ringleader.locks.jute import Code, Event
+from ringleader.services.locks import acl as rights
+from ringleader.services.locks import paths
+from ringleader.services.locks.commands import Identities, Refused
+from ringleader.services.locks.tree import NAME_OVERHEAD, Change
+
+#: Kinds of watches, as bits.  The first two fire once.
+DATA: Final = 1
+CHILDREN: Final = 2
+PERSISTENT: Final = 4
+RECURSIVE: Final = 8
+ANY: Final = 15
+
+#: So many watches of a closed connection are removed at once.
+_FEW = 8
+#: The memory of a watch besides its path, and what the first watch on a path takes in addition.
+_WATCH_BYTES, _PATH_BYTES = 160, 320
+#: The shares of `memory_bytes_max` up to which new watches are accepted, and those of clients that
+#: reconnect.  The latter get more, so that a full node can take the clients of one that has failed.
+_NEW_SHARE, _RECONNECT_SHARE = 1 / 2, 3 / 4
+#: So many watches of a connection are never refused for memory: a lock needs one.
+_GUARANTEED = 16
+_GUARANTEED_BYTES = _GUARANTEED * 2**10
+_FIRED_BY = {
+    Event.CREATED: DATA | PERSISTENT | RECURSIVE,
+    Event.CHANGED: DATA | PERSISTENT | RECURSIVE,
+    Event.DELETED: ANY,
+    Event.CHILDREN: CHILDREN | PERSISTENT,
+}
+
+
+class Watcher(Protocol):
+    """A connection."""
+
+    who: Identities
+    session: int
+
+    def tell(self, frame: bytes) -> None: ...
+
+
+#: The watchers of a path itself, the watched subtrees that hold it, and its ACL.
+_Audience: TypeAlias = tuple[list[Watcher], list[bytes], bytes]
+
+
+def _cost(wanted: list[bytes]) -> int:
+    return sum(map(len, wanted)) + len(wanted) * (_WATCH_BYTES + _PATH_BYTES)
+
+
+class Watches:
+    """All watches of a node.
+
+    by_path      path -> watcher -> its kinds of watches there.
+    by_watcher   watcher -> paths.
+    leaving      closed watchers whose paths are still to be removed.
+    count        of pairs of a watcher and a path.
+    """
+
+    def __init__(self, watches_max: int, memory_bytes_max: int) -> None:
+        self.watches_max = watches_max
+        self.memory_bytes_max = memory_bytes_max
+        self.count = 0
+        self.by_path: dict[bytes, dict[Watcher, int]] = {}
+        self.by_watcher: dict[Watcher, dict[bytes, None]] = {}
+        self.leaving: list[Watcher] = []
+        #: The lengths of each watcher's paths, and of all.
+        self._bytes: dict[Watcher, int] = {}
+        self._all_bytes = 0
+        #: Memory for the watches of each `setWatches` that is under way, and of all.
+        self._reserved: dict[Watcher, int] = {}
+        self._all_reserved = 0
+        #: The recursive ones again, so that a change need not look at others above it.
+        self._recursive: dict[bytes, dict[Watcher, None]] = {}
+
+    @property
+    def memory_bytes(self) -> int:
+        """An estimate of the memory that all watches take."""
+        path_count = len(self.by_path) + len(self._recursive)
+        tables = _WATCH_BYTES * self.count + _PATH_BYTES * path_count
+        return tables + self._all_bytes + self._all_reserved
+
+    def held_bytes(self, watcher: Watcher) -> int:
+        """The most that this watcher adds to `memory_bytes`, but for recursive watches."""
+        tables = (_WATCH_BYTES + _PATH_BYTES) * len(self.by_watcher.get(watcher, ()))
+        return tables + self._bytes.get(watcher, 0) + self._reserved.get(watcher, 0)
+
+    def check_memory(self, watcher: Watcher, path: bytes) -> None:
+        """Refuse a new watch if the node has no memory for it."""
+        own = self.by_watcher.get(watcher, ())
+        is_limited = len(own) >= _GUARANTEED and path not in own
+        if is_limited and self.memory_bytes > self.memory_bytes_max * _NEW_SHARE:
+            raise Refused(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
+
+    def reserve(self, watcher: Watcher, wanted: list[bytes]) -> bool:
+        """Count the memory for watches that a later turn adds.  Returns whether they fit."""
+        more = _cost(wanted)
+        self._reserved[watcher] = self._reserved.get(watcher, 0) + more
+        self._all_reserved += more
+        is_limited = self.held_bytes(watcher) > _GUARANTEED_BYTES
+        return not is_limited or self.memory_bytes <= self.memory_bytes_max * _RECONNECT_SHARE
+
+    def release(self, watcher: Watcher, wanted: list[bytes] | None = None) -> None:
+        """Undo `reserve` for these paths, or for all."""
+        less = self._reserved.pop(watcher, 0) if wanted is None else _cost(wanted)
+        if wanted is not None:
+            self._reserved[watcher] -= less
+        self._all_reserved -= less
+
+    def check_room(self, watcher: Watcher, wanted: set[bytes]) -> None:
+        """Refuse more paths than a client could name again after it reconnects."""
+        own = self.by_watcher.get(watcher, {})
+        new = wanted.difference(own)
+        count = len(own) + len(new)
+        size = self._bytes.get(watcher, 0) + sum(map(len, new)) + count * NAME_OVERHEAD
+        if count > self.watches_max or size > CELL_WATCH_BYTES_MAX:
+            raise Refused(Code.BAD_ARGUMENTS, "locks.watches_max")
+
+    def kinds(self, watcher: Watcher, path: bytes) -> int:
+        return self.by_path.get(path, {}).get(watcher, 0)
+
+    def add(self, watcher: Watcher, wanted: list[bytes], kind: int) -> None:
+        """Call `check_room` first."""
+        if not wanted:
+            return
+        size = 0
+        for path in wanted:
+            here = self.by_path.setdefault(path, {})
+            if watcher in here:
+                here[watcher] |= kind
+            else:
+                here[watcher] = kind
+                size += len(path)
+                self.count += 1
+            if kind == RECURSIVE:
+                self._recursive.setdefault(path, {})[watcher] = None
+        self._bytes[watcher] = self._bytes.get(watcher, 0) + size
+        self._all_bytes += size
+        self.by_watcher.setdefault(watcher, {}).update(dict.fromkeys(wanted))
+
+    def remove(self, watcher: Watcher, path: bytes, kinds: int) -> None:
+        """The watcher must have some watch on this path."""
+        here = self.by_path[path]
+        if here[watcher] & kinds & RECURSIVE:
+            self._remove_recursive(watcher, path)
+        here[watcher] &= ~kinds
+        if here[watcher]:
+            return
+        del here[watcher]
+        if not here:
+            del self.by_path[path]
+        self._bytes[watcher] -= len(path)
+        self._all_bytes -= len(path)
+        self.count -= 1
+        del self.by_watcher[watcher][path]
+        if not self.by_watcher[watcher]:
+            del self.by_watcher[watcher], self._bytes[watcher]
+
+    def _remove_recursive(self, watcher: Watcher, path: bytes) -> None:
+        del self._recursive[path][watcher]
+        if not self._recursive[path]:
+            del self._recursive[path]
+
+    def forget(self, watcher: Watcher) -> None:
+        """Its connection has ended.  Until `sweep` is done with it, it may be told in vain."""
+        own = self.by_watcher.get(watcher, ())
+        if len(own) > _FEW:
+            self.leaving.append(watcher)
+        else:
+            for path in list(own):
+                self.remove(watcher, path, ANY)
+
+    def sweep(self) -> None:
+        """Remove some watches of closed connections."""
+        room = CELL_SWEEP_WATCHES
+        while self.leaving and room > 0:
+            watcher = self.leaving[-1]
+            some = list(islice(self.by_watcher.get(watcher, ()), room))
+            for path in some:
+                self.remove(watcher, path, ANY)
+            room -= 1 + len(some)
+            if watcher not in self.by_watcher:
+                self.leaving.pop()
+
+    def fire(self, changes: list[Change]) -> None:
+        """Send the events: one for each change and watcher that may read the znode.  A run of
+        events for the same watchers costs each of them as much as one."""
+        for (direct, subtrees, acl), run in groupby(self._events(changes), itemgetter(0)):
+            frames, told = b"".join([frame for _, frame in run]), dict.fromkeys(direct)
+            for above in subtrees:
+                told.update(self._recursive[above])
+            for watcher in told:
+                if rights.allows(acl, watcher.who, rights.READ):
+                    watcher.tell(frames)
+
+    def _events(self, changes: list[Change]) -> Iterator[tuple[_Audience, bytes]]:
+        """Who gets which frame.  Removes the watches that fire once."""
+        # One write can change a directory many times.  Its watchers are searched once.
+        left: dict[tuple[int, bytes], list[Watcher]] = {}
+        for event, path, acl in changes:
+            fired = _FIRED_BY[event]
+            direct = left.get((event, path))
+            if direct is None and (here := self.by_path.get(path)):
+                direct = [each for each, kinds in here.items() if kinds & fired]
+                for watcher in direct:
+                    self.remove(watcher, path, fired & (DATA | CHILDREN))
+                left[event, path] = [each for each, kinds in here.items() if kinds & fired]
+            is_recursive = self._recursive and fired & RECURSIVE
+            subtrees = paths.covering(path, self._recursive) if is_recursive else []
+            if direct or subtrees:
+                yield (direct or [], subtrees, acl), jute.event(event, path)

@@ -1,0 +1,1 @@
+"""The key-value service: its state machine, its Redis protocol and its splits."""

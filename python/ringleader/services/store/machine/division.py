@@ -1,0 +1,80 @@
+"""The two halves of a store's keys, made ahead of a split while writes go on.
+
+A copy of a keyspace costs nothing, and two copies are compared in time proportional to what has
+changed.  So the first round divides all keys, and each later one only those written since.  The
+result does not depend on when rounds ran, or whether any did before the last.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+
+from ringleader.kernels import keyspace
+from ringleader.limits import STORE_STEP_BYTES, STORE_STEP_ITEMS
+from ringleader.services.store.machine.keys import Keys
+
+
+def changed(
+    data: keyspace.Keyspace, since: keyspace.Keyspace
+) -> Generator[None, None, keyspace.Keyspace]:
+    """The keys of `data` that another copy lacks, or has in another version."""
+    if not since:
+        return data
+    found = keyspace.Keyspace()
+    yield from _dividing(data, 0, found, found, since)
+    return found
+
+
+def keys_of(data: keyspace.Keyspace) -> Iterator[list[bytes]]:
+    """All keys, a step's worth at a time."""
+    at = 0
+    while at < len(data):
+        at, keys = data.walk(at, STORE_STEP_ITEMS, STORE_STEP_BYTES)
+        yield keys
+
+
+def _dividing(
+    data: keyspace.Keyspace,
+    slot: int,
+    lower: keyspace.Keyspace,
+    upper: keyspace.Keyspace,
+    without: keyspace.Keyspace | None = None,
+) -> Iterator[None]:
+    at = 0
+    while at < len(data):
+        at = data.divide(at, STORE_STEP_ITEMS, STORE_STEP_BYTES, slot, lower, upper, without)
+        yield
+
+
+class Division:
+    """`lower` has the keys of the slots below `middle`, and `upper` the others."""
+
+    def __init__(self, middle: int) -> None:
+        self.middle = middle
+        self.lower, self.upper = keyspace.Keyspace(), keyspace.Keyspace()
+        #: What the halves add up to.  None unless a round has come to its end.
+        self._seen: keyspace.Keyspace | None = None
+        self._round: Iterator[None] = iter(())
+        self._is_over = False
+
+    def following(self, store: Keys, *, is_last: bool = False) -> Iterator[None]:
+        """One round, in short steps.  After the last, the halves are the caller's."""
+        self._is_over |= is_last
+        for _ in self._round:  # not `yield from`: another caller may be inside it, too
+            yield
+        if is_last or not self._is_over:
+            self._round = self._updating(store.data.copy())
+            for _ in self._round:
+                yield
+
+    def _updating(self, new: keyspace.Keyspace) -> Iterator[None]:
+        old, self._seen = self._seen, None
+        if old:
+            for keys in keys_of((yield from changed(old, new))):
+                self.lower.remove_all(keys)
+                self.upper.remove_all(keys)
+                yield
+        else:
+            self.lower, self.upper = keyspace.Keyspace(), keyspace.Keyspace()
+        yield from _dividing(new, self.middle, self.lower, self.upper, old or None)
+        self._seen = new

@@ -1,0 +1,180 @@
+"""Commands on keys of any type, and on all keys."""
+
+from __future__ import annotations
+
+import random
+from itertools import chain
+from typing import Final
+
+from ringleader.runtime.base.replies import INT64_MAX, INT64_MIN, OK, CommandError, Reply
+from ringleader.services.store.machine.globs import matcher
+from ringleader.services.store.machine.keys import Keys
+from ringleader.services.store.machine.scan import step, steps
+from ringleader.services.store.machine.strings import SYNTAX, integer
+
+#: Default of SCAN's COUNT.
+SCAN_COUNT: Final = 10
+
+
+def delete(store: Keys, args: list[bytes]) -> Reply:
+    return store.remove_all(args[1:])
+
+
+def exists(store: Keys, args: list[bytes]) -> Reply:
+    return store.data.count_of(args[1:], store.hide_ms)
+
+
+def _type_name(store: Keys, key: bytes) -> str:
+    return "hash" if store.data.is_hash(key) else "string"
+
+
+def type_(store: Keys, args: list[bytes]) -> Reply:
+    return _type_name(store, args[1]) if args[1] in store.data else "none"
+
+
+# --- expiry ------------------------------------------------------------------------------------
+
+
+def _expire(store: Keys, args: list[bytes], absolute: bool, unit_ms: int) -> Reply:
+    """EXPIRE key time [NX | XX] [GT | LT], and its variants."""
+    options = set()
+    for text in args[3:]:
+        option = text.upper()
+        if option not in (b"NX", b"XX", b"GT", b"LT"):
+            raise CommandError(f"ERR Unsupported option {text.decode(errors='surrogateescape')}")
+        options.add(option)
+    if b"NX" in options and len(options) > 1:
+        raise CommandError("ERR NX and XX, GT or LT options at the same time are not compatible")
+    if b"GT" in options and b"LT" in options:
+        raise CommandError("ERR GT and LT options at the same time are not compatible")
+    moment = integer(args[2]) * unit_ms
+    if not absolute and INT64_MIN <= moment <= INT64_MAX:
+        moment += store.now
+    if not INT64_MIN <= moment <= INT64_MAX:
+        name = args[0].decode().lower()
+        raise CommandError(f"ERR invalid expire time in '{name}' command")
+    key = args[1]
+    if key not in store.data:
+        return 0
+    if options:
+        old = store.data.expiry(key)
+        if (
+            (b"NX" in options and old is not None)
+            or (b"XX" in options and old is None)
+            or (b"GT" in options and (old is None or moment <= old))
+            or (b"LT" in options and old is not None and moment >= old)
+        ):
+            return 0
+    store.expire_at(key, moment)
+    return 1
+
+
+def expire(store: Keys, args: list[bytes]) -> Reply:
+    return _expire(store, args, False, 1000)
+
+
+def pexpire(store: Keys, args: list[bytes]) -> Reply:
+    return _expire(store, args, False, 1)
+
+
+def expireat(store: Keys, args: list[bytes]) -> Reply:
+    return _expire(store, args, True, 1000)
+
+
+def pexpireat(store: Keys, args: list[bytes]) -> Reply:
+    return _expire(store, args, True, 1)
+
+
+def persist(store: Keys, args: list[bytes]) -> Reply:
+    return int(store.persist(args[1]))
+
+
+def pexpiretime(store: Keys, args: list[bytes]) -> Reply:
+    moment = store.data.expiry(args[1])
+    if moment is not None:
+        return moment
+    return -1 if args[1] in store.data else -2
+
+
+def expiretime(store: Keys, args: list[bytes]) -> Reply:
+    moment: int = pexpiretime(store, args)
+    return (moment + 500) // 1000 if moment >= 0 else moment
+
+
+def pttl(store: Keys, args: list[bytes]) -> Reply:
+    moment: int = pexpiretime(store, args)
+    return max(moment - store.clock, 0) if moment >= 0 else moment
+
+
+def ttl(store: Keys, args: list[bytes]) -> Reply:
+    left: int = pttl(store, args)
+    return (left + 500) // 1000 if left >= 0 else left
+
+
+# --- all keys ----------------------------------------------------------------------------------
+
+
+def dbsize(store: Keys, args: list[bytes]) -> Reply:
+    return len(store.data) - store.data.due_count(store.hide_ms)
+
+
+def flushdb(store: Keys, args: list[bytes]) -> Reply:
+    """Remove all keys, and end all watches.  `sweeping` frees the memory later."""
+    store.data.clear()
+    store.disarm(len(store.armed))
+    return OK
+
+
+def keys(store: Keys, args: list[bytes]) -> Reply:
+    matcher(args[1])  # an empty shard refuses a bad pattern too
+    return list(chain.from_iterable(steps(store.data, args[1], store.hide_ms, len(store.data))))
+
+
+def randomkey(store: Keys, args: list[bytes]) -> Reply:
+    """A random key.  Only one node answers a read, so replicas cannot diverge."""
+    data = store.data
+    due = data.due_count(store.hide_ms)
+    if due == len(data):
+        return None
+    # Keys are counted by expiry, and those without one last.
+    at = random.randrange(due, len(data))
+    if at < data.expiry_count:
+        return data.listed(at, 1, 1)[1][0]
+    return data.lasting_key(at - data.expiry_count)
+
+
+def scan(store: Keys, args: list[bytes]) -> Reply:
+    """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]
+
+    A cursor is a position in the order of the keys' 48-bit hashes, so it is valid on every replica.
+    Every key that exists during the whole scan is returned.
+    """
+    cursor = parse_cursor(args[1])
+    count, pattern, kind = scan_options(args[2:], b"TYPE")
+    following, found = step(store.data, cursor, count, pattern, store.hide_ms)
+    if kind is not None:
+        found = [key for key in found if _type_name(store, key).encode() == kind]
+    return [b"%d" % following, found]
+
+
+def scan_options(args: list[bytes], own: bytes) -> tuple[int, bytes, bytes | None]:
+    """COUNT, MATCH, and the value of the command's `own` option: TYPE, or NOVALUES (empty)."""
+    count, pattern, given = SCAN_COUNT, b"*", None
+    rest = iter(args)
+    for option in map(bytes.upper, rest):
+        value = b"" if option == b"NOVALUES" else next(rest, None)
+        if value is None or option not in (b"COUNT", b"MATCH", own):
+            raise CommandError(SYNTAX)
+        if option == b"MATCH":
+            pattern = value
+        elif option == own:
+            given = value.lower()
+        elif (count := integer(value)) < 1:
+            raise CommandError(SYNTAX)
+    return count, pattern, given
+
+
+def parse_cursor(text: bytes) -> int:
+    if not text.isdigit() or len(text) > 20 or int(text) >= 2**64:
+        raise CommandError("ERR invalid cursor")
+    return int(text)

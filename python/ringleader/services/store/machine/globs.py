@@ -1,0 +1,79 @@
+"""The patterns of KEYS and SCAN: * ? [a-z] [^a-z], and \\ to escape a character."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import lru_cache
+from itertools import accumulate
+from operator import xor
+from typing import Final
+
+from ringleader.kernels import keyspace
+from ringleader.limits import PATTERN_BYTES_MAX, PATTERNS_KEPT_MAX
+from ringleader.runtime.base.replies import CommandError
+
+#: A set of bytes is a number with a bit for each.
+_ANY: Final = 2**256 - 1
+
+
+@lru_cache(PATTERNS_KEPT_MAX)
+def matcher(pattern: bytes) -> Callable[[bytes], object]:
+    """A function that tests whether a key matches the whole of `pattern`.
+
+    It never backtracks.  The cost is O(key * pattern / 64).
+
+    Raises:
+        CommandError: the pattern is longer than `PATTERN_BYTES_MAX`.
+    """
+    if len(pattern) > PATTERN_BYTES_MAX:
+        raise CommandError(f"ERR pattern exceeds maximum allowed size ({PATTERN_BYTES_MAX} bytes)")
+    places: dict[int, int] = {}  # for each set of bytes, where the pattern wants one of them
+    stars = length = at = 0
+    while at < len(pattern):
+        char = pattern[at : at + 1]
+        at += 1
+        if char == b"*":
+            stars |= 1 << length
+            continue
+        if char == b"?":
+            members = _ANY
+        elif char == b"[":
+            members, at = _one_of(pattern, at)
+        else:
+            at += char == b"\\" and at < len(pattern)
+            members = 1 << pattern[at - 1]
+        length += 1
+        places[members] = places.get(members, 0) | 1 << length
+    return keyspace.Glob(_masks(places), stars, length).matches
+
+
+def _masks(places: dict[int, int]) -> list[int]:
+    """For each byte, the places that accept it.  Only the ends of a range cost time."""
+    changes = [0] * 257
+    for members, where in places.items():
+        ends = members ^ members << 1
+        while ends:
+            byte = ends.bit_length() - 1
+            changes[byte] ^= where
+            ends ^= 1 << byte
+    return list(accumulate(changes[:256], xor))
+
+
+def _one_of(pattern: bytes, at: int) -> tuple[int, int]:
+    """The bytes of a class, and where it ends; a class left open ends the pattern."""
+    end = len(pattern)
+    inverted = pattern[at : at + 1] == b"^"
+    at += inverted
+    members = 0
+    while at < end and pattern[at] != 0x5D:
+        if pattern[at] == 0x5C and at + 1 < end:
+            members |= 1 << pattern[at + 1]
+            at += 2
+        elif at + 2 < end and pattern[at + 1] == 0x2D:
+            first, last = sorted((pattern[at], pattern[at + 2]))
+            members |= (2 << last) - (1 << first)
+            at += 3
+        else:
+            members |= 1 << pattern[at]
+            at += 1
+    return (members ^ _ANY if inverted else members), at + 1

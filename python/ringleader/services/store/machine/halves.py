@@ -1,0 +1,73 @@
+"""A split as a store sees it: its log entries, and how one state becomes two.
+
+Each split raises the store's *generation*.  The upper half stays in the state as its *seed*, until
+the new shard is safe on a majority.  So whoever has the store, from a log or from a snapshot, can
+begin that shard.
+
+These entries begin with 0xC1, which MessagePack never uses, a letter, and a generation:
+
+    B   a batch follows.  A batch without this head is of generation 0
+    S   split: the first slot, the first slot of the upper half, and the end, as u16; then padding
+    R   release the seed
+
+An entry of another generation than the store's changes nothing.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Generator
+from typing import Final
+
+from ringleader.kernels import hashing
+from ringleader.limits import APPLY_SLICE_BYTES, STORE_STEP_BYTES, STORE_STEP_ITEMS
+from ringleader.services.store.machine.division import Division
+from ringleader.services.store.machine.keys import SLOTS, Keys
+from ringleader.services.store.machine.snapshots import GENERATION_MAX, State
+
+MARK: Final = b"\xc1"
+BATCH, SPLIT, RELEASE = MARK + b"B", MARK + b"S", MARK + b"R"
+HEAD_BYTES: Final = 3
+_SLOTS: Final = struct.Struct("<3H")
+
+
+def head(kind: bytes, generation: int) -> bytes:
+    return kind + bytes([generation])
+
+
+def generation_of(entry: bytes) -> int:
+    return int.from_bytes(entry[2:HEAD_BYTES]) if entry[:1] == MARK else 0
+
+
+def split_entry(store: Keys, generation: int, lower: range, upper: range) -> bytes:
+    """A driver applies only long entries in steps, so that of a large store is padded."""
+    entry = head(SPLIT, generation) + _SLOTS.pack(lower.start, upper.start, upper.stop)
+    is_large = store.size > STORE_STEP_BYTES or len(store.armed) > STORE_STEP_ITEMS
+    return entry + bytes(APPLY_SLICE_BYTES * is_large)
+
+
+def splitting(
+    store: Keys, index: int, entry: bytes, ahead: Division | None
+) -> Generator[None, None, State | None]:
+    """The state after a split entry, in short steps; None if the entry is invalid.
+
+    No key or value is copied.  Both halves keep the marks, so a WATCH outlives the split.
+    """
+    if entry[:2] != SPLIT or len(entry) < HEAD_BYTES + _SLOTS.size:
+        return None
+    start, middle, stop = _SLOTS.unpack_from(entry, HEAD_BYTES)
+    generation = generation_of(entry) + 1
+    if not start < middle < stop <= SLOTS or generation > GENERATION_MAX:
+        return None
+    lower = State(store.now, index, store.mark, generation=generation, slots=range(start, middle))
+    upper = State(store.now, 0, store.mark, generation=generation, slots=range(middle, stop))
+    division = ahead if ahead and ahead.middle == middle else Division(middle)
+    yield from division.following(store, is_last=True)
+    lower.data, upper.data = division.lower, division.upper
+    for at, (key, until) in enumerate(store.armed_until.items(), 1):
+        half = lower if hashing.redis_slot(key) < middle else upper
+        half.armed[key], half.armed_until[key] = store.armed[key], until
+        if at % 128 == 0:
+            yield
+    lower.seed = upper
+    return lower

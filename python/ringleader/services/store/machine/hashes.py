@@ -1,0 +1,142 @@
+"""Commands on hashes.  An empty hash is deleted."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ringleader.limits import STORE_STEP_BYTES, STORE_STEP_ITEMS
+from ringleader.runtime.base.replies import INT64_MAX, INT64_MIN, OK, CommandError, Reply
+from ringleader.services.store.machine import scan, strings
+from ringleader.services.store.machine.generic import parse_cursor, scan_options
+from ringleader.services.store.machine.keys import HIDE_NONE, Keys
+from ringleader.services.store.machine.numbers import parse_int
+from ringleader.services.store.machine.strings import (
+    OVERFLOW,
+    integer,
+    long_double,
+    sum_of_floats,
+    wrong_arity,
+)
+
+NOT_INTEGER: Final = "ERR hash value is not an integer"
+NOT_FLOAT: Final = "ERR hash value is not a float"
+#: Redis scans a hash of this many fields in one call, whatever the COUNT.  Programs rely on it.
+_SMALL_FIELDS: Final = 128
+
+
+def _set_pairs(store: Keys, args: list[bytes]) -> int:
+    """Set the fields of HSET and HMSET.  Returns the number of new ones."""
+    if len(args) % 2:
+        raise wrong_arity(args)
+    return store.put_fields(args[1], args[2:])
+
+
+def _field(store: Keys, args: list[bytes]) -> bytes | None:
+    fields = store.hash(args[1])
+    return None if fields is None else fields.get(args[2])
+
+
+def _listed(store: Keys, key: bytes, *, keys: bool, values: bool) -> list[bytes]:
+    fields = store.hash(key)
+    return [] if fields is None else fields.listed(0, len(fields), INT64_MAX, keys, values)[1]
+
+
+def hset(store: Keys, args: list[bytes]) -> Reply:
+    return _set_pairs(store, args)
+
+
+def hmset(store: Keys, args: list[bytes]) -> Reply:
+    _set_pairs(store, args)
+    return OK
+
+
+def hsetnx(store: Keys, args: list[bytes]) -> Reply:
+    return 0 if hexists(store, args) else store.put_fields(args[1], args[2:])
+
+
+def hget(store: Keys, args: list[bytes]) -> Reply:
+    return _field(store, args)
+
+
+def hmget(store: Keys, args: list[bytes]) -> Reply:
+    fields = store.hash(args[1])
+    return [None] * (len(args) - 2) if fields is None else fields.strings(args[2:])
+
+
+def hdel(store: Keys, args: list[bytes]) -> Reply:
+    if store.hash(args[1]) is None:
+        return 0
+    removed = store.data.remove_fields(args[1], args[2:])
+    if removed:
+        store.touched(args[1])
+    return removed
+
+
+def hgetall(store: Keys, args: list[bytes]) -> Reply:
+    parts = iter(_listed(store, args[1], keys=True, values=True))
+    return dict(zip(parts, parts, strict=True))
+
+
+def hkeys(store: Keys, args: list[bytes]) -> Reply:
+    return _listed(store, args[1], keys=True, values=False)
+
+
+def hvals(store: Keys, args: list[bytes]) -> Reply:
+    return _listed(store, args[1], keys=False, values=True)
+
+
+def hscan(store: Keys, args: list[bytes]) -> Reply:
+    """HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES], with the promises of SCAN."""
+    cursor = parse_cursor(args[2])
+    fields = store.hash(args[1])
+    if fields is None:
+        return [b"0", []]
+    count, pattern, no_values = scan_options(args[3:], b"NOVALUES")
+    count = _SMALL_FIELDS if len(fields) <= _SMALL_FIELDS else min(count, STORE_STEP_ITEMS)
+    values, size = {}, 0
+    if no_values is None:  # long values end the step early
+        for name in fields.walk(fields.position_of(cursor), count, scan.step_bytes(pattern))[1]:
+            values[name] = fields[name]
+            size += len(values[name])
+            if size >= STORE_STEP_BYTES:
+                count = len(values)
+                break
+    following, found = scan.step(fields, cursor, count, pattern, HIDE_NONE)
+    if no_values is None:
+        found = [part for name in found for part in (name, values.get(name) or fields[name])]
+    return [b"%d" % following, found]
+
+
+def hlen(store: Keys, args: list[bytes]) -> Reply:
+    return len(store.hash(args[1]) or ())
+
+
+def hexists(store: Keys, args: list[bytes]) -> Reply:
+    return int(args[2] in (store.hash(args[1]) or ()))
+
+
+def hstrlen(store: Keys, args: list[bytes]) -> Reply:
+    return len(_field(store, args) or b"")
+
+
+def hincrby(store: Keys, args: list[bytes]) -> Reply:
+    amount = integer(args[3])
+    old = _field(store, args)
+    start = parse_int(old) if old is not None else 0
+    if start is None:
+        raise CommandError(NOT_INTEGER)
+    total = start + amount
+    if not INT64_MIN <= total <= INT64_MAX:
+        raise CommandError(OVERFLOW)
+    store.put_fields(args[1], [args[2], b"%d" % total])
+    return total
+
+
+def hincrbyfloat(store: Keys, args: list[bytes]) -> Reply:
+    amount = long_double(args[3], strings.NOT_FLOAT)
+    if amount is None:
+        raise CommandError("ERR value is NaN or Infinity")
+    old = _field(store, args)
+    total = sum_of_floats(long_double(old, NOT_FLOAT) if old is not None else (0, 0), amount)
+    store.put_fields(args[1], [args[2], total])
+    return total

@@ -1,0 +1,207 @@
+"""Commands that only nodes can send.
+
+    WATCH key [key ...]             a version, to be given to EXEC
+    EXEC watches commands           a list of replies, or NULL_ARRAY: a watched key was modified
+    LOCK.RELEASE key token          1 or 0, as the three scripts of redis.lock.Lock
+    LOCK.EXTEND key token ms replace
+    LOCK.REACQUIRE key token ms
+    LOCK.SHORTEN key token ms       LOCK.EXTEND by negative ms, unless that would end the lock
+    LOCK.OWNED key token            1 or 0
+    INCRBY.EXISTING key amount      INCRBY, or None if the key is missing: django-redis's script
+    FLUSHDB                         a client's FLUSHDB or FLUSHALL, for one shard
+    SLOT.COUNT slot                 how many keys the slot has, for CLUSTER COUNTKEYSINSLOT
+    SLOT.KEYS slot count            up to `count` of them, for CLUSTER GETKEYSINSLOT
+    MEMORY USAGE key [SAMPLES n]    as clients send them, once the level allows it
+    OBJECT subcommand key
+    HSCAN key cursor ...
+
+An optimistic transaction survives a leader change, because its marks are replicated.  WATCH *arms*
+keys.  When an armed key or its expiry is modified, the key gets a new *mark*.  EXEC fails if a
+key's mark is later than the version, or if the key is no longer armed.  Keys stay armed for
+`WATCH_MS`, even if the client disconnects.  At the limit the oldest are disarmed, so that no client
+can keep others from watching.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from itertools import chain
+from typing import Annotated, Final
+
+import msgspec
+
+from ringleader.errors import FormatError
+from ringleader.limits import WATCH_MS, WATCHED_KEYS_MAX
+from ringleader.runtime.base.replies import INT64_MAX, INT64_MIN, NULL_ARRAY, CommandError, Reply
+from ringleader.services.store.machine.batches import Commands
+from ringleader.services.store.machine.generic import pttl
+from ringleader.services.store.machine.keys import (
+    FIELD_OVERHEAD_BYTES,
+    HASH_OVERHEAD_BYTES,
+    KEY_OVERHEAD_BYTES,
+    Keys,
+    count_in_slot,
+)
+from ringleader.services.store.machine.scan import steps
+from ringleader.services.store.machine.strings import incrby, integer
+
+_encode = msgspec.msgpack.Encoder().encode
+_Watches = Annotated[list[tuple[bytes, int]], msgspec.Meta(max_length=WATCHED_KEYS_MAX)]
+decode_watches = msgspec.msgpack.Decoder(_Watches).decode
+_decode_commands = msgspec.msgpack.Decoder(Commands).decode
+
+
+def exec_args(
+    watches: Iterable[tuple[bytes, int]], commands: Sequence[Sequence[bytes]]
+) -> list[bytes]:
+    """The arguments of an EXEC.
+
+    Args:
+        watches: each key with the version that its WATCH answered.
+        commands: each with all of its arguments.
+    """
+    return [b"EXEC", _encode(list(watches)), _encode(commands)]
+
+
+def exec_parts(args: Sequence[bytes]) -> tuple[list[tuple[bytes, int]], list[list[bytes]]]:
+    """The inverse of `exec_args`.
+
+    Raises:
+        FormatError: the arguments are invalid.
+    """
+    try:
+        watches, commands = decode_watches(args[1]), _decode_commands(args[2])
+    except (msgspec.DecodeError, ValueError, IndexError, RecursionError) as error:
+        raise FormatError(f"invalid transaction: {error}") from None
+    return watches, commands
+
+
+def watch(store: Keys, args: list[bytes]) -> Reply:
+    armed, until = store.armed, store.armed_until
+    keys = set(args[1:])
+    if len(keys) > WATCHED_KEYS_MAX:
+        raise CommandError(f"ERR too many keys are watched, {WATCHED_KEYS_MAX} at most")
+    fresh = keys.difference(armed)
+    while (excess := len(armed) + len(fresh) - WATCHED_KEYS_MAX) > 0:
+        store.disarm(excess)
+        fresh = keys.difference(armed)
+    if fresh:
+        # Earlier changes of these keys were not tracked, so older versions must fail.
+        store.mark += 1
+    for key in args[1:]:
+        if key in fresh:
+            armed[key] = store.mark
+        else:
+            until.pop(key, None)
+        until[key] = store.now + WATCH_MS  # keeps the dict sorted by this time
+    return store.mark
+
+
+def exec_(store: Keys, args: list[bytes]) -> Reply:
+    try:
+        watches, commands = exec_parts(args)
+    except FormatError as error:
+        raise CommandError(f"ERR {error}") from None
+    return store.run_all(commands) if is_unchanged(store, watches) else NULL_ARRAY
+
+
+def is_unchanged(store: Keys, watches: list[tuple[bytes, int]]) -> bool:
+    for key, version in watches:
+        store.drop_due(key)
+        if store.armed.get(key, version + 1) > version:
+            return False
+    return True
+
+
+# --- scripts -----------------------------------------------------------------------------------
+
+
+def _owns(store: Keys, args: list[bytes]) -> bool:
+    return store.string(args[1]) == args[2]
+
+
+def lock_release(store: Keys, args: list[bytes]) -> Reply:
+    if not _owns(store, args):
+        return 0
+    store.remove(args[1])
+    return 1
+
+
+def _expire_in(store: Keys, args: list[bytes], more_ms: int) -> Reply:
+    """PEXPIRE by the third argument plus `more_ms`."""
+    moment = store.now + integer(args[3]) + more_ms
+    if not INT64_MIN <= moment <= INT64_MAX:
+        raise CommandError("ERR invalid expire time in 'pexpire' command")
+    store.expire_at(args[1], moment)
+    return 1
+
+
+def lock_extend(store: Keys, args: list[bytes]) -> Reply:
+    if not _owns(store, args):
+        return 0
+    left: int = pttl(store, args)
+    if left < 0:
+        return 0
+    return _expire_in(store, args, left if args[4] == b"0" else 0)
+
+
+def lock_reacquire(store: Keys, args: list[bytes]) -> Reply:
+    return _expire_in(store, args, 0) if _owns(store, args) else 0
+
+
+def lock_shorten(store: Keys, args: list[bytes]) -> Reply:
+    if _owns(store, args) and 0 <= pttl(store, args) <= -integer(args[3]):
+        return 1
+    return lock_extend(store, [*args, b"0"])
+
+
+def lock_owned(store: Keys, args: list[bytes]) -> Reply:
+    return int(_owns(store, args))
+
+
+def incrby_existing(store: Keys, args: list[bytes]) -> Reply:
+    return incrby(store, args) if args[1] in store.data else None
+
+
+# --- slots -------------------------------------------------------------------------------------
+
+
+def slot_count(store: Keys, args: list[bytes]) -> Reply:
+    return count_in_slot(store.data, integer(args[1]), store.hide_ms)
+
+
+def slot_keys(store: Keys, args: list[bytes]) -> Reply:
+    slot = integer(args[1])
+    count = min(integer(args[2]), count_in_slot(store.data, slot))
+    return list(chain.from_iterable(steps(store.data, b"*", store.hide_ms, count, slot)))
+
+
+RUN_ALL_ONLY: Final = frozenset((b"WATCH", b"EXEC"))
+
+
+def memory(store: Keys, args: list[bytes]) -> Reply:
+    """What a key adds to `Keys.size`.  It needs no samples."""
+    has_samples = len(args) == 5 and args[3].upper() == b"SAMPLES"
+    samples = integer(args[4]) if has_samples else 0
+    if args[1].upper() != b"USAGE" or samples < 0 or not (has_samples or len(args) == 3):
+        raise CommandError("ERR syntax error")
+    value = store.data.get(args[2])
+    if value is None:
+        return None
+    size = KEY_OVERHEAD_BYTES + len(args[2])
+    if isinstance(value, bytes):
+        return size + len(value)
+    size += value.key_bytes + value.value_bytes
+    return size + HASH_OVERHEAD_BYTES + FIELD_OVERHEAD_BYTES * len(value)
+
+
+def object_(store: Keys, args: list[bytes]) -> Reply:
+    asked = args[1].upper()
+    if asked not in (b"ENCODING", b"REFCOUNT"):
+        raise CommandError("ERR OBJECT has only ENCODING and REFCOUNT: accesses are not tracked")
+    value = store.data.get(args[2])
+    if value is None:
+        return None
+    if asked == b"REFCOUNT":
+        return 1
+    return b"raw" if isinstance(value, bytes) else b"hashtable"

@@ -1,0 +1,95 @@
+"""Reads that take too long for one turn of the loop.  They go through a copy, step by step."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final, final
+
+from ringleader.kernels import keyspace
+from ringleader.limits import PATTERN_BYTES_MAX, STORE_STEP_BYTES, STORE_STEP_ITEMS
+from ringleader.services.store.machine import scan
+from ringleader.services.store.machine.keys import count_in_slot
+from ringleader.services.store.machine.numbers import parse_int
+
+#: Whether a command lists fields, and values.
+_OF_HASHES: Final = {b"HGETALL": (True, True), b"HKEYS": (True, False), b"HVALS": (False, True)}
+
+
+@final
+class LongRead:
+    """The strings of a reply, in lists that may be empty.  Later writes do not show.
+
+    count       how many strings there are in all; None if that is not known beforehand.
+    size        their bytes, or None.
+    is_map      whether fields and values alternate.
+    """
+
+    __slots__ = ("_steps", "count", "is_map", "size")
+
+    def __init__(
+        self,
+        steps: Iterator[list[bytes]],
+        count: int | None = None,
+        size: int | None = None,
+        *,
+        is_map: bool = False,
+    ) -> None:
+        self._steps = steps
+        self.count = count
+        self.size = size
+        self.is_map = is_map
+
+    def __iter__(self) -> LongRead:
+        return self
+
+    def __next__(self) -> list[bytes]:
+        return next(self._steps)
+
+    def close(self) -> None:
+        """Let go of the copy.  Dropping this object does the same."""
+        self._steps = iter(())
+
+
+def begin(data: keyspace.Keyspace, args: list[bytes], hide_ms: int) -> LongRead | None:
+    """None if the command is short, or invalid."""
+    name = args[0].upper()
+    if name in _OF_HASHES and len(args) == 2:
+        fields = data[args[1]] if data.count_of(args[1:], hide_ms) else b""
+        return None if isinstance(fields, bytes) else _of_hash(fields, *_OF_HASHES[name])
+    if name == b"KEYS" and len(args) == 2:
+        return _of_pattern(data, args[1], hide_ms)
+    if name == b"SLOT.KEYS" and len(args) == 3 and not _is_short(data, b"*"):
+        slot, count = parse_int(args[1]), parse_int(args[2])
+        if slot is not None and count is not None:
+            count = max(min(count, count_in_slot(data, slot)), 0)
+            steps = scan.steps(data.copy(), b"*", hide_ms, count, slot)
+            return LongRead(steps, None if data.due_count(hide_ms) else count)
+    return None
+
+
+def _is_short(data: keyspace.Keyspace, pattern: bytes) -> bool:
+    return len(data) <= STORE_STEP_ITEMS and data.key_bytes <= scan.step_bytes(pattern)
+
+
+def _of_pattern(data: keyspace.Keyspace, pattern: bytes, hide_ms: int) -> LongRead | None:
+    if len(pattern) > PATTERN_BYTES_MAX or _is_short(data, pattern):
+        return None
+    due = data.due_count(hide_ms)
+    steps = scan.steps(data.copy(), pattern, hide_ms, len(data) - due)
+    if pattern != b"*":
+        return LongRead(steps)
+    return LongRead(steps, len(data) - due, None if due else data.key_bytes)
+
+
+def _of_hash(fields: keyspace.Fields, keys: bool, values: bool) -> LongRead | None:
+    size = keys * fields.key_bytes + values * fields.value_bytes
+    if len(fields) <= STORE_STEP_ITEMS and size <= STORE_STEP_BYTES:
+        return None
+
+    def steps() -> Iterator[list[bytes]]:
+        at = 0
+        while at < len(fields):
+            at, found = fields.listed(at, STORE_STEP_ITEMS, STORE_STEP_BYTES, keys, values)
+            yield found
+
+    return LongRead(steps(), (keys + values) * len(fields), size, is_map=keys and values)

@@ -1,0 +1,108 @@
+"""A command whose keys are in several shards: its parts, and how their replies become one.
+
+If a part fails and any part may have taken effect, the reply is `-UNCERTAIN`.  If certainly none
+has, it is the first error.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from functools import partial
+from typing import Final, TypeAlias
+
+from ringleader.runtime.base.replies import OK, Reply, ReplyError
+from ringleader.runtime.base.streams import Joined, room_after
+
+Merge: TypeAlias = Callable[[list[Reply]], Reply]
+#: The shard and the arguments of each part, and the merge of their replies.
+Parts: TypeAlias = tuple[list[tuple[int, list[bytes]]], Merge]
+
+CROSSSLOT: Final = "CROSSSLOT Keys in request don't hash to the same slot"
+SPLIT_MEANWHILE: Final = "TRYAGAIN a shard was split meanwhile: this transaction was not executed"
+#: The commands with several keys that need not be atomic.
+DIVISIBLE: Final = frozenset(b"MGET MSET DEL UNLINK EXISTS TOUCH".split())
+_PARTLY: Final = "UNCERTAIN parts of this command on other shards took effect, this one did not: "
+
+
+def error_of(replies: list[Reply], is_write: bool) -> ReplyError | None:
+    """The error for the whole command, if any part failed."""
+    errors = [reply for reply in replies if reply.__class__ is ReplyError]
+    if not errors:
+        return None
+    error: ReplyError = errors[0]
+    if not is_write:
+        return error
+    for other in errors:
+        if other.text.startswith("UNCERTAIN "):
+            return other
+    return error if len(errors) == len(replies) else ReplyError(_PARTLY + error.text)
+
+
+def _merge_sum(replies: list[Reply], is_write: bool) -> Reply:
+    error = error_of(replies, is_write)
+    return error if error is not None else sum(replies)
+
+
+def _merge_ok(replies: list[Reply]) -> Reply:
+    error = error_of(replies, True)
+    return error if error is not None else OK
+
+
+def _merge_values(places: list[list[int]], count: int, replies: list[Reply]) -> Reply:
+    """Values back in the order of their keys."""
+    error = error_of(replies, False)
+    if error is not None:
+        return error
+    values: list[Reply] = [None] * count
+    for positions, part in zip(places, replies, strict=True):
+        for position, value in zip(positions, part, strict=True):
+            values[position] = value
+    return values
+
+
+def _merge_keys(args: list[bytes], replies: list[Reply]) -> Reply:
+    if error := error_of(replies, False):
+        return error
+    if room_after(replies) >= 0:
+        return [item for part in replies for item in part]
+    stream = Joined(replies)
+    stream.args = args
+    return stream
+
+
+def _merge_random(replies: list[Reply]) -> Reply:
+    error = error_of(replies, False)
+    if error is not None:
+        return error
+    keys = [key for key in replies if key is not None]
+    return random.choice(keys) if keys else None
+
+
+def merge_of(name: bytes, args: list[bytes]) -> Merge:
+    """For a command whose parts may answer in any order."""
+    if name == b"KEYS":
+        return partial(_merge_keys, args)
+    if name == b"RANDOMKEY":
+        return _merge_random
+    if name in (b"MSET", b"FLUSHDB"):
+        return _merge_ok
+    return partial(_merge_sum, is_write=name in (b"DEL", b"UNLINK"))
+
+
+def by_shard(name: bytes, args: list[bytes], numbers: list[int]) -> Parts:
+    """The parts of a `DIVISIBLE` command, given the shard of each of its keys."""
+    step = (len(args) - 1) // len(numbers)
+    places: dict[int, list[int]] = {}
+    for position, number in enumerate(numbers):
+        places.setdefault(number, []).append(position)
+    parts = []
+    for number, positions in places.items():
+        part = [args[0]]
+        for position in positions:
+            start = 1 + step * position
+            part += args[start : start + step]
+        parts.append((number, part))
+    if name == b"MGET":
+        return parts, partial(_merge_values, list(places.values()), len(numbers))
+    return parts, merge_of(name, args)

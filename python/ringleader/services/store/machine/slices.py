@@ -1,0 +1,265 @@
+"""Runs the commands of an entry in short steps, however few bytes the entry has.
+
+The state is exactly that of running them at once, down to the marks of watched keys.  So replicas
+agree wherever each of them pauses, and the clock may decide where a step ends.  Between two steps,
+nobody may look at the store.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from typing import Final, TypeAlias, final
+
+from ringleader.limits import (
+    CLIENT_OUTPUT_PAUSE_BYTES,
+    STORE_COMMAND_ITEMS,
+    STORE_PACKED_ITEMS_MIN,
+    STORE_STEP_BYTES,
+    STORE_STEP_ITEMS,
+    STORE_UNPACKED_ITEMS_MAX,
+)
+from ringleader.runtime.base.replies import NULL_ARRAY, OK, CommandError, Reply
+from ringleader.runtime.base.streams import Packed, held_bytes, too_large
+from ringleader.services.store.machine.batches import BAD_BATCH, decoding
+from ringleader.services.store.machine.commands import KNOWN, MISTAKES, find, has_arity
+from ringleader.services.store.machine.commands import Run as Function
+from ringleader.services.store.machine.internal import RUN_ALL_ONLY, decode_watches, is_unchanged
+from ringleader.services.store.machine.keys import HIDE_NONE, Keys
+from ringleader.services.store.machine.strings import set_plain
+
+#: Runs one command at once.  It also gets the invalid ones, and words their errors.
+Run: TypeAlias = Callable[[list[bytes]], Reply]
+Steps: TypeAlias = Generator[None, None, Reply]
+#: By name and number of arguments: a command's function, and whether it is in `_QUICK`.
+Direct: TypeAlias = Mapping[tuple[bytes, int], tuple[Function, bool]]
+#: With more arguments, the commands below have passed the check of their arity.
+_FEW_ARGS: Final = 16
+_LISTS: Final = frozenset((list, dict))
+#: The commands whose short request can return many strings, without and with a cursor.
+_LISTINGS: Final = frozenset((b"HGETALL", b"HKEYS", b"HVALS", b"KEYS", b"SLOT.KEYS"))
+_SCANS: Final = frozenset((b"HSCAN", b"SCAN"))
+#: These commands copy no stored value, unless they fail or return it.  So after a reply that is
+#: neither an error nor a string of `_SHORT` bytes or more, nobody needs to look at the clock.
+_QUICK: Final = frozenset(
+    b"DECR DECRBY INCR INCRBY INCRBY.EXISTING GET GETSET PSETEX SETEX SETNX EXISTS TYPE "
+    b"HGET HINCRBY HLEN HMSET HSET EXPIRE EXPIREAT PEXPIRE PEXPIREAT PERSIST PTTL TTL".split()
+)
+_SHORT: Final = 2**10
+#: The estimated cost of a command in `Direct`.
+_DIRECT_ITEMS: Final = 2 * STORE_COMMAND_ITEMS
+
+
+def _skip(store: Keys, args: list[bytes]) -> None:
+    """Stands for a read whose reply nobody wants."""
+
+
+def _direct(*, skips_reads: bool) -> Direct:
+    """Return the short commands that give no list."""
+    others = RUN_ALL_ONLY | _LISTINGS | _SCANS | {b"MGET", b"HMGET"}
+    table: dict[tuple[bytes, int], tuple[Function, bool]] = {}
+    for name, command in KNOWN.items():
+        is_skipped = skips_reads and not command.is_write
+        found = (_skip, True) if is_skipped else (command.run, command.name in _QUICK)
+        for count in range(1, _FEW_ARGS + 1):
+            if command.name not in others and has_arity(command, [name] * count):
+                table[name, count] = found
+    table[b"SET", 3] = table[b"set", 3] = set_plain, True
+    return table
+
+
+#: For a replica that answers, and for one that does not.
+DIRECT: Final = _direct(skips_reads=False)
+DIRECT_WRITES: Final = _direct(skips_reads=True)
+
+
+@final
+class Runner:
+    """Runs the commands of one entry.
+
+    Args:
+        direct: the commands that need none of the store's checks.
+        has_time: tells whether the current turn of the event loop may run another command.
+        reply_bytes_max: the limit of a transaction's reply; 0: there is none.
+    """
+
+    __slots__ = ("_direct", "_has_time", "_listed", "_reply_bytes_max", "_store")
+
+    def __init__(
+        self, store: Keys, direct: Direct, has_time: Callable[[], bool], reply_bytes_max: int
+    ) -> None:
+        self._store = store
+        self._direct = direct
+        self._has_time = has_time
+        self._reply_bytes_max = reply_bytes_max
+        #: The strings in all listings that this entry has returned.
+        self._listed = 0
+
+    def all(self, commands: Iterable[list[bytes]], run: Run, is_transaction: bool = False) -> Steps:
+        """Run a batch or the commands of a transaction, and return the list of their replies.
+
+        Once the reply of a transaction is too large, only its writes are still executed.
+        """
+        store, direct, has_time = self._store, self._direct, self._has_time
+        replies: list[Reply] = []
+        work = size = 0
+        is_too_large = False
+        for args in commands:
+            if work >= STORE_STEP_ITEMS:
+                work = 0
+                yield
+            if found := direct.get((args[0], len(args))):
+                work += _DIRECT_ITEMS
+                function, is_quick = found
+                try:
+                    reply = function(store, args)
+                except CommandError as error:
+                    reply, is_quick = error.reply, False
+                except MISTAKES as error:
+                    reply = store.mistake(error)
+                if is_quick and (type(reply) is not bytes or len(reply) < _SHORT):
+                    replies.append(reply)
+                    continue
+            else:
+                count, listed = len(args), self._listed
+                if is_too_large and (command := find(args[0])) and not command.is_write:
+                    reply = None
+                elif count > _FEW_ARGS:
+                    reply = yield from self._long(args, run)
+                elif count == 3 and args[0] == b"EXEC" and not is_transaction:
+                    reply = yield from self._transaction(args, run)
+                elif type(reply := run(args)) in _LISTS:
+                    reply = self._kept(args, reply)
+                work += STORE_COMMAND_ITEMS + count + self._listed - listed
+            # The arguments give only a lower bound of the cost.  The rest depends on the data, such
+            # as the keys that a SCAN visits or the value that APPEND copies, and shows in the time.
+            if not has_time():
+                work = STORE_STEP_ITEMS
+            if not is_too_large:
+                replies.append(reply)
+                if is_transaction and type(reply) is not int:
+                    size += held_bytes(reply)
+                    if 0 < self._reply_bytes_max < size - CLIENT_OUTPUT_PAUSE_BYTES:
+                        is_too_large, direct = True, {}
+        if not is_too_large:
+            return replies
+        while replies:
+            del replies[-STORE_STEP_ITEMS // 8 :]
+            yield
+        return too_large(size, self._reply_bytes_max)
+
+    def _long(self, args: list[bytes], run: Run) -> Steps:
+        """Run a command with many arguments.  Empty it too, because freeing them takes time."""
+        if (long := _LONG.get(args[0].upper())) is None:
+            return self._kept(args, run(args))
+        reply = yield from long(self._store, args, run)
+        while len(args) > STORE_STEP_ITEMS:
+            del args[-8 * STORE_STEP_ITEMS :]
+            yield
+        return reply
+
+    def _transaction(self, args: list[bytes], run: Run) -> Steps:
+        """Run an EXEC."""
+        try:
+            watches = decode_watches(args[1])
+            commands = yield from decoding(args[2])
+        except BAD_BATCH:
+            return run(args)
+        if not is_unchanged(self._store, watches):
+            return NULL_ARRAY
+        return (yield from self.all(commands, self._run_inside, is_transaction=True))
+
+    def _run_inside(self, args: list[bytes]) -> Reply:
+        return self._store.run_all([args])[0]
+
+    def _kept(self, args: list[bytes], reply: Reply) -> Reply:
+        """Return the form in which a reply waits for the end of the entry."""
+        if reply.__class__ not in _LISTS or not self._reply_bytes_max:
+            return reply
+        name = args[0].upper()
+        if name in _SCANS:
+            return [reply[0], self._packed(reply[1])]
+        return self._packed(reply) if name in _LISTINGS else reply
+
+    def _packed(self, strings: list[bytes] | dict[bytes, bytes]) -> Reply:
+        self._listed += len(strings)
+        is_long = self._listed > STORE_UNPACKED_ITEMS_MAX and len(strings) > STORE_PACKED_ITEMS_MIN
+        return Packed(strings) if is_long else strings
+
+
+def _parts(args: list[bytes], first: int) -> Iterator[list[bytes]]:
+    """No part divides a pair."""
+    while part := args[first : first + STORE_STEP_ITEMS]:
+        while len(part) >= 4 and sum(map(len, part)) > STORE_STEP_BYTES:
+            del part[len(part) // 4 * 2 :]
+        first += len(part)
+        yield part
+
+
+def _drop_due(store: Keys, args: list[bytes], step: int) -> Iterator[None]:
+    if store.hide_ms != HIDE_NONE:
+        for part in _parts(args, 1):
+            store.remove_all(part[::step], store.now)
+            yield
+
+
+def _mset(store: Keys, args: list[bytes], run: Run) -> Steps:
+    if len(args) % 2 == 0:
+        return run(args)
+    yield from _drop_due(store, args, 2)
+    if only_new := args[0].upper() == b"MSETNX":
+        for part in _parts(args, 1):
+            if store.data.count_of(part[::2]):
+                return 0
+            yield
+    for part in _parts(args, 1):
+        store.set_all(part)
+        yield
+    return 1 if only_new else OK
+
+
+def _delete(store: Keys, args: list[bytes], run: Run) -> Steps:
+    yield from _drop_due(store, args, 1)
+    count = 0
+    for part in _parts(args, 1):
+        count += store.remove_all(part)
+        yield
+    return count
+
+
+def _exists(store: Keys, args: list[bytes], run: Run) -> Steps:
+    count = 0
+    for part in _parts(args, 1):
+        found = run([args[0], *part])
+        if found.__class__ is not int:
+            return found  # this replica skips reads
+        count += found
+        yield
+    return count
+
+
+def _change_hash(store: Keys, args: list[bytes], run: Run) -> Steps:
+    name, key, data = args[0].upper(), args[1], store.data
+    sets = name != b"HDEL"
+    yield from _drop_due(store, args[:2], 1)
+    if (sets and len(args) % 2) or (key in data and not data.is_hash(key)):
+        return run(args)
+    count = 0
+    for part in _parts(args, 2):
+        count += data.set_fields(key, part) if sets else data.remove_fields(key, part)
+        yield
+    if sets or count:
+        store.touched(key)
+    return OK if name == b"HMSET" else count
+
+
+_LONG: Final = {
+    b"MSET": _mset,
+    b"MSETNX": _mset,
+    b"DEL": _delete,
+    b"UNLINK": _delete,
+    b"EXISTS": _exists,
+    b"TOUCH": _exists,
+    b"HSET": _change_hash,
+    b"HMSET": _change_hash,
+    b"HDEL": _change_hash,
+}

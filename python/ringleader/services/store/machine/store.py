@@ -1,0 +1,454 @@
+"""The state machine that a shard replicates: keys, their values, their expiry.
+
+Rules:
+
+    S1  `apply` is deterministic: it uses no clock and no randomness.  The same entries give the
+        same state and replies.  Time is `now`, which comes from the entries and never goes back.
+    S2  An entry is a batch: the leader's clock, and commands.  It is applied whole, before anything
+        is read.
+    S3  A key with an expiry <= now is invisible.  Each batch first removes up to `EXPIRED_KEYS_MAX`
+        such keys.  The others are hidden until a later batch removes them, or a command that would
+        change them.  If a reader's clock is ahead of `now`, keys that are due by that clock are
+        hidden too (`read`).
+    S4  A command that answers an error has changed nothing.
+    S5  An invalid batch changes nothing and gets the same error on every replica.
+    S6  A batch from before a split changes nothing, and has no replies (`halves`).
+"""
+
+from __future__ import annotations
+
+from itertools import islice, takewhile
+from typing import TYPE_CHECKING, Final, cast, final
+
+from ringleader.kernels import keyspace
+from ringleader.limits import (
+    BATCH_COMMANDS_MAX,
+    CLIENT_OUTPUT_PAUSE_BYTES,
+    CLOCK_MS_MAX,
+    EXPIRED_KEYS_MAX,
+    STORE_STEP_BYTES,
+    STORE_STEP_ITEMS,
+)
+from ringleader.runtime.base.replies import INT64_MAX, OK, CommandError, Reply, ReplyError
+from ringleader.runtime.base.streams import Listing
+from ringleader.services.store.machine import halves, long_reads, slices
+from ringleader.services.store.machine.batches import (
+    BAD_BATCH,
+    decode_batch,
+    decoded,
+    decoding,
+    encode_batch,
+    opened,
+)
+from ringleader.services.store.machine.commands import KNOWN, MISTAKES, Command, find, keys_of
+from ringleader.services.store.machine.division import Division
+from ringleader.services.store.machine.internal import RUN_ALL_ONLY
+from ringleader.services.store.machine.keys import HIDE_NONE, WRONG_TYPE, Expiries, Keys, sweeping
+from ringleader.services.store.machine.snapshots import (
+    SNAPSHOT_MAGIC,
+    SNAPSHOT_VERSION,
+    Cut,
+    State,
+    reading,
+    writing,
+)
+from ringleader.services.store.machine.strings import set_plain, wrong_arity
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+    from ringleader.consensus.ready import SnapshotSource
+
+__all__ = ["SNAPSHOT_MAGIC", "SNAPSHOT_VERSION", "Store", "decode_batch", "encode_batch"]
+
+_WRONG_TYPE_REPLY: Final = ReplyError(WRONG_TYPE)
+_SET: Final = (b"SET", b"set")
+_MAY_BE_LONG: Final = {
+    KNOWN[name]
+    for name in (b"HGETALL", b"HKEYS", b"HVALS", b"KEYS", b"SLOT.KEYS", b"MGET", b"HMGET")
+}
+#: MGET copies so many values between two looks at their size.
+_VALUES_TOGETHER: Final = 32
+_known = KNOWN.get
+
+
+@final
+class Store(Keys):
+    """The keys of one shard as a state machine: log entries, reads and snapshots.
+
+    applied     the index of the last entry applied.
+    answering   whether `apply` returns replies.  If not, it skips reads.
+    faults      number of invalid entries, and of commands that hit a bug.
+    level       returns the level in force, which decides the version of snapshots.
+    reply_bytes_max     if set, long reads give a `Stream`, and larger replies become errors.
+    has_time    tells whether `applying` may run another command in this step.
+    generation, seed    see `halves`.
+    division    its halves, if somebody prepares a split.  It saves time, and changes no result.
+    slots       those of its keys; empty in generation 0, which does not know them.
+    released    the index of the last release applied here.
+    on_split    called when a split entry has made a seed.
+    saved_as    a snapshot of exactly this state, which the next `restoring` need not read.
+    """
+
+    __slots__ = (
+        "answering",
+        "applied",
+        "division",
+        "faults",
+        "generation",
+        "has_time",
+        "level",
+        "on_split",
+        "released",
+        "reply_bytes_max",
+        "saved_as",
+        "seed",
+        "slots",
+    )
+
+    #: See `consensus.pacing`.
+    has_costly_entries: Final = True
+
+    def __init__(
+        self,
+        level: Callable[[], int] = lambda: 1,
+        reply_bytes_max: int = 0,
+        has_time: Callable[[], bool] = lambda: True,
+    ) -> None:
+        super().__init__()
+        self.has_time = has_time
+        self.level = level
+        self.reply_bytes_max = reply_bytes_max
+        self.applied = 0
+        self.answering = True
+        self.faults = 0
+        self.generation = 0
+        self.slots = range(0)
+        self.seed: State | None = None
+        self.division: Division | None = None
+        self.released = 0
+        self.on_split: Callable[[], None] = lambda: None
+        self.saved_as: SnapshotSource | None = None
+
+    # --- applying ------------------------------------------------------------------------------
+
+    def apply(self, entries: Iterable[tuple[int, bytes]]) -> list[list[Reply] | None]:
+        """Apply committed entries, (index, payload).
+
+        Returns:
+            For each entry the replies to its commands, or None when not `answering`, and by S6.
+        """
+        return [self._apply_entry(index, payload) for index, payload in entries]
+
+    def _apply_entry(self, index: int, payload: bytes) -> list[Reply] | None:
+        self.applied = index
+        if self.generation or payload[:1] == halves.MARK:
+            if payload[: halves.HEAD_BYTES] != halves.head(halves.BATCH, self.generation):
+                for _ in self._splitting(payload):
+                    pass
+                return None
+            payload = payload[halves.HEAD_BYTES :]
+        if not self.armed:
+            replies = self._set_batch(payload)
+            if replies is not None:
+                return replies if self.answering else None
+        try:
+            now, commands = decoded(payload)
+        except BAD_BATCH:
+            return self._bad_batch()
+        self._begin_batch(now)
+        replies = [
+            set_plain(self, args) if len(args) == 3 and args[0] in _SET else self._run(args)
+            for args in commands
+        ]
+        self.hide_ms = HIDE_NONE
+        return replies if self.answering else None
+
+    def applying(self, index: int, payload: bytes) -> slices.Steps:
+        """`apply` of one entry, in short steps.  Do not read the store between them."""
+        self.applied = index
+        if self.generation or payload[:1] == halves.MARK:
+            if payload[: halves.HEAD_BYTES] != halves.head(halves.BATCH, self.generation):
+                yield from self._splitting(payload)
+                return None
+            payload = cast("bytes", memoryview(payload)[halves.HEAD_BYTES :])
+        replies = None if self.armed else self._set_batch(payload)
+        if replies is None:
+            commands: Iterable[list[bytes]]
+            try:
+                if is_short := len(payload) <= STORE_STEP_BYTES:
+                    now, commands = decoded(payload)
+                else:
+                    now, packed = opened(payload)
+                    commands = yield from decoding(packed)
+            except BAD_BATCH:
+                return self._bad_batch()
+            try:
+                self._begin_batch(now)
+                direct = slices.DIRECT if self.answering else slices.DIRECT_WRITES
+                if not is_short or self.hide_ms != HIDE_NONE:
+                    direct = {}  # arguments may be long, or keys may be due
+                runner = slices.Runner(self, direct, self.has_time, self.reply_bytes_max)
+                replies = yield from runner.all(commands, self._one)
+            finally:
+                self.hide_ms = HIDE_NONE
+        return replies if self.answering else None
+
+    def _splitting(self, entry: bytes) -> Iterator[None]:
+        """Apply an entry that is no batch of this generation."""
+        if halves.generation_of(entry) != self.generation:
+            return
+        if entry[:2] == halves.RELEASE:
+            self.seed, self.released = None, self.applied
+        elif state := (yield from halves.splitting(self, self.applied, entry, self.division)):
+            self._become(state)
+            self.on_split()
+        else:
+            self.faults += 1
+
+    def _bad_batch(self) -> list[Reply]:
+        self.faults += 1
+        return [ReplyError("ERR the log entry is not a batch of commands")]
+
+    def _begin_batch(self, now: int) -> None:
+        self._advance(now)
+        due = self.data.next_due
+        if due is not None and due <= self.now:
+            self._expire()
+        if self.armed_until:
+            self._end_watches()
+
+    def _set_batch(self, payload: bytes) -> list[Reply] | None:
+        """Fast path for a batch of only `SET key value`, if no key is due.  Returns the replies, or
+        None if nothing was done."""
+        due = self.data.next_due
+        latest = CLOCK_MS_MAX if due is None else min(due - 1, CLOCK_MS_MAX)
+        if latest < self.now:
+            return None
+        done = self.data.set_batch(payload, BATCH_COMMANDS_MAX, latest)
+        if done is None:
+            return None
+        now, count = done
+        self._advance(now)
+        return [OK] * count
+
+    def _advance(self, now: int) -> None:
+        if now > self.now:
+            self.now = now
+        self.clock = self.now
+
+    def _one(self, args: list[bytes]) -> Reply:
+        return set_plain(self, args) if len(args) == 3 and args[0] in _SET else self._run(args)
+
+    def _run(self, args: list[bytes]) -> Reply:
+        command = _known(args[0]) or find(args[0])
+        if command is None:
+            return ReplyError("ERR unknown command")
+        arity = command.arity
+        if len(args) != arity and (arity > 0 or len(args) < -arity):
+            return wrong_arity(args).reply
+        if not self.answering and not command.is_write:
+            return None
+        try:
+            if self.hide_ms != HIDE_NONE:
+                if not command.is_write:
+                    return self._read_hiding(args, self.hide_ms)
+                self.remove_all(keys_of(command, args), self.now)
+            if command in _MAY_BE_LONG and self.reply_bytes_max:
+                return self._long(command, args)
+            return command.run(self, args)
+        except CommandError as error:
+            return error.reply
+        except MISTAKES as error:
+            return self.mistake(error)
+
+    def run_all(self, commands: list[list[bytes]]) -> list[Reply]:
+        """Run the commands of a transaction; transactions cannot be nested."""
+        return [
+            ReplyError("ERR command not allowed in a transaction")
+            if args[0].upper() in RUN_ALL_ONLY
+            else self._run(args)
+            for args in commands
+        ]
+
+    # --- reading -------------------------------------------------------------------------------
+
+    def read(self, args: list[bytes], *, hide_due_ms: int | None = None) -> Reply:
+        """The reply to a command that changes nothing.
+
+        Args:
+            args: the command, whose number of arguments has been checked.
+            hide_due_ms: the reader's clock: keys that expire then or before are hidden, and TTL
+                counts from then.  Without it the clock is `now`.
+        """
+        due = self.data.next_due
+        if due is not None and (due <= self.now or due <= (hide_due_ms or 0)):
+            return self._read_hiding(args, max(self.now, hide_due_ms or 0))
+        name = args[0]
+        if len(args) == 2 and (name == b"GET" or name == b"get"):
+            value = self.data.get(args[1])
+            return value if value.__class__ is not keyspace.Fields else _WRONG_TYPE_REPLY
+        self.clock = self.now if hide_due_ms is None else max(self.now, hide_due_ms)
+        return self._read(args)
+
+    def long_read(
+        self, args: list[bytes], hide_due_ms: int | None = None
+    ) -> long_reads.LongRead | None:
+        """`read` in steps, of the state as it is now.  None if `read` will not take long."""
+        return long_reads.begin(self.data, args, max(self.now, hide_due_ms or 0))
+
+    def _read(self, args: list[bytes]) -> Reply:
+        command = _known(args[0]) or find(args[0])
+        if command is None or command.is_write:
+            return ReplyError("ERR this command is not read-only")
+        arity = command.arity
+        if len(args) != arity and (arity > 0 or len(args) < -arity):
+            return wrong_arity(args).reply
+        try:
+            if command in _MAY_BE_LONG and self.reply_bytes_max:
+                return self._long(command, args)
+            return command.run(self, args)
+        except CommandError as error:
+            return error.reply
+        except MISTAKES as error:
+            return self.mistake(error)
+
+    def _values(self, command: Command, args: list[bytes], first: int) -> Reply:
+        """MGET or HMGET.  A short command can ask for gigabytes, so stop copying at the limit."""
+        values, size, most = [], 0, self.reply_bytes_max
+        for at in range(first, len(args), _VALUES_TOGETHER):
+            some = command.run(self, args[:first] + args[at : at + _VALUES_TOGETHER])
+            size += sum(map(len, filter(None, some)))
+            if size > most + CLIENT_OUTPUT_PAUSE_BYTES:
+                raise CommandError(
+                    f"ERR the reply is too large: limits.client_output_bytes_max is {most}"
+                )
+            values += some
+        return values
+
+    def _long(self, command: Command, args: list[bytes]) -> Reply:
+        if command.arity < 0:
+            if len(args) <= _VALUES_TOGETHER:
+                return command.run(self, args)
+            return self._values(command, args, -command.arity - 1)
+        source = self.long_read(args, self.hide_ms)
+        if source is None:
+            return command.run(self, args)
+        stream = Listing(source, lambda: self.long_read(args, self.hide_ms))
+        stream.args = args
+        return stream
+
+    def mistake(self, error: Exception) -> ReplyError:
+        """Answer a command that hit a bug.  Raising would stop every replica at this entry."""
+        self.faults += 1
+        return ReplyError(f"ERR internal error: {type(error).__name__}")
+
+    def _read_hiding(self, args: list[bytes], clock: int) -> Reply:
+        """`read`, when a key may be due."""
+        self.clock = clock
+        command = find(args[0])
+        if command is None or command.is_write:
+            return self._read(args)
+        before = self.data, self.hide_ms
+        self.hide_ms = clock
+        # Commands on several keys, or on all, heed `hide_ms`.  Those on one key need not.
+        if 0 < command.first_key == command.last_key and self.is_due(command, args, clock):
+            self.data = keyspace.Keyspace()
+        try:
+            return self._read(args)
+        finally:
+            self.data, self.hide_ms = before
+
+    def is_due(self, command: Command, args: list[bytes], wall_ms: int) -> bool:
+        """Whether a key that the command reads has an expiry <= wall_ms.  The leader must then
+        remove it through the log before it answers.  A command without keys reads all keys.
+        """
+        due = self.data.next_due
+        if due is None or due > wall_ms:
+            return False
+        if not command.first_key:
+            return True
+        keys = keys_of(command, args)
+        visible = self.data.count_of(keys, wall_ms)
+        return visible < len(keys) and visible < self.data.count_of(keys)
+
+    def encode(self, now_ms: int, commands: list[list[bytes]]) -> bytes:
+        """The entry that executes these commands, unless a split comes before it."""
+        batch = encode_batch(now_ms, commands)
+        return halves.head(halves.BATCH, self.generation) + batch if self.generation else batch
+
+    # --- time ----------------------------------------------------------------------------------
+
+    def _expire(self) -> None:
+        """Remove up to `EXPIRED_KEYS_MAX` expired keys, earliest first.  Hide the others."""
+        count = self.data.due_count(self.now)
+        _, expired = self.data.listed(0, min(count, EXPIRED_KEYS_MAX), INT64_MAX)
+        self.remove_all(expired)
+        if count > len(expired):
+            self.hide_ms = self.now
+
+    def _end_watches(self) -> None:
+        """Forget the keys whose watches have ended.  They are first in the dict."""
+        moments = self.armed_until.values()
+        if next(iter(moments)) <= self.now:
+            self.disarm(len(list(takewhile(self.now.__ge__, moments))))
+
+    # --- snapshots -----------------------------------------------------------------------------
+
+    def cut(self) -> Cut:
+        """The state as it is now, for another thread to read while writes go on.  O(watched)."""
+        state = State(self.now, self.applied, self.mark, self.data, self.armed, self.armed_until)
+        state.generation, state.slots, state.seed = self.generation, self.slots, self.seed
+        return Cut(writing(state.copy(), self.level()))
+
+    def adopt(self, seed: State) -> None:
+        """Begin as a copy of a seed."""
+        state = seed.copy()
+        state.data, seed.data = seed.data, state.data  # a copy lacks the counts of the slots
+        self._become(state)
+
+    def snapshot(self) -> bytes:
+        """The whole state in one piece, for `restore`."""
+        return b"".join(iter(self.cut().read, b""))
+
+    def restore(self, source: SnapshotSource) -> None:
+        """Replace the state by that of a snapshot.
+
+        Raises:
+            FormatError: the snapshot is invalid or damaged.  The state is unchanged.
+            VersionError: a newer version of ringleader made it.
+        """
+        state = State()
+        for _ in reading(source, state):
+            pass
+        self._become(state)
+
+    def restoring(self, source: SnapshotSource) -> Iterator[None]:
+        """`restore` in short steps.  The old state goes first, so that the new one can use its
+        memory.  The store is empty until the last step, and after an error."""
+        saved_as, self.saved_as = self.saved_as, None
+        if source is saved_as:
+            return
+        steps = self.size // (8 * STORE_STEP_ITEMS)  # so that others' garbage cannot hold it up
+        self._become(State())
+        yield from islice(sweeping(), steps)
+        state = State()
+        try:
+            yield from reading(source, state)
+        except BaseException:
+            state.data.clear()  # a failed replica keeps the error, whose traceback holds the state
+            if state.seed is not None:
+                state.seed.data.clear()
+            raise
+        self._become(state)
+
+    def _become(self, state: State) -> None:
+        self.now = self.clock = state.now
+        self.applied = state.applied
+        self.mark = state.mark
+        self.data = state.data
+        self.expires = Expiries(state.data)
+        self.armed = state.armed
+        self.armed_until = state.armed_until
+        self.generation, self.slots, self.seed = state.generation, state.slots, state.seed
+        self.division = None

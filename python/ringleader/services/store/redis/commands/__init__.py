@@ -1,0 +1,1 @@
+"""The commands that the Redis server answers itself, or divides among shards."""

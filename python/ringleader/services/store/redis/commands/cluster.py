@@ -1,0 +1,343 @@
+"""CLUSTER: the cluster as clients of Redis Cluster see it.
+
+A Redis node is a master or a replica, but our nodes lead some shards and follow others.  CLUSTER
+SLOTS and SHARDS show the roles by shard.  CLUSTER NODES has one role for each node.  There, a node
+that leads shards is the master of their slots, and any other is a replica of one such master.
+
+Any node answers for any key, so the topology only saves a hop.  See also `redirects`.
+
+Cluster clients send SCAN, KEYS and DBSIZE to every master, and add up the replies.  Nothing that
+they send tells them from plain clients, so the port does: a node's `second_port` lists no keys.
+Each topology names the first master by its `port`, and all other nodes by their second.  So it has
+one address that lists all keys, however old it is.  If each node listed the shards that it leads, a
+client would lose those of a new leader: it is not told of an election.
+
+Only the second port redirects.  So CLUSTER SLOTS gives the first master's `port` just slot 0, and
+its second port the rest.  NODES and SHARDS cannot do that: they have one address for each node.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from dataclasses import replace
+from operator import itemgetter
+from typing import TYPE_CHECKING, Final
+
+from ringleader.runtime.base.replies import OK, CommandError, Reply
+from ringleader.runtime.config.slots import SLOTS, slot_of
+from ringleader.runtime.groups.routing import NodeView, ShardView, Topology, Waiting
+from ringleader.services.store.machine.commands import INTERNAL
+from ringleader.services.store.redis.commands.connection import integer
+from ringleader.services.store.redis.dispatch import Local, Plan, Subcommands, wrong_arity
+
+if TYPE_CHECKING:
+    from ringleader.services.store.redis.session import Session
+
+#: Redis's offset of the bus port; used if a node's peer port is unknown.
+_BUS_OFFSET: Final = 10_000
+
+
+def _members(topology: Topology, shard: ShardView, dc: str) -> list[NodeView]:
+    """The nodes of a shard that a client in `dc` should use: the leader, then the replicas in `dc`.
+    Remote replicas are listed only if the shard has no node in `dc`, because clients treat all
+    replicas alike.  Nodes that are down are left out, unless all are."""
+    nodes = _nodes_of(topology, shard, dc)
+    alive = [node for node in nodes if node.alive] or nodes
+    near = [node for node in alive if node.dc == dc]
+    return [node for node in alive if not near or node.name == shard.leader or node in near]
+
+
+def _nodes_of(topology: Topology, shard: ShardView, dc: str) -> list[NodeView]:
+    """All nodes of a shard: the leader first, then those in `dc`, then the others."""
+    names = dict.fromkeys((*((shard.leader,) if shard.leader else ()), *shard.replicas))
+    nodes = [topology.by_name[name] for name in names if name in topology.by_name]
+    return sorted(nodes, key=lambda node: (node.name != shard.leader, node.dc != dc))
+
+
+def _advertised(topology: Topology) -> Topology:
+    """The topology with the ports for cluster clients."""
+    alive = {node.name for node in topology.nodes if node.alive}  # clients skip failed masters
+    first = next((it.leader for it in topology.shards if it.leader in alive), None)
+    nodes = (
+        node if first in (node.name, None) else replace(node, port=node.second_port or node.port)
+        for node in topology.nodes
+    )
+    return replace(topology, nodes=tuple(nodes))
+
+
+def slots(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    cluster = session.service.cluster
+    topology = cluster.topology()
+    rows: list[tuple[int, Reply]] = []
+    for shard in topology.shards:
+        members = _members(topology, shard, cluster.dc)  # a master first, even without a leader
+        nodes = [_address(node, node.second_port or node.port) for node in members]
+        for first, last in shard.ranges:
+            begin = first
+            if first == 0 and members and members[0].second_port:
+                rows.append((0, [0, 0, _address(members[0], members[0].port), *nodes[1:]]))
+                begin = 1
+            if begin <= last:
+                rows.append((begin, [begin, last, *nodes]))
+    rows.sort(key=lambda row: row[0])
+    return [row for _, row in rows]
+
+
+def _address(node: NodeView, port: int) -> Reply:
+    return [node.host.encode(), port, node.id.encode(), {}]
+
+
+def shards(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    cluster = session.service.cluster
+    topology = _advertised(cluster.topology())
+    replies: list[Reply] = []
+    for shard in topology.shards:
+        nodes = _nodes_of(topology, shard, cluster.dc)
+        replies.append(
+            {
+                b"slots": [slot for ends in shard.ranges for slot in ends],
+                b"nodes": [
+                    {
+                        b"id": node.id.encode(),
+                        b"port": node.port,
+                        b"ip": node.host.encode(),
+                        b"endpoint": node.host.encode(),
+                        b"role": b"master" if node.name == shard.leader else b"replica",
+                        b"replication-offset": 0,
+                        b"health": b"online" if node.alive else b"fail",
+                    }
+                    for node in nodes
+                ],
+            }
+        )
+    return replies
+
+
+def _led(topology: Topology, name: str) -> list[ShardView]:
+    return [shard for shard in topology.shards if shard.leader == name]
+
+
+def _epoch(topology: Topology, shards: Sequence[ShardView]) -> int:
+    """That of the cluster map; without one, the highest term of these shards."""
+    return topology.epoch or max((shard.term for shard in shards), default=0)
+
+
+def _ranges(led: Sequence[ShardView]) -> list[tuple[int, int]]:
+    """The slot ranges of some shards, with adjacent ranges merged."""
+    joined: list[tuple[int, int]] = []
+    for first, last in sorted(ends for shard in led for ends in shard.ranges):
+        if joined and joined[-1][1] + 1 == first:
+            joined[-1] = (joined[-1][0], last)
+        else:
+            joined.append((first, last))
+    return joined
+
+
+def nodes(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    cluster = session.service.cluster
+    topology = _advertised(cluster.topology())
+    now_ms = int(session.service.clock_s() * 1000)
+    lines: list[str] = []
+    for node in topology.nodes:
+        led = _led(topology, node.name)
+        followed = next(
+            (
+                topology.by_name[shard.leader]
+                for shard in topology.shards
+                if node.name in shard.replicas
+                and shard.leader is not None
+                and shard.leader in topology.by_name
+            ),
+            None,
+        )
+        flags = ["myself"] if node.name == cluster.name else []
+        master = "-"
+        if led or followed is None:
+            flags.append("master")
+        else:
+            flags.append("slave")
+            master = followed.id
+        if not node.alive:
+            flags.append("fail")
+        epoch = _epoch(topology, led)
+        bus = node.peer_port or node.port + _BUS_OFFSET
+        parts = [
+            node.id,
+            f"{node.host}:{node.port}@{bus}",
+            ",".join(flags),
+            master,
+            "0",
+            "0" if node.name == cluster.name else str(now_ms),
+            str(epoch),
+            "connected" if node.alive else "disconnected",
+            *(f"{first}-{last}" if first < last else f"{first}" for first, last in _ranges(led)),
+        ]
+        lines.append(" ".join(parts) + "\n")
+    return "".join(lines).encode()
+
+
+def info(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    cluster = session.service.cluster
+    topology = cluster.topology()
+    sizes = {
+        shard.number: sum(last - first + 1 for first, last in shard.ranges)
+        for shard in topology.shards
+    }
+    assigned = sum(sizes.values())
+    led = sum(sizes[shard.number] for shard in topology.shards if shard.leader is not None)
+    masters = {shard.leader for shard in topology.shards if shard.leader is not None}
+    own = _led(topology, cluster.name)
+    fields = {
+        "cluster_enabled": 1,
+        "cluster_state": "ok" if led == SLOTS else "fail",
+        "cluster_slots_assigned": assigned,
+        "cluster_slots_ok": led,
+        "cluster_slots_pfail": 0,
+        "cluster_slots_fail": assigned - led,
+        "cluster_known_nodes": len(topology.nodes),
+        "cluster_size": len(masters),
+        "cluster_current_epoch": _epoch(topology, topology.shards),
+        "cluster_my_epoch": _epoch(topology, own),
+        "cluster_stats_messages_sent": 0,
+        "cluster_stats_messages_received": 0,
+        "total_cluster_links_buffer_limit_exceeded": 0,
+    }
+    return "".join(f"{key}:{value}\r\n" for key, value in fields.items()).encode()
+
+
+def keyslot(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    return slot_of(args[2])
+
+
+def _own(session: Session) -> NodeView:
+    cluster = session.service.cluster
+    return cluster.topology().by_name[cluster.name]
+
+
+def myid(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    return _own(session).id.encode()
+
+
+def myshardid(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    """A node has many shards: this names the first one that it leads or follows."""
+    topology = session.service.cluster.topology()
+    name = session.service.cluster.name
+    mine = _led(topology, name) or [shard for shard in topology.shards if name in shard.replicas]
+    number = mine[0].number if mine else -1
+    return hashlib.sha1(b"shard %d" % number, usedforsecurity=False).hexdigest().encode()
+
+
+def links(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    cluster = session.service.cluster
+    return [
+        {
+            b"direction": b"to",
+            b"node": node.id.encode(),
+            b"create-time": int(session.service.started_s * 1000),
+            b"events": b"rw",
+            b"send-buffer-allocated": 0,
+            b"send-buffer-used": 0,
+        }
+        for node in cluster.topology().nodes
+        if node.alive and node.name != cluster.name
+    ]
+
+
+def _slot(text: bytes) -> int:
+    slot = integer(text, "ERR Invalid or out of range slot")
+    if not 0 <= slot < SLOTS:
+        raise CommandError("ERR Invalid slot")
+    return slot
+
+
+def _plan(session: Session, args: list[bytes]) -> Plan | None:
+    """None for the subcommands that read no keys."""
+    names = {(b"COUNTKEYSINSLOT", 3): b"SLOT.COUNT", (b"GETKEYSINSLOT", 4): b"SLOT.KEYS"}
+    name = names.get((args[1].upper(), len(args)))
+    if name is None:
+        return None
+    if len(args) == 4 and integer(args[3]) < 0:
+        raise CommandError("ERR Invalid number of keys")
+    shard = session.service.router.shard_of_slot[_slot(args[2])]
+    return Plan(INTERNAL[name], [name, *args[2:]], (shard,), itemgetter(0))
+
+
+def in_slot(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    plan = _plan(session, args)
+    assert plan is not None, "the arity is checked"
+    return plan.run(session, waiter)
+
+
+def level(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    """Return the level in force, or raise it.  `ringleader cluster upgrade` uses this."""
+    cluster = session.service.cluster
+    if len(args) == 2:
+        return cluster.level.in_force
+    if len(args) > 3:
+        raise wrong_arity(b"cluster|level")
+    to = integer(args[2])
+    if to < cluster.level.in_force:
+        raise CommandError(f"ERR level {cluster.level.in_force} is in force, and never goes back")
+    if reasons := cluster.raise_level(to):
+        raise CommandError(f"NOTYET {'; '.join(reasons)}")
+    return OK
+
+
+def backup(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    """Begin a group's snapshot, or return its next piece.  `ringleader backup` uses this."""
+    if len(args) > 4:
+        raise wrong_arity(b"cluster|backup")
+    if args[2].upper() == b"NEXT":
+        return session.service.cluster.backups.next(session.origin, waiter)
+    if args[2].upper() == b"LAYOUT":
+        return session.service.cluster.backups.layout()
+    group, password = integer(args[2]), b"".join(args[3:])
+    return session.service.cluster.backups.begin(session.origin, group, password, waiter)
+
+
+_CLUSTER: Final = Subcommands(
+    "CLUSTER",
+    {
+        "BACKUP": (-3, backup),
+        "COUNTKEYSINSLOT": (3, in_slot),
+        "GETKEYSINSLOT": (4, in_slot),
+        "INFO": (2, info),
+        "KEYSLOT": (3, keyslot),
+        "LEVEL": (-2, level),
+        "LINKS": (2, links),
+        "MYID": (2, myid),
+        "MYSHARDID": (2, myshardid),
+        "NODES": (2, nodes),
+        "SHARDS": (2, shards),
+        "SLOTS": (2, slots),
+    },
+    (
+        "BACKUP (<shard> [<password>] | NEXT | LAYOUT)",
+        "    Begin a snapshot for `ringleader backup`, or return its next piece.",
+        "COUNTKEYSINSLOT <slot>",
+        "    Return the number of keys in <slot>.",
+        "GETKEYSINSLOT <slot> <count>",
+        "    Return key names stored in a slot.",
+        "INFO",
+        "    Return information about the cluster.",
+        "KEYSLOT <key>",
+        "    Return the hash slot for <key>.",
+        "LEVEL [<number>]",
+        "    Return the level in force, or raise it, which cannot be undone.",
+        "LINKS",
+        "    Return information about the connections to other nodes.",
+        "MYID",
+        "    Return the node id.",
+        "MYSHARDID",
+        "    Return the id of a shard of the node.",
+        "NODES",
+        "    Return the cluster as seen by this node, one line for each node.",
+        "SHARDS",
+        "    Return the shards, with their slots and nodes.",
+        "SLOTS",
+        "    Return ranges of slots, with the nodes that have them.",
+    ),
+)
+
+COMMANDS: Final = (Local("CLUSTER", -2, _CLUSTER.run, "alone", plan=_plan),)

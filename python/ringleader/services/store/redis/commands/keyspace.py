@@ -1,0 +1,200 @@
+"""Commands over several shards: MGET, MSET, DEL and the like are split; SCAN and KEYS visit all.
+
+Within one shard these commands are atomic, as in Redis.  Across shards only each part is atomic, so
+other clients may see partial results.  `store.parts` merges the replies.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from ringleader.limits import WORK_STEP_ITEMS, WORK_WAVE_ARGS
+from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
+from ringleader.runtime.base.scheduler import Job, Later, Steps
+from ringleader.runtime.config.slots import slot_of
+from ringleader.runtime.groups.routing import PENDING, Gather, Waiting, execute_since
+from ringleader.services.store.machine.commands import COMMANDS as DATA
+from ringleader.services.store.machine.commands import INTERNAL, Command, check_level, check_sizes
+from ringleader.services.store.machine.generic import parse_cursor
+from ringleader.services.store.machine.parts import by_shard, error_of, merge_of
+from ringleader.services.store.redis import cursors
+from ringleader.services.store.redis.dispatch import Local, Plan, Run, wrong_arity
+
+if TYPE_CHECKING:
+    from ringleader.services.store.redis.session import Session
+
+
+def _long(session: Session, command: Command, args: list[bytes], waiter: Waiting) -> Job:
+    """A command with many keys, in steps.  It goes on if the client leaves."""
+    stats = session.service.stats
+    began_s = stats.clock_s()
+    reply: Reply = ReplyError("UNCERTAIN internal error")
+    try:
+        reply = yield from _long_reply(session, command, args)
+    except CommandError as error:
+        session.service.errors_count += 1
+        reply = error.reply
+    except Exception:
+        waiter.resolve(reply)
+        raise
+    stats.ended(session, args, stats.clock_s() - began_s)
+    waiter.resolve(reply)
+
+
+def _long_reply(session: Session, command: Command, args: list[bytes]) -> Steps[Reply]:
+    shards, step = session.service.router.shard_of_slot, command.step
+    parts: dict[int, list[bytes]] = defaultdict(lambda: args[:1])
+    order = []
+    shard_count = session.service.router.shard_count
+    for start in range(1, len(args), WORK_STEP_ITEMS):
+        some = args[start : start + WORK_STEP_ITEMS]
+        check_sizes(command, args[:1] + some)  # the parser has checked the total
+        numbers = [shards[slot_of(key)] for key in some[::step]]
+        for at, number in enumerate(numbers):
+            parts[number] += some[step * at : step * at + step]
+        order.append(numbers)
+        yield None
+    replies = yield from _in_waves(session, command, parts, shard_count)
+    if error := error_of(replies, command.is_write):
+        return error
+    if command.name != b"MGET":
+        return OK if command.name == b"MSET" else sum(replies)
+    rest = dict(zip(parts, map(iter, replies), strict=True))
+    values: list[Reply] = []
+    for numbers in order:
+        values += [next(rest[number]) for number in numbers]
+        yield None
+    return values
+
+
+def _in_waves(
+    session: Session, command: Command, parts: dict[int, list[bytes]], shard_count: int
+) -> Steps[list[Reply]]:
+    """The replies of the parts, up to the first wave with an error.  A part is atomic, so it is one
+    step.  Parts that are sent together would also be applied in one turn."""
+    replies: list[Reply] = []
+    wave: list[Later] = []
+    router, count = session.service.router, 0
+    for number, part in parts.items():
+        wave.append(later := Later())
+        reply = execute_since(router, shard_count, session.origin, command, part, number, later)
+        if reply is not PENDING:
+            later.resolve(reply)
+        yield None
+        count += len(part)
+        if count >= WORK_WAVE_ARGS or len(replies) + len(wave) == len(parts):
+            yield from wave
+            replies += [each.reply for each in wave]
+            wave, count = [], 0
+            if error_of(replies, False):
+                break
+    return replies
+
+
+def _splitter(name: bytes) -> Run:
+    """The function that splits a command with several keys by shard."""
+    command = DATA[name]
+    step = command.step
+
+    def run(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+        if step == 2 and len(args) % 2 == 0:
+            raise wrong_arity(args[0])
+        if len(args) > 2 * WORK_STEP_ITEMS:
+            return session.run_alone(_long(session, command, args, waiter))
+        shards = session.service.router.shard_of_slot
+        keys = args[1::step]
+        numbers = [shards[slot_of(key)] for key in keys]
+        first = numbers[0]
+        if numbers.count(first) == len(numbers):
+            return session.execute(command, args, first, waiter)
+        check_sizes(command, args)  # before any part is begun
+        parts, merge = by_shard(name, args, numbers)
+        gather = Gather(waiter, len(parts), merge)
+        for index, (number, part) in enumerate(parts):
+            gather.put(index, session.execute(command, part, number, gather.part(index)))
+        return gather.answer()
+
+    return run
+
+
+# --- commands without keys -----------------------------------------------------------------------
+
+
+def _all(session: Session) -> range:
+    return range(session.service.router.shard_count)
+
+
+def _listed(session: Session) -> range:
+    """The shards whose keys this connection lists.  `cluster_commands` explains the second port."""
+    return range(0) if session.is_second else _all(session)
+
+
+def all_keys(session: Session, args: list[bytes]) -> Plan:
+    return Plan(DATA[b"KEYS"], args, _listed(session), merge_of(b"KEYS", args))
+
+
+def dbsize(session: Session, args: list[bytes]) -> Plan:
+    return Plan(DATA[b"DBSIZE"], args, _listed(session), merge_of(b"DBSIZE", args))
+
+
+def randomkey(session: Session, args: list[bytes]) -> Plan:
+    return Plan(DATA[b"RANDOMKEY"], args, _all(session), merge_of(b"RANDOMKEY", args))
+
+
+def flush(session: Session, args: list[bytes]) -> Plan:
+    """With either option the keys go at once, and their memory in the background."""
+    if len(args) > 2 or (len(args) == 2 and args[1].upper() not in (b"ASYNC", b"SYNC")):
+        raise CommandError("ERR syntax error")
+    command = INTERNAL[b"FLUSHDB"]
+    check_level(command, session.service.cluster.level.in_force)
+    return Plan(command, [command.name], _all(session), merge_of(command.name, args))
+
+
+def scan(session: Session, args: list[bytes]) -> Plan:
+    """A scan that has begun goes on through all shards, on any node and port."""
+    cursor = parse_cursor(args[1])
+    if not cursor and not _listed(session):
+        return Plan(DATA[b"SCAN"], args, (), lambda _: [b"0", []])
+    shards = session.service.router.shard_of_slot
+    level = session.service.cluster.level.in_force
+    number, position = cursors.decode(cursor, shards, level)
+
+    def merge(replies: list[Reply]) -> Reply:
+        (reply,) = replies
+        if reply.__class__ is not list:
+            return reply
+        return [b"%d" % cursors.following(number, int(reply[0]), shards, level), reply[1]]
+
+    return Plan(DATA[b"SCAN"], [args[0], b"%d" % position, *args[2:]], (number,), merge)
+
+
+def _planned(
+    name: str, arity: int, plan: Callable[[Session, list[bytes]], Plan], flags: str
+) -> Local:
+    def run(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+        return plan(session, args).run(session, waiter)
+
+    return Local(name, arity, run, f"{flags} alone", plan=plan)
+
+
+def _split(name: str, flags: str) -> Local:
+    command = DATA[name.encode()]
+    return Local(name, command.arity, _splitter(command.name), flags, command)
+
+
+COMMANDS: Final = (
+    _split("MGET", "read fast"),
+    _split("MSET", "write denyoom"),
+    _split("DEL", "write"),
+    _split("UNLINK", "write fast"),
+    _split("EXISTS", "read fast"),
+    _split("TOUCH", "read fast"),
+    _planned("SCAN", -2, scan, "read"),
+    _planned("KEYS", 2, all_keys, "read"),
+    _planned("DBSIZE", 1, dbsize, "read fast"),
+    _planned("RANDOMKEY", 1, randomkey, "read"),
+    _planned("FLUSHDB", -1, flush, "write"),
+    _planned("FLUSHALL", -1, flush, "write"),
+)

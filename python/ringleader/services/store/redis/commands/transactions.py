@@ -1,0 +1,314 @@
+"""MULTI, EXEC, DISCARD, WATCH, UNWATCH: transactions on the keys of one shard.
+
+The commands that MULTI queues go to the shard as one command, EXEC, which is one step of the state
+machine.  Nothing runs between them, and after a crash all or none have taken effect.  WATCH also
+goes through the log, and returns a version.  EXEC carries that version, and does nothing if a
+watched key was modified since.  So both survive leader changes.
+
+KEYS, FLUSHDB and the like have their place in that step for the transaction's shard.  Other shards
+execute them after it, and so do commands that touch no data, like CLIENT.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from ringleader.limits import (
+    CLIENT_OUTPUT_PAUSE_BYTES,
+    CLIENT_WATCHED_KEYS_MAX,
+    TRANSACTION_BYTES_MAX,
+    TRANSACTION_COMMANDS_MAX,
+    TRANSACTION_LOCAL_COMMANDS,
+)
+from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
+from ringleader.runtime.base.scheduler import Job, Later, Steps
+from ringleader.runtime.base.streams import held_bytes, too_large
+from ringleader.runtime.config.slots import slot_of
+from ringleader.runtime.groups.routing import PENDING, Mapped, Waiting
+from ringleader.services.store.machine.commands import (
+    INTERNAL,
+    Command,
+    check_level,
+    check_sizes,
+    has_arity,
+    keys_of,
+)
+from ringleader.services.store.machine.internal import exec_args
+from ringleader.services.store.machine.parts import CROSSSLOT, SPLIT_MEANWHILE
+from ringleader.services.store.redis.commands.connection import wait_in_transaction
+from ringleader.services.store.redis.dispatch import Local, Plan, wrong_arity
+from ringleader.services.store.redis.waiters import BLOCKED
+
+if TYPE_CHECKING:
+    from ringleader.services.store.redis.session import Session
+
+_EXEC: Final = INTERNAL[b"EXEC"]
+_WATCH: Final = INTERNAL[b"WATCH"]
+#: Minimum overhead of an argument, so that empty ones count too.
+_ARGUMENT_BYTES: Final = 8
+_NOT_HERE: Final = "ERR Command not allowed inside a transaction"
+
+
+def _one_shard(session: Session, keys: Iterable[bytes], slots: Iterable[int] = ()) -> set[int]:
+    """The shards of these keys and slots: one or none.
+
+    Raises:
+        CommandError: there are more.
+    """
+    shards = session.service.router.shard_of_slot
+    numbers = {shards[slot_of(key)] for key in keys}.union(map(shards.__getitem__, slots))
+    if len(numbers) > 1:
+        raise CommandError(CROSSSLOT)
+    return numbers
+
+
+def _awaited(later: Later, reply: Reply) -> Steps[Reply]:
+    yield later if reply is PENDING else None
+    return later.reply if reply is PENDING else reply
+
+
+class Transaction:
+    """The commands queued since MULTI.
+
+    Attributes:
+        failed: a command was refused; EXEC will be, too.
+    """
+
+    __slots__ = ("_bytes", "_data", "_is_alone", "_order", "_session", "_slots", "failed")
+
+    def __init__(self, session: Session) -> None:
+        self.failed = False
+        self._session = session
+        #: Commands for the shard.
+        self._data: list[list[bytes]] = []
+        #: All commands in order: a local one, or None for the next one of `_data`.
+        self._order: list[tuple[Local, list[bytes]] | None] = []
+        #: The slots of `_data`.  Their shard may be split before EXEC.
+        self._slots: set[int] = set()
+        self._is_alone = False
+        self._bytes = 0
+
+    @property
+    def command_count(self) -> int:
+        return len(self._order)
+
+    @property
+    def held_bytes(self) -> int:
+        return self._bytes
+
+    def queue(self, command: Command | None, local: Local | None, args: list[bytes]) -> Reply:
+        """Queue a command whose arity was checked.
+
+        Raises:
+            CommandError: it cannot be part of a transaction, or not of this one.
+        """
+        self._bytes += sum(map(len, args)) + _ARGUMENT_BYTES * len(args)
+        if self._bytes > TRANSACTION_BYTES_MAX or len(self._order) >= TRANSACTION_COMMANDS_MAX:
+            raise CommandError(
+                f"ERR the transaction is too large: at most {TRANSACTION_COMMANDS_MAX} commands "
+                f"and {TRANSACTION_BYTES_MAX} bytes"
+            )
+        level = self._session.service.cluster.level.in_force
+        if local is not None and local.is_alone:
+            if local.name in (b"FLUSHDB", b"FLUSHALL"):  # or the rest would run without it
+                check_level(INTERNAL[b"FLUSHDB"], level)
+            if local.name == b"CLIENT" and args[1].upper() == b"REPLY":
+                raise CommandError(_NOT_HERE)  # it would leave a hole in the reply of EXEC
+            self._is_alone, command = True, None
+        translated = local.translated(args, level) if local is not None else None
+        if translated is not None:
+            command, args = translated
+        if command is None:
+            assert local is not None
+            self._order.append((local, args))
+            self._is_alone |= len(self._order) - len(self._data) > TRANSACTION_LOCAL_COMMANDS
+            return "QUEUED"
+        if not has_arity(command, args):
+            raise wrong_arity(args[0])
+        check_level(command, level)
+        check_sizes(command, args)
+        slots = set(map(slot_of, keys_of(command, args)))
+        _one_shard(self._session, (), [*slots, *islice(self._slots, 1)])
+        self._slots |= slots
+        self._data.append(args)
+        self._order.append(None)
+        return "QUEUED"
+
+    def execute(self, waiter: Waiting) -> Reply:
+        """The replies of all commands, PENDING or BLOCKED.
+
+        Raises:
+            CommandError: the watched keys are in another shard.
+        """
+        session = self._session
+        watched = session.watched
+        shard = max(_one_shard(session, watched, self._slots), default=-1)
+        if self._is_alone:
+            steps = self._steps(shard, session.service.router.shard_count, watched)
+            return session.run_alone(self._job(steps, waiter))
+        if shard < 0:
+            return self._merge([], waiter)
+        mapped = Mapped(waiter, partial(self._answered, waiter))
+        args = exec_args(watched.items(), self._data)
+        return mapped.answer(session.execute(_EXEC, args, shard, mapped))
+
+    def _answered(self, waiter: Waiting, reply: Reply) -> Reply:
+        """Merge the shard's replies with those of the local commands."""
+        return self._merge(reply, waiter) if reply.__class__ is list else reply
+
+    def _merge(self, replies: list[Reply], waiter: Waiting) -> Reply:
+        if len(replies) == len(self._order):
+            return replies
+        left = iter(replies)
+        return [self._local(*queued, waiter) if queued else next(left) for queued in self._order]
+
+    def _local(self, local: Local, args: list[bytes], waiter: Waiting) -> Reply:
+        if local.run is unwatch:  # EXEC has already cleared the watches
+            return OK
+        run = wait_in_transaction if local.name == b"WAIT" else local.run
+        try:
+            return run(self._session, args, waiter)
+        except CommandError as error:
+            return error.reply
+
+    def _job(self, steps: Steps[Reply], waiter: Waiting) -> Job:
+        try:
+            reply = yield from steps
+        except CommandError as error:
+            reply = error.reply
+        except Exception:
+            waiter.resolve(ReplyError("UNCERTAIN internal error"))
+            raise
+        waiter.resolve(reply)
+
+    def _steps(self, shard: int, shard_count: int, watched: dict[bytes, int]) -> Steps[Reply]:
+        """`execute`, when local commands are many, or may have to wait for shards."""
+        session = self._session
+        if shard_count == 1:
+            shard = 0
+        commands, data = [], iter(self._data)
+        plans: deque[Plan | ReplyError | None] = deque()
+        for queued in self._order:
+            plans.append(plan := self._plan(*queued) if queued else None)
+            if queued is None:
+                commands.append(next(data))
+            elif isinstance(plan, Plan) and shard in plan.shards:
+                commands.append(plan.args)
+            yield None
+        if session.service.router.shard_count != shard_count:
+            raise CommandError(SPLIT_MEANWHILE)
+        replies: Reply = []
+        if commands or watched:
+            later, args = Later(), exec_args(watched.items(), commands)
+            replies = yield from _awaited(later, session.execute(_EXEC, args, shard, later))
+            if replies.__class__ is not list:
+                return replies
+        merged, left = [], iter(replies)
+        size, most = 0, session.service.output_bytes_max
+        for queued in self._order:
+            plan, later = plans.popleft(), Later()  # freeing all plans at once would take long
+            if isinstance(plan, Plan):
+                own = next(left) if shard in plan.shards else None
+                reply = plan.run(session, later, (shard, own), shard_count)
+            elif queued is None:
+                reply = next(left)
+            else:
+                reply = self._local(*queued, later) if plan is None else plan
+            reply = yield from _awaited(later, reply)
+            if size <= most + CLIENT_OUTPUT_PAUSE_BYTES:
+                merged.append(reply)
+                size += held_bytes(reply)
+        return merged if len(merged) == len(self._order) else too_large(size, most)
+
+    def _plan(self, local: Local, args: list[bytes]) -> Plan | ReplyError | None:
+        try:
+            return local.plan(self._session, args) if local.plan else None
+        except CommandError as error:
+            return error.reply
+
+
+def multi(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    if session.transaction is not None:
+        raise CommandError("ERR MULTI calls can not be nested")
+    session.transaction = Transaction(session)
+    session.settle_plain()
+    return OK
+
+
+def exec_(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    transaction = session.transaction
+    if transaction is None:
+        raise CommandError("ERR EXEC without MULTI")
+    if session.watches_under_way:
+        return BLOCKED
+    reply: Reply = None
+    try:
+        if transaction.failed:
+            raise CommandError("EXECABORT Transaction discarded because of previous errors.")
+        reply = transaction.execute(waiter)
+    finally:
+        if reply is not BLOCKED:
+            _forget(session)
+    return reply
+
+
+def discard(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    if session.transaction is None:
+        raise CommandError("ERR DISCARD without MULTI")
+    if session.watches_under_way:
+        return BLOCKED
+    _forget(session)
+    return OK
+
+
+def _forget(session: Session) -> None:
+    session.transaction = None
+    session.watched = {}
+    session.settle_plain()
+
+
+def unwatch(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    if session.watches_under_way:
+        return BLOCKED
+    session.watched = {}
+    return OK
+
+
+def watch(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    if session.transaction is not None:
+        raise CommandError("ERR WATCH inside MULTI is not allowed")
+    keys = args[1:]
+    (shard,) = _one_shard(session, [*keys, *session.watched])
+    if len(session.watched) + len(keys) > CLIENT_WATCHED_KEYS_MAX:
+        raise CommandError(f"ERR too many keys are watched, {CLIENT_WATCHED_KEYS_MAX} at most")
+    mapped = Mapped(waiter, partial(_watching, session, keys))
+    session.watches_under_way += 1
+    try:
+        reply = session.execute(_WATCH, [b"WATCH", *keys], shard, mapped)
+    except CommandError:
+        session.watches_under_way -= 1
+        raise
+    return mapped.answer(reply)
+
+
+def _watching(session: Session, keys: list[bytes], reply: Reply) -> Reply:
+    """Record the version `reply` for the keys.  Keys already watched keep their older one."""
+    session.watches_under_way -= 1
+    if reply.__class__ is not int:
+        return reply
+    for key in keys:
+        session.watched.setdefault(key, reply)
+    return OK
+
+
+COMMANDS: Final = (
+    Local("MULTI", 1, multi, "fast immediate"),
+    Local("EXEC", 1, exec_, "immediate"),
+    Local("DISCARD", 1, discard, "fast immediate"),
+    Local("WATCH", -2, watch, "fast immediate", _WATCH),
+    Local("UNWATCH", 1, unwatch, "fast"),
+)

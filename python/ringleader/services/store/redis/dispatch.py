@@ -1,0 +1,217 @@
+"""The table of all client commands: data commands and local ones.
+
+The session itself handles a `Local` command.  Either it touches no data (PING, CLIENT), or it must
+be split or translated first (MGET over several shards, EXEC).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, final
+
+from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
+from ringleader.runtime.groups.routing import Gather, Waiting
+from ringleader.services.store.machine.commands import COMMANDS, Command
+from ringleader.services.store.redis.requests import Oversized
+
+if TYPE_CHECKING:
+    from ringleader.services.store.redis.session import Session
+
+Run: TypeAlias = "Callable[[Session, list[bytes], Waiting], Reply]"
+Translate: TypeAlias = "Callable[[list[bytes], int], tuple[Command, list[bytes]]]"
+Planner: TypeAlias = "Callable[[Session, list[bytes]], Plan | None]"
+
+
+class Plan(NamedTuple):
+    """A data command without keys, the shards that execute it, and how their replies become one."""
+
+    command: Command
+    args: list[bytes]
+    shards: Sequence[int]
+    merge: Callable[[list[Reply]], Reply]
+
+    def run(
+        self,
+        session: Session,
+        waiter: Waiting,
+        known: tuple[int, Reply] = (-1, None),
+        among: int = 0,
+    ) -> Reply:
+        """The reply, or PENDING.  `known` is a shard that has answered already, and its reply.
+        `among` is for `Session.execute`."""
+        gather = Gather(waiter, len(self.shards), self.merge)
+        for at, number in enumerate(self.shards):
+            if number == known[0]:
+                gather.put(at, known[1])
+            else:
+                part = gather.part(at)
+                gather.put(at, session.execute(self.command, self.args, number, part, among))
+        return gather.answer()
+
+
+@final
+class Local:
+    """A command that a session answers.
+
+    Attributes:
+        name: in upper case.
+        arity: number of arguments, including the name; -n: at least n.
+        run: returns a reply, or PENDING; may raise `CommandError`.
+        flags: as in COMMAND INFO, plus these hidden ones:
+            "barrier": begins when all earlier commands are answered.
+            "open": allowed before authentication.
+            "immediate": within a transaction it is run at once, not queued.
+            "alone": a transaction with it runs alone among its connection's commands.
+        is_slow: may take long: it lacks the flag "fast".
+        command: the data command that does its work on one shard, or None.
+        translate: turns arguments and level into a data command and its arguments; or None.
+        plan: tells a transaction what `run` would ask of the shards; or None.
+    """
+
+    __slots__ = (
+        "_translate",
+        "arity",
+        "command",
+        "flags",
+        "is_alone",
+        "is_barrier",
+        "is_immediate",
+        "is_open",
+        "is_slow",
+        "name",
+        "plan",
+        "run",
+    )
+
+    def __init__(
+        self,
+        name: str,
+        arity: int,
+        run: Run,
+        flags: str = "",
+        command: Command | None = None,
+        translate: Translate | None = None,
+        plan: Planner | None = None,
+    ) -> None:
+        kinds = set(flags.split())
+        self.name = name.encode()
+        self.arity = arity
+        self.run = run
+        self.plan = plan
+        self.command = command
+        self._translate = translate
+        self.is_barrier = "barrier" in kinds
+        self.is_open = "open" in kinds
+        self.is_immediate = "immediate" in kinds
+        self.is_alone = "alone" in kinds
+        self.is_slow = "fast" not in kinds
+        self.flags = frozenset(kinds - {"barrier", "open", "immediate", "alone"})
+
+    def __repr__(self) -> str:
+        return f"Local({self.name.decode()})"
+
+    def check_arity(self, args: list[bytes]) -> None:
+        """Refuse a wrong number of arguments.
+
+        Raises:
+            CommandError: with Redis's error text.
+        """
+        count = len(args)
+        if count != self.arity if self.arity > 0 else count < -self.arity:
+            raise wrong_arity(args[0])
+
+    def translated(self, args: list[bytes], level: int) -> tuple[Command, list[bytes]] | None:
+        """The data command that a transaction executes for it, or None.
+
+        Raises:
+            CommandError: the arguments are wrong.
+        """
+        if self._translate is not None:
+            return self._translate(args, level)
+        return None if self.command is None else (self.command, args)
+
+
+#: (The data command or None; the number of arguments for the single-key fast path, or -1; the
+#: `Local` for all other cases, or None to route by the keys.)
+Entry: TypeAlias = tuple[Any, int, Local | None]
+
+
+def wrong_arity(name: bytes) -> CommandError:
+    """The error for a wrong number of arguments; `name` may be "client|setname"."""
+    text = name.decode(errors="surrogateescape").lower()
+    return CommandError(f"ERR wrong number of arguments for '{text}' command")
+
+
+def unknown_command(args: list[bytes]) -> ReplyError:
+    """Redis's error for an unknown command, with its first arguments; or why it was skipped."""
+    if isinstance(args, Oversized):
+        return ReplyError(args.error)
+    shown = ""
+    for arg in args[1:]:
+        if len(shown) >= 128:
+            break
+        shown += f"'{arg[: 128 - len(shown)].decode(errors='surrogateescape')}' "
+    name = args[0][:128].decode(errors="surrogateescape")
+    return ReplyError(f"ERR unknown command '{name}', with args beginning with: {shown}")
+
+
+def unknown_subcommand(args: list[bytes]) -> CommandError:
+    """The error for an unknown subcommand."""
+    name = args[0].decode(errors="surrogateescape").upper()
+    given = args[1][:128].decode(errors="surrogateescape")
+    return CommandError(f"ERR unknown subcommand '{given}'. Try {name} HELP.")
+
+
+def build_table(local_commands: Iterable[Local]) -> dict[bytes, Entry]:
+    """All commands by their names, in upper and in lower case."""
+    table: dict[bytes, Entry] = {}
+    for command in COMMANDS.values():
+        count = abs(command.arity) if command.first_key == 1 else -1
+        table[command.name] = (command, count, None)
+    for local in local_commands:
+        known = table.get(local.name)
+        if known is not None:
+            table[local.name] = (known[0], known[1], local)
+        else:
+            table[local.name] = (local.command, -1, local)
+    for name in list(table):
+        table[name.lower()] = table[name]
+    return table
+
+
+class Subcommands:
+    """A command such as CLIENT or CLUSTER, whose second argument names a subcommand.
+
+    Args:
+        name: the command's name.
+        table: subcommand in upper case -> (arity including the command's name, function).
+        lines: the text of HELP.
+    """
+
+    def __init__(self, name: str, table: dict[str, tuple[int, Run]], lines: Iterable[str]) -> None:
+        self.name = name
+        self.table: Final = {key.encode(): value for key, value in table.items()}
+        self._help = [
+            f"{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+            *lines,
+            "HELP",
+            "    Print this help.",
+        ]
+
+    def run(self, session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+        """Run the subcommand that the second argument names.
+
+        Raises:
+            CommandError: the subcommand is unknown, or its number of arguments is wrong.
+        """
+        name = args[1].upper()
+        if name == b"HELP" and len(args) == 2:
+            return list(self._help)
+        entry = self.table.get(name)
+        if entry is None:
+            raise unknown_subcommand(args)
+        arity, run = entry
+        count = len(args)
+        if count != arity if arity > 0 else count < -arity:
+            raise wrong_arity(self.name.encode() + b"|" + name)
+        return run(session, args, waiter)

@@ -1,0 +1,103 @@
+"""-MOVED: how cluster clients learn that a shard has gone to another node.
+
+Any node answers for any key, so without it they would never use a new node.  The cluster's `moved`
+says who is redirected:
+
+    auto     connections to the second port, for `MOVED_SECONDS` after a shard got another preferred
+             leader, while that one leads
+    always   all connections, for each shard that another node leads
+    never    nobody
+
+As in Redis, all commands with a key of that shard are redirected, not only the first: the later
+ones of a pipeline would overtake it.  READONLY reads are not.  A client stays on its kind of port,
+so that it gains no second address that lists keys (`cluster_commands`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from ringleader.limits import MOVED_SECONDS
+from ringleader.runtime.base.replies import Reply, ReplyError
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.slots import slot_of
+from ringleader.runtime.groups.routing import Origin, Router, Waiting
+from ringleader.services.store.machine.commands import Command
+
+
+class Gate:
+    """The redirects of one port.
+
+    Attributes:
+        shards: those that are redirected, each with the node that must lead it; "": any other.
+        addresses: of the other nodes, by name.
+    """
+
+    def __init__(self, router: Router) -> None:
+        self._router = router
+        self.shards: dict[int, str] = {}
+        self.addresses: dict[str, str] = {}
+
+    def execute(
+        self, origin: Origin, command: Command, args: list[bytes], number: int, waiter: Waiting
+    ) -> Reply:
+        """`Router.execute`, or a redirect."""
+        if number in self.shards and (moved := self.reply(origin, command, args)):
+            return ReplyError(moved)
+        return self._router.execute(origin, command, args, number, waiter)
+
+    def reply(self, origin: Origin, command: Command | None, args: list[bytes]) -> str | None:
+        """The redirect for a command with a valid number of arguments, or None."""
+        if command is None:
+            at = 3 if len(args) > 3 and args[0].upper() in (b"EVAL", b"EVALSHA") else 0
+        else:
+            at = command.first_key if command.is_write or not origin.readonly else 0
+        if not at:
+            return None
+        number = self._router.shard_of_slot[slot := slot_of(args[at])]
+        if number not in self.shards:
+            return None
+        # Asked each time: two nodes with different maps must not send a client back and forth.
+        leader = self._router.known_leader(number)
+        if leader not in self.addresses or self.shards[number] not in (leader, ""):
+            return None
+        return f"MOVED {slot} {self.addresses[leader]}"
+
+
+class Redirects:
+    """Keeps the gates of a node's `first` and `second` port up to date."""
+
+    def __init__(self, name: str, router: Router, clock_s: Callable[[], float]) -> None:
+        self.first, self.second = Gate(router), Gate(router)
+        self._name = name
+        self._clock_s = clock_s
+        self._mode = "never"
+        #: The preferred leader of each shard; and of those that changed, when that stops counting.
+        self._preferred: list[str] = []
+        self._until_s: dict[int, float] = {}
+
+    def use(self, config: ClusterConfig) -> None:
+        """Follow the cluster as it is now."""
+        before, self._preferred = self._preferred, [it.replicas[0] for it in config.layout.shards]
+        until_s = self._clock_s() + MOVED_SECONDS
+        for number, name in enumerate(self._preferred if before else ()):
+            if number >= len(before) or name != before[number]:
+                self._until_s[number] = until_s
+        others = [node for node in config.nodes if node.name != self._name]
+        self.first.addresses = {it.name: f"{it.host}:{it.port}" for it in others}
+        self.second.addresses = {it.name: f"{it.host}:{it.second_port or it.port}" for it in others}
+        self._mode = config.moved
+        self._settle()
+
+    def attend(self) -> None:
+        """Forget old moves, so that commands no longer pay for the check."""
+        now_s = self._clock_s()
+        if min(self._until_s.values(), default=now_s) < now_s:
+            self._until_s = {number: at for number, at in self._until_s.items() if at >= now_s}
+            self._settle()
+
+    def _settle(self) -> None:
+        count = len(self._preferred) if self._mode == "always" else 0
+        self.first.shards = self.second.shards = dict.fromkeys(range(count), "")
+        if self._mode == "auto":
+            self.second.shards = {number: self._preferred[number] for number in self._until_s}

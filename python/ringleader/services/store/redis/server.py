@@ -1,0 +1,801 @@
+"""The sockets of clients: asyncio Protocols around sessions, with limits and backpressure.
+
+The event loop may deliver a connection's bytes many times in one turn.  The session executes them
+while the turn has time for this client (`turn.py`).  Then they are buffered, reading pauses, and
+the client queues for the next turn.  `Server.flush` writes the deferred replies of all connections
+together.
+
+    reading pauses          while the client waits for its turn, has too many unanswered commands,
+                                        or its socket is full
+    a connection is closed  if unread replies wait too long; if a command or the
+                                        password does not arrive in time; after the reply to a
+                                        protocol error
+
+The memory of all connections together is bounded too (`_Crowd`).  Clients that have not
+authenticated are *strangers*, and are read in small pieces (`_Door`).  At the limit of strangers or
+of all clients, the oldest stranger is closed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ssl
+import traceback
+from collections import deque
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from typing import Any, Final, Protocol, cast, final
+
+from ringleader.errors import MisuseError
+from ringleader.limits import (
+    CLIENT_BACKLOG_MAX,
+    CLIENT_DRAIN_SECONDS,
+    CLIENT_HANDSHAKE_SECONDS,
+    CLIENT_OUTPUT_BYTES_MAX,
+    CLIENT_OUTPUT_PAUSE_BYTES,
+    CLIENT_PARTIAL_BYTES_PER_SECOND,
+    CLIENT_PARTIAL_SECONDS,
+    CLIENT_SHORT_BYTES,
+    CLIENT_STALLED_SECONDS,
+    CLIENT_STRANGER_READ_BYTES,
+    CLIENT_STRANGERS_MAX,
+    CLIENT_SWEEP_SECONDS,
+    CLIENT_TLS_SECONDS,
+    CLIENT_UNANSWERED_MAX,
+    CLIENTS_BYTES_MAX,
+    CLIENTS_CROWDED_SECONDS,
+    CLIENTS_LOOKED_AT,
+    CLIENTS_MAX,
+)
+from ringleader.runtime.groups.routing import Cluster, Router
+from ringleader.runtime.net.listener import TlsListener, is_from_here, keep_alive
+from ringleader.services.store.redis.requests import RequestLimits
+from ringleader.services.store.redis.session import Session
+from ringleader.services.store.redis.state import Service
+from ringleader.services.store.redis.turn import Turn
+
+_FULL: Final = b"-ERR max number of clients reached\r\n"
+_DENIED: Final = (
+    b"-DENIED ringleader is running in protected mode because no password is set. In this mode "
+    b"only clients on the node's own machine are served. To serve others, set password_file in the "
+    b"cluster file on all nodes and restart them. Only if all who reach this port may read and "
+    b"write everything, set protected_mode = false there instead.\r\n"
+)
+_STOPPING: Final = b"-ERR this node is being stopped\r\n"
+#: Traffic triggers checks of client memory.  For monitoring, every Nth sweep does so too.
+_SWEEPS_A_LOOK: Final = 5
+#: The fixed cost of one `data_received`, counted as bytes.
+_RECEIPT_BYTES: Final = 128
+_SLOW: Final = b"-ERR Protocol error: the command was not completed in time\r\n"
+
+
+class Logger(Protocol):
+    """The part of a structlog logger that a server uses."""
+
+    def info(self, event: str, **fields: Any) -> Any: ...
+    def warning(self, event: str, **fields: Any) -> Any: ...
+    def error(self, event: str, **fields: Any) -> Any: ...
+
+
+@dataclass(frozen=True, kw_only=True)
+class ClientSettings:
+    """How a node serves clients.
+
+    Attributes:
+        host, port: the address to listen on; port 0: any free one.
+        password, second_password: those of the user "default"; "": none.
+        is_protected: whether remote clients are refused if there is no password.
+        tls: the server's TLS context, or None.
+        readonly_lag_s: how old READONLY reads may be, unless a client sets another bound.
+        clients_max: open connections.
+        strangers_max: open connections that have not authenticated.
+        clients_bytes_max: memory held for all clients together.
+        unanswered_max: commands in flight on one connection.  At the limit, reading pauses.
+        output_bytes_max: size of one reply.  No command begins while a large one is unread.
+        idle_s_max: a client that sends nothing for this long is closed; 0: never.
+        partial_s_max: time to finish sending a command.  Large commands get more.
+        stalled_s_max: a client that reads none of its replies for this long is closed.
+        handshake_s_max: time to authenticate, if there is a password.
+        patience_s: how long a command may stay in flight after its client is gone.
+        drain_s_max: how long `drain` waits for commands in flight.
+        sweep_s: the interval at which timeouts are checked.
+        requests: limits of one command.
+    """
+
+    host: str = "127.0.0.1"
+    port: int = 0
+    password: str = field(default="", repr=False)
+    second_password: str = field(default="", repr=False)
+    is_protected: Callable[[], bool] = lambda: False
+    tls: ssl.SSLContext | None = None
+    readonly_lag_s: float = 5.0
+    clients_max: int = CLIENTS_MAX
+    strangers_max: int = CLIENT_STRANGERS_MAX
+    clients_bytes_max: int = CLIENTS_BYTES_MAX
+    unanswered_max: int = CLIENT_UNANSWERED_MAX
+    output_bytes_max: int = CLIENT_OUTPUT_BYTES_MAX
+    idle_s_max: int = 0
+    partial_s_max: float = CLIENT_PARTIAL_SECONDS
+    stalled_s_max: float = CLIENT_STALLED_SECONDS
+    handshake_s_max: float = CLIENT_HANDSHAKE_SECONDS
+    patience_s: float = 5.0
+    drain_s_max: float = CLIENT_DRAIN_SECONDS
+    sweep_s: float = CLIENT_SWEEP_SECONDS
+    requests: RequestLimits = field(default_factory=RequestLimits)
+
+
+@final
+class Connection(asyncio.Protocol):
+    """One client's socket."""
+
+    __slots__ = (
+        "_is_paused",
+        "_partial_count",
+        "_partial_s",
+        "_server",
+        "_since_s",
+        "_stalled_bytes",
+        "_stalled_s",
+        "_transport",
+        "_turn",
+        "_waits",
+        "session",
+    )
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._transport: asyncio.Transport | None = None
+        self._is_paused = False
+        self._turn = server.service.turn
+        #: Whether it is queued for the next turn.
+        self._waits = False
+        #: When it was accepted, or last seen authenticated.
+        self._since_s = 0.0
+        #: When the incomplete command was first seen, and how many commands came before it.
+        self._partial_s = 0.0
+        self._partial_count = -1
+        #: The unread bytes when the client last read something, and when that was.
+        self._stalled_bytes = -1
+        self._stalled_s = 0.0
+        self.session: Session | None = None
+
+    # --- called by the event loop ---------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        sock = cast(asyncio.Transport, transport)
+        server = self._server
+        service = server.service
+        service.connections_count += 1
+        if server.denies(sock.get_extra_info("peername"), sock.get_extra_info("sockname")):
+            service.denied_connections += 1
+            sock.write(_DENIED)
+            sock.close()
+            return
+        if server.is_draining or not server.has_room():
+            service.rejected_connections += 1
+            sock.write(_STOPPING if server.is_draining else _FULL)
+            sock.close()
+            return
+        self._transport = sock
+        self._since_s = server.loop.time()
+        sock.set_write_buffer_limits(high=CLIENT_OUTPUT_PAUSE_BYTES)
+        session = Session(
+            service,
+            self._wake,
+            _address(sock.get_extra_info("peername")),
+            _address(sock.get_extra_info("sockname")),
+        )
+        self.session = session
+        service.sessions[session.id] = session
+        server.connections[session.id] = self
+
+    def data_received(self, data: bytes) -> None:
+        session = self.session
+        if session is None:
+            return
+        self._server.service.bytes_in += len(data)
+        turn = self._turn
+        turn.untimed_bytes -= len(data) + _RECEIPT_BYTES
+        try:
+            if (turn.untimed_bytes < 0 or not session.user) and not turn.begin(not session.user):
+                session.hold(data)
+            else:
+                session.receive(data)
+            self._settle(session)
+        except Exception as error:
+            self._fail(error)
+
+    def eof_received(self) -> bool:
+        session = self.session
+        if session is None:
+            return False
+        session.end()
+        self._settle(session)
+        # Commands in flight are still answered, but TLS has no half-open connections.
+        return not session.is_finished and self._server.settings.tls is None
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        session, self.session = self.session, None
+        self._transport = None
+        if session is not None:
+            session.close()
+            service = self._server.service
+            service.gone_commands_count += session.taken_count
+            del service.sessions[session.id]
+            del self._server.connections[session.id]
+            self._server.on_gone(session.unanswered_bytes)
+
+    def pause_writing(self) -> None:
+        if self.session is not None:
+            self.session.set_blocked_output(True)
+
+    def resume_writing(self) -> None:
+        if self.session is not None:
+            self.session.set_blocked_output(False)
+            self._resume()
+
+    # --- called by the session and the server ---------------------------------------------------
+
+    def _wake(self, session: Session) -> None:
+        self._server.woken(self)
+
+    def flush(self) -> None:
+        """Write the replies that are ready."""
+        session = self.session
+        if session is None:
+            return
+        try:
+            if not session.closing or session.unanswered_count:
+                session.drain(not session.is_full or self._turn.begin(not session.user))
+            self._settle(session)
+        except Exception as error:
+            self._fail(error)
+
+    def go_on(self) -> None:
+        """Continue in a new turn."""
+        self._waits = False
+        self._resume()
+
+    def _resume(self) -> None:
+        session = self.session
+        if session is None:
+            return
+        try:
+            session.resume()
+            self._settle(session)
+        except Exception as error:
+            self._fail(error)
+
+    def _settle(self, session: Session) -> None:
+        """Write, pause, resume or close, as the session's state demands."""
+        transport = self._transport
+        if transport is None:
+            return
+        if session.has_output:
+            transport.write(data := session.take())
+            self._server.service.bytes_out += len(data)
+            self._stalled_bytes = -1  # a long reply goes on, whatever the buffer shows
+        if session.can_resume and not self._waits:
+            self._waits = True
+            self._server.wait_for_turn(self, session)
+        if session.closing:
+            if session.is_finished:
+                transport.close()
+            elif not self._is_paused:
+                self._pause(transport)
+            return
+        if session.is_full is not self._is_paused:
+            self._pause(transport)
+
+    def _pause(self, transport: asyncio.Transport) -> None:
+        """Toggle between paused and reading."""
+        if transport.is_closing():
+            return
+        self._is_paused = not self._is_paused
+        if self._is_paused:
+            transport.pause_reading()
+        else:
+            transport.resume_reading()
+
+    def _evict(self, session: Session, waiting_bytes: int) -> None:
+        self._server.service.evicted_connections += 1
+        self._server.say("client closed", address=session.address, unread_bytes=waiting_bytes)
+        self.abort()
+
+    @property
+    def waiting_bytes(self) -> int:
+        """Bytes held until the client sends the rest, or reads."""
+        if self.session is None or self._transport is None:
+            return 0
+        return self.session.waiting_bytes + self._transport.get_write_buffer_size()
+
+    def crowd_out(self) -> None:
+        """Close this client: all together use too much memory, and it is among the largest."""
+        session = self.session
+        if session is not None:
+            self._server.service.crowded_connections += 1
+            self._server.say(
+                "client closed", address=session.address, held_bytes=self.waiting_bytes
+            )
+        self.abort()
+
+    def hold_up(self, is_held_up: bool) -> None:
+        """Pause reading because clients use too much memory, or resume."""
+        session = self.session
+        if session is not None and session.is_held_up is not is_held_up:
+            session.hold_up(is_held_up)
+            self._settle(session)
+
+    def _fail(self, error: Exception) -> None:
+        """Close after a bug, which must not reach the event loop or other connections."""
+        logger = self._server.logger
+        if logger is not None:
+            # As text, so that the client's data cannot get into the log.
+            where = "".join(traceback.format_tb(error.__traceback__))
+            logger.error("client connection failed", error=repr(error), where=where)
+        self._server.service.failed_connections += 1
+        self.abort()
+
+    def abort(self) -> None:
+        """Close at once.  Unsent replies are lost."""
+        if self.session is not None:
+            self.session.close()
+        if self._transport is not None:
+            self._transport.abort()
+
+    def end(self) -> None:
+        """Stop reading, answer the received commands, then close."""
+        session, transport = self.session, self._transport
+        if session is not None and transport is not None:
+            if not self._is_paused:
+                self._pause(transport)
+            session.end()
+            self._settle(session)
+
+    def check(self, now_s: float) -> None:
+        """Close the connection if a timeout has passed."""
+        session, transport = self.session, self._transport
+        if session is None or transport is None:
+            return
+        settings = self._server.settings
+        if session.user:
+            self._since_s = now_s  # after RESET, it gets the full time to authenticate again
+        elif now_s - self._since_s > settings.handshake_s_max:
+            self._time_out(session, transport, b"")
+            self.abort()  # even if it has unread replies
+            return
+        if session.blocked_output or session.closing:
+            unread_bytes = transport.get_write_buffer_size()
+            if not 0 <= self._stalled_bytes <= unread_bytes:
+                self._stalled_bytes = unread_bytes
+                self._stalled_s = now_s
+            elif now_s - self._stalled_s > settings.stalled_s_max:
+                self._evict(session, unread_bytes)
+            return
+        self._stalled_bytes = -1
+        if session.is_partial and not self._is_paused:
+            if self._partial_count != session.taken_count:
+                self._partial_count = session.taken_count
+                self._partial_s = now_s
+            allowed_s = settings.partial_s_max
+            allowed_s += session.buffered_bytes / CLIENT_PARTIAL_BYTES_PER_SECOND
+            if now_s - self._partial_s > allowed_s:
+                self._time_out(session, transport, _SLOW)
+        else:
+            self._partial_count = -1
+            idle_s = session.service.clock_s() - session.last_s
+            is_idle = settings.idle_s_max and idle_s > settings.idle_s_max
+            if is_idle and not session.unanswered_count:
+                self._time_out(session, transport, b"")
+
+    def _time_out(self, session: Session, transport: asyncio.Transport, farewell: bytes) -> None:
+        self._server.service.timed_out_connections += 1
+        self._server.say("client timed out", address=session.address)
+        session.close()
+        if farewell:
+            transport.write(farewell)
+        transport.close()
+
+
+@final
+class _Door(asyncio.BufferedProtocol):
+    """Reads from a stranger in small pieces.  After authentication, `Connection` takes over."""
+
+    __slots__ = ("_buffer", "_connection", "_transport")
+
+    def __init__(self, connection: Connection, buffer: memoryview) -> None:
+        self._connection = connection
+        self._buffer = buffer
+        self._transport: asyncio.Transport | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        self._connection.connection_made(transport)
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return self._buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        connection = self._connection
+        connection.data_received(bytes(self._buffer[:nbytes]))
+        session = connection.session
+        if session is not None and session.user and self._transport is not None:
+            self._transport.set_protocol(connection)
+
+    def eof_received(self) -> bool:
+        return self._connection.eof_received()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._connection.connection_lost(exc)
+
+    def pause_writing(self) -> None:
+        self._connection.pause_writing()
+
+    def resume_writing(self) -> None:
+        self._connection.resume_writing()
+
+
+@final
+class _Crowd:
+    """Bounds the memory that a server holds for all its clients.
+
+    *Working* bytes are freed when commands are answered.  So above the limit, clients that hold
+    more than their share are paused.  *Waiting* bytes depend on the client: incomplete commands and
+    transactions, and unread replies.  If these then exceed half of the limit, the clients with the
+    most are closed, as with Redis's maxmemory-clients.  CLIENT NO-EVICT ON puts a client last.  The
+    commands of a closed client count for `patience_s`.
+    """
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._limit_bytes = server.settings.clients_bytes_max
+        #: Total traffic at the last check.
+        self._seen_bytes = 0
+        self._is_crowded = False
+        self._timer: asyncio.TimerHandle | None = None
+        #: Connections still to be checked; None: no check is in progress.
+        self._rest: deque[Connection] | None = None
+        #: Clients that hold memory: (evictable, waiting bytes, working bytes, connection).
+        self._held: list[tuple[bool, int, int, Connection]] = []
+        #: Commands of closed clients: (when they stop counting, bytes); and their total.
+        self._left: deque[tuple[float, int]] = deque()
+        self._left_bytes = 0
+
+    def leave(self, unanswered_bytes: int) -> None:
+        """Count the unanswered commands of a closed client."""
+        if unanswered_bytes:
+            until_s = self._server.loop.time() + self._server.settings.patience_s
+            self._left.append((until_s, unanswered_bytes))
+            self._left_bytes += unanswered_bytes
+
+    @property
+    def is_due(self) -> bool:
+        """Whether there was much traffic since the last check, or the counters were reset."""
+        service = self._server.service
+        bytes_since = service.bytes_in + service.bytes_out - self._seen_bytes
+        return not 0 <= bytes_since < self._limit_bytes // 16
+
+    def look(self) -> None:
+        """Check all clients, some in each turn, then enforce the limit."""
+        self._stop_timer()
+        if self._rest is None:
+            server = self._server
+            self._seen_bytes = server.service.bytes_in + server.service.bytes_out
+            self._rest = deque(server.connections.values())
+            self._held.clear()
+            self._go_on()
+
+    def _go_on(self) -> None:
+        if self._rest is None:
+            return
+        for connection in _some_of(self._rest):
+            session = connection.session
+            if session is not None:
+                waiting_bytes, working_bytes = connection.waiting_bytes, session.working_bytes
+                if waiting_bytes or working_bytes or session.is_held_up:
+                    self._held.append((session.evictable, waiting_bytes, working_bytes, connection))
+        if self._rest:
+            self._server.loop.call_soon(self._go_on)
+            return
+        self._rest = None
+        self._judge()
+
+    def _judge(self) -> None:
+        """Pause, resume or close clients after a check.  O(clients that hold memory)."""
+        server, limit_bytes, held = self._server, self._limit_bytes, self._held
+        now_s = server.loop.time()
+        while self._left and self._left[0][0] <= now_s:
+            self._left_bytes -= self._left.popleft()[1]
+        waiting_sum = sum(each[1] for each in held)
+        held_bytes = self._left_bytes + waiting_sum + sum(each[2] for each in held)
+        server.service.held_bytes = held_bytes
+        was_crowded = self._is_crowded
+        self._is_crowded = held_bytes > (limit_bytes * 3 // 4 if was_crowded else limit_bytes)
+        if self._is_crowded:
+            if not was_crowded:
+                server.say("clients use too much memory", held_bytes=held_bytes)
+            held.sort(key=_most_first)
+            for _, waiting_bytes, _, connection in held:
+                if waiting_sum <= limit_bytes // 2:
+                    break
+                if not waiting_bytes:
+                    continue  # NO-EVICT clients may follow
+                waiting_sum -= waiting_bytes
+                connection.crowd_out()
+            share_bytes = max(0, limit_bytes - self._left_bytes) // (len(server.connections) or 1)
+            for _, waiting_bytes, working_bytes, connection in held:
+                connection.hold_up(working_bytes + waiting_bytes > share_bytes)
+            self._timer = server.loop.call_later(CLIENTS_CROWDED_SECONDS, self.look)
+        elif was_crowded:
+            server.say("client memory is below the limit again", held_bytes=held_bytes)
+            for *_, connection in held:
+                connection.hold_up(False)
+        held.clear()
+
+    def stop(self) -> None:
+        """Cancel the current and the scheduled check."""
+        self._rest = None
+        self._stop_timer()
+
+    def _stop_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+
+def _most_first(held: tuple[bool, int, int, Connection]) -> tuple[bool, int]:
+    return not held[0], -held[1]
+
+
+@final
+class Server:
+    """Serves clients of a node.
+
+    Args:
+        settings: see `ClientSettings`.
+        router, cluster: the node.
+        logger: gets a line when a client is closed for its behaviour.
+
+    Attributes:
+        service: the state and counters that the connections share.
+        port: the listening port, once started.
+    """
+
+    def __init__(
+        self,
+        settings: ClientSettings,
+        router: Router,
+        cluster: Cluster,
+        *,
+        logger: Logger | None = None,
+    ) -> None:
+        self.settings = settings
+        self.logger = logger
+        self.service = Service(
+            router,
+            cluster,
+            password=settings.password or None,
+            second_password=settings.second_password,
+            limits=settings.requests,
+            lag_max_s=settings.readonly_lag_s,
+            clients_max=settings.clients_max,
+            clients_bytes_max=settings.clients_bytes_max,
+            unanswered_max=settings.unanswered_max,
+            output_bytes_max=settings.output_bytes_max,
+            idle_s_max=settings.idle_s_max,
+            port=settings.port,
+            turn=Turn(self._call_soon),
+            warn=self._warn,
+        )
+        self.connections: dict[int, Connection] = {}
+        self.is_draining = False
+        #: Queues for the next turn: strangers, and clients with little and with much input.
+        self._strangers: deque[Connection] = deque()
+        self._short: deque[Connection] = deque()
+        self._long: deque[Connection] = deque()
+        self._goes_on = False
+        self._door_buffer = memoryview(bytearray(CLIENT_STRANGER_READ_BYTES))
+        self._crowd = _Crowd(self)
+        self._sweeps_count = 0
+        self._woken: list[Connection] = []
+        self._listeners: list[asyncio.Server | TlsListener] = []
+        self._sweeper: asyncio.TimerHandle | None = None
+        self._all_gone: asyncio.Event | None = None
+
+    @property
+    def port(self) -> int:
+        return self.service.port
+
+    async def start(self) -> None:
+        """Listen.
+
+        Raises:
+            OSError: the address cannot be listened on.
+        """
+        if self._listeners:
+            raise MisuseError("the server is already started")
+        self.loop = asyncio.get_running_loop()
+        self.service.port = await self._listen(self.settings.port)
+        self._sweep()
+
+    async def open_second(self, port: int) -> None:
+        """After `start`, also listen on the port for cluster clients; 0: there is none."""
+        self.service.second_port = port
+        if port:
+            await self._listen(port)
+
+    async def _listen(self, port: int) -> int:
+        host, tls = self.settings.host, self.settings.tls
+        listener: asyncio.Server | TlsListener
+        if tls is None:
+            listener = await self.loop.create_server(
+                self._accepted, host, port, backlog=CLIENT_BACKLOG_MAX
+            )
+        else:
+            listener = TlsListener(
+                self._accepted, tls, seconds=CLIENT_TLS_SECONDS, admits=self._admits
+            )
+            await listener.listen(host, port, CLIENT_BACKLOG_MAX)
+        self._listeners.append(listener)
+        for each in listener.sockets:
+            keep_alive(each)
+        return int(listener.sockets[0].getsockname()[1])
+
+    def _admits(self, handshakes_count: int) -> bool:
+        """Whether another client is allowed.  Unfinished handshakes count as clients."""
+        service = self.service
+        is_full = len(service.sessions) + handshakes_count >= service.clients_max
+        if handshakes_count < self.settings.strangers_max and (
+            not is_full or service.strangers  # one of them will be closed
+        ):
+            return True
+        service.connections_count += 1
+        service.rejected_connections += 1
+        return False
+
+    def _accepted(self) -> asyncio.BaseProtocol:
+        connection = Connection(self)
+        if self.service.has_password:
+            return _Door(connection, self._door_buffer)
+        return connection
+
+    def denies(self, peer: Any, local: Any) -> bool:
+        """Whether protected mode refuses a client from this address."""
+        if self.service.has_password:
+            return False
+        return not is_from_here(peer, local) and self.settings.is_protected()
+
+    def has_room(self) -> bool:
+        """Whether another client is allowed.  At a limit, closes the oldest stranger."""
+        service = self.service
+        is_full = len(service.sessions) >= service.clients_max
+        if not is_full and len(service.strangers) < self.settings.strangers_max:
+            return True
+        for number in service.strangers:
+            service.displaced_connections += 1
+            self.connections[number].abort()
+            return True
+        return not is_full
+
+    def _call_soon(self, call: Callable[[], None]) -> None:
+        self.loop.call_soon(call)
+
+    def wait_for_turn(self, connection: Connection, session: Session) -> None:
+        """Queue a client that has work left for the next turn."""
+        if not session.user:
+            self._strangers.append(connection)
+        elif session.buffered_bytes <= CLIENT_SHORT_BYTES:
+            self._short.append(connection)
+        else:
+            self._long.append(connection)
+        if not self._goes_on:
+            self._goes_on = True
+            self.loop.call_soon(self._go_on)
+
+    def _go_on(self) -> None:
+        """Resume each queued client once while the turn has time, short inputs first.  At least one
+        client of each queue is resumed."""
+        begin = self.service.turn.begin
+        for waiting in (self._short, self._long, self._strangers):
+            for number in range(len(waiting)):
+                if not begin(waiting is self._strangers, is_late=True, is_due=number == 0):
+                    break
+                waiting.popleft().go_on()
+        self._goes_on = bool(self._strangers or self._short or self._long)
+        if self._goes_on:
+            self.loop.call_soon(self._go_on)
+
+    def woken(self, connection: Connection) -> None:
+        """Note that this connection has replies for the next `flush`."""
+        if not self._woken:
+            self.loop.call_soon(self.flush)
+        self._woken.append(connection)
+
+    def flush(self) -> None:
+        """Write this turn's replies.  `woken` also schedules a call."""
+        woken, self._woken = self._woken, []
+        for connection in woken:
+            connection.flush()
+        if self._crowd.is_due:
+            self._crowd.look()
+
+    async def drain(self) -> None:
+        """Stop accepting, answer all received commands, and close each connection.
+
+        Returns when all are closed, at the latest after `drain_s_max`.
+        """
+        self.is_draining = True
+        await self._close_listener()
+        self._all_gone = asyncio.Event()
+        for connection in list(self.connections.values()):
+            connection.end()
+        if self.connections:
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._all_gone.wait(), self.settings.drain_s_max)
+
+    async def stop(self) -> None:
+        """Close everything at once."""
+        self.is_draining = True
+        await self._close_listener()
+        if self._sweeper is not None:
+            self._sweeper.cancel()
+        self._crowd.stop()
+        self._all_gone = asyncio.Event()
+        for connection in list(self.connections.values()):
+            connection.abort()
+        if self.connections:
+            await self._all_gone.wait()
+
+    async def _close_listener(self) -> None:
+        while self._listeners:
+            listener = self._listeners.pop()
+            listener.close()
+            if isinstance(listener, TlsListener):
+                await listener.wait_closed()
+            await asyncio.sleep(0)
+
+    def on_gone(self, unanswered_bytes: int) -> None:
+        """A connection has closed, with `unanswered_bytes` of commands in flight."""
+        self._crowd.leave(unanswered_bytes)
+        if self._all_gone is not None and not self.connections:
+            self._all_gone.set()
+
+    def _warn(self, event: str, **fields: Any) -> None:
+        if self.logger is not None:
+            self.logger.warning(event, **fields)
+
+    def say(self, event: str, **fields: Any) -> None:
+        """Write a line to the log, if there is one."""
+        if self.logger is not None:
+            self.logger.info(event, **fields)
+
+    def _sweep(self) -> None:
+        # Schedule first, so that a bug with one client does not disable all timeouts.
+        self._sweeper = self.loop.call_later(self.settings.sweep_s, self._sweep)
+        self._check(deque(self.connections.values()))
+        self._sweeps_count += 1
+        if self._sweeps_count % _SWEEPS_A_LOOK == 0:
+            self._crowd.look()
+
+    def _check(self, rest: deque[Connection]) -> None:
+        """Close connections that have timed out, checking some in each turn."""
+        now_s = self.loop.time()
+        for connection in _some_of(rest):
+            connection.check(now_s)
+        if rest:
+            self.loop.call_soon(self._check, rest)
+
+
+def _some_of(rest: deque[Connection]) -> Iterator[Connection]:
+    """Pop the connections to check in one turn."""
+    for _ in range(min(len(rest), CLIENTS_LOOKED_AT)):
+        yield rest.popleft()
+
+
+def _address(name: Any) -> str:
+    """The address as CLIENT LIST shows it."""
+    if isinstance(name, tuple) and len(name) >= 2:
+        host = f"[{name[0]}]" if ":" in str(name[0]) else name[0]
+        return f"{host}:{name[1]}"
+    return str(name or "")

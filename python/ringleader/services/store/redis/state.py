@@ -1,0 +1,187 @@
+"""The state that a node's client connections share: router, command table, sessions, counters."""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from ringleader.limits import (
+    CLIENT_OUTPUT_BYTES_MAX,
+    CLIENT_UNANSWERED_MAX,
+    CLIENTS_BYTES_MAX,
+    CLIENTS_MAX,
+    WEB_PAGE_WARNING_SECONDS,
+)
+from ringleader.runtime.config.password import plain
+from ringleader.runtime.groups.routing import Cluster, Router
+from ringleader.services.store.redis import stats
+from ringleader.services.store.redis.commands import cluster as cluster_commands
+from ringleader.services.store.redis.commands import (
+    connection,
+    keyspace,
+    scripts,
+    server,
+    transactions,
+)
+from ringleader.services.store.redis.dispatch import Entry, build_table
+from ringleader.services.store.redis.redirects import Redirects
+from ringleader.services.store.redis.requests import RequestLimits
+from ringleader.services.store.redis.turn import Turn
+
+if TYPE_CHECKING:
+    from ringleader.services.store.redis.session import Session
+
+#: The Redis release whose commands and replies the node has.  Clients choose their commands by it.
+REDIS_VERSION: Final = "7.2.4"
+
+#: All commands, by name in upper and in lower case; the same for every node.
+TABLE: Final[dict[bytes, Entry]] = build_table(
+    [
+        *connection.COMMANDS,
+        *server.COMMANDS,
+        *cluster_commands.COMMANDS,
+        *keyspace.COMMANDS,
+        *transactions.COMMANDS,
+        *scripts.COMMANDS,
+    ]
+)
+
+
+def _digest(password: bytes) -> bytes:
+    """A digest of fixed length, so that all comparisons take the same time."""
+    return hashlib.sha256(plain(password)).digest()
+
+
+class Service:
+    """The shared state of a node's client connections.
+
+    Args:
+        router: executes data commands.
+        cluster: the source for INFO and CLUSTER.
+        password: the password of the user "default"; None: no authentication.
+        second_password: is accepted too.
+        limits: the limits of one command.
+        lag_max_s: how old READONLY reads may be, unless the client sets another bound.
+        clients_max: open connections.
+        clients_bytes_max: memory held for all clients together.
+        unanswered_max: commands in flight on one connection.
+        output_bytes_max: size of one reply.
+        idle_s_max: a connection that sends nothing for this long is closed; 0: never.
+        turn: shares the event loop's time; by default there is no limit.
+        warn: writes a line to the log.
+        clock_s: seconds since 1970.
+
+    Attributes:
+        sessions: the open connections, by id.
+        strangers: the sessions that have not authenticated; oldest first.
+        held_bytes: memory held for all clients, as of the last check.
+        second_port: the port that lists no keys (`cluster_commands`), or 0.
+    """
+
+    def __init__(
+        self,
+        router: Router,
+        cluster: Cluster,
+        *,
+        password: str | None = None,
+        second_password: str = "",
+        limits: RequestLimits | None = None,
+        lag_max_s: float = 5.0,
+        clients_max: int = CLIENTS_MAX,
+        clients_bytes_max: int = CLIENTS_BYTES_MAX,
+        unanswered_max: int = CLIENT_UNANSWERED_MAX,
+        output_bytes_max: int = CLIENT_OUTPUT_BYTES_MAX,
+        idle_s_max: int = 0,
+        port: int = 0,
+        turn: Turn | None = None,
+        warn: Callable[..., object] = lambda event, **fields: None,
+        clock_s: Callable[[], float] = time.time,
+    ) -> None:
+        self.router = router
+        self.cluster = cluster
+        self.set_passwords(password, second_password)
+        self.limits = limits if limits is not None else RequestLimits()
+        self.lag_max_s = lag_max_s
+        self.clients_max = clients_max
+        self.clients_bytes_max = clients_bytes_max
+        self.unanswered_max = unanswered_max
+        self.output_bytes_max = output_bytes_max
+        self.idle_s_max = idle_s_max
+        self.port = port
+        self.second_port = 0
+        self.redirects = Redirects(cluster.name, router, clock_s)
+        self.turn = turn if turn is not None else Turn()
+        self.clock_s = clock_s
+        self._warn = warn
+        self._warned_s = 0.0
+        self.table = TABLE
+        self.version = REDIS_VERSION
+        self.started_s = clock_s()
+        self.sessions: dict[int, Session] = {}
+        self.strangers: dict[int, Session] = {}
+        self.held_bytes = 0
+        self.stats = stats.Stats(TABLE, clock_s)
+        self.reset_counts()
+        self._last_id = 0
+
+    def set_passwords(self, *passwords: str | None) -> None:
+        """Accept these from now on.  Clients that have authenticated stay."""
+        self._digests = [_digest(it.encode(errors="surrogateescape")) for it in passwords if it]
+
+    @property
+    def has_password(self) -> bool:
+        """Whether clients have to authenticate."""
+        return bool(self._digests)
+
+    def is_password(self, given: bytes) -> bool:
+        """Whether this is one of the passwords.  Always true if none is set.
+
+        The comparison takes constant time.
+        """
+        digest = _digest(given)
+        return not self._digests or sum(hmac.compare_digest(digest, it) for it in self._digests) > 0
+
+    def refuse_web_page(self, address: str) -> None:
+        """Count and log a client that is closed because it sent HTTP."""
+        self.web_page_connections += 1
+        now_s = self.clock_s()
+        if now_s - self._warned_s >= WEB_PAGE_WARNING_SECONDS:
+            self._warned_s = now_s
+            self._warn(
+                "client closed: it speaks HTTP, and may be a web page that tries to send commands",
+                address=address,
+            )
+
+    def new_id(self) -> int:
+        """A new, unique connection id."""
+        self._last_id += 1
+        return self._last_id
+
+    @property
+    def commands_count(self) -> int:
+        """Commands that clients have sent."""
+        return self.gone_commands_count + sum(
+            session.taken_count for session in self.sessions.values()
+        )
+
+    def reset_counts(self) -> None:
+        """Reset the counters of INFO."""
+        self.stats.reset()
+        self.gone_commands_count = -sum(each.taken_count for each in self.sessions.values())
+        self.errors_count = 0
+        self.connections_count = 0
+        self.rejected_connections = 0
+        self.displaced_connections = 0
+        self.evicted_connections = 0
+        self.crowded_connections = 0
+        self.timed_out_connections = 0
+        self.web_page_connections = 0
+        self.denied_connections = 0
+        self.protocol_errors = 0
+        self.failed_authentications = 0
+        self.failed_connections = 0
+        self.bytes_in = 0
+        self.bytes_out = 0

@@ -1,0 +1,109 @@
+"""What this node's clients have asked: INFO commandstats and SLOWLOG.
+
+As in Redis, times leave out the disk and the client's network.  They also leave out applying a
+write, and a short read's work on another node.  A command that runs in steps counts until its end.
+
+Reading the clock for each GET would slow it down.  So the commands of a pipeline's portion
+share their time evenly in commandstats, and plain writes and short GETs never reach SLOWLOG.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Final, Protocol, final
+
+from ringleader.limits import (
+    SLOWLOG_ARGUMENT_BYTES,
+    SLOWLOG_ARGUMENTS,
+    SLOWLOG_ENTRIES,
+    SLOWLOG_SECONDS,
+)
+from ringleader.runtime.base.replies import Reply
+
+#: Their arguments may have a password.  Those of unknown commands too: these are never logged.
+_SECRET: Final = frozenset((b"AUTH", b"HELLO", b"CONFIG", b"COMMAND"))
+
+
+class Client(Protocol):
+    """Who sent a command.  `user`: it has authenticated."""
+
+    address: str
+    name: bytes
+    user: bool
+
+
+@final
+class _Total:
+    __slots__ = ("calls", "seconds")
+
+    def __init__(self) -> None:
+        self.calls = 0
+        self.seconds = 0.0
+
+
+@final
+class Stats:
+    """The totals of the commands in `names`, and the latest slow ones, newest first."""
+
+    def __init__(self, names: Iterable[bytes], wall_s: Callable[[], float]) -> None:
+        self._wall_s = wall_s
+        self.clock_s: Callable[[], float] = time.monotonic
+        self.slow: deque[list[Reply]] = deque(maxlen=SLOWLOG_ENTRIES)
+        self._slow_count = 0
+        self._totals = {name.upper(): _Total() for name in names}
+        self._totals |= {name.lower(): total for name, total in self._totals.items()}
+
+    def count(self, commands: list[list[bytes]], seconds: float) -> None:
+        """Count commands that took this long together."""
+        names = [args[0] for args in commands]
+        for name in set(names):
+            calls = names.count(name)
+            self.count_alike(name, calls, seconds * calls / len(names))
+
+    def count_alike(self, name: bytes, calls: int, seconds: float) -> None:
+        """`count` for commands of one name."""
+        if total := self._totals.get(name) or self._totals.get(name.upper()):
+            total.calls += calls
+            total.seconds += seconds
+
+    def ended(self, client: Client, args: list[bytes], seconds: float) -> None:
+        """Add the time of a command that ran in steps."""
+        self.count_alike(args[0], 0, seconds)
+        if seconds >= SLOWLOG_SECONDS:
+            self.log(client, args, seconds)
+
+    def log(self, client: Client, args: list[bytes], seconds: float) -> None:
+        """Put a command into SLOWLOG, shortened as Redis does."""
+        name = args[0].upper()
+        if name not in self._totals or not client.user:
+            return
+        shown = [_short(arg) for arg in args[:SLOWLOG_ARGUMENTS]]
+        if name in _SECRET or b" ".join(shown[:2]).upper() == b"CLUSTER BACKUP":
+            shown[1:] = [b"(redacted)"] * (len(shown) - 1)
+        if len(args) > SLOWLOG_ARGUMENTS:
+            shown[-1] = b"... (%d more arguments)" % (len(args) - SLOWLOG_ARGUMENTS + 1)
+        now_s, took_us = int(self._wall_s()), int(seconds * 1e6)
+        who = client.address.encode(), client.name
+        self.slow.appendleft([self._slow_count, now_s, took_us, shown, *who])
+        self._slow_count += 1
+
+    def reset(self) -> None:
+        """Reset the totals."""
+        for total in self._totals.values():
+            total.calls, total.seconds = 0, 0.0
+
+    def section(self) -> dict[str, str]:
+        """The fields of INFO commandstats."""
+        return {
+            f"cmdstat_{name.decode()}": f"calls={total.calls},usec={total.seconds * 1e6:.0f},"
+            f"usec_per_call={total.seconds * 1e6 / total.calls:.2f}"
+            for name, total in self._totals.items()
+            if total.calls and name.islower()
+        }
+
+
+def _short(arg: bytes) -> bytes:
+    more = len(arg) - SLOWLOG_ARGUMENT_BYTES
+    return arg if more <= 0 else b"%b... (%d more bytes)" % (arg[:SLOWLOG_ARGUMENT_BYTES], more)

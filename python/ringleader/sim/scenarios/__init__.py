@@ -1,0 +1,1 @@
+"""The store, the lock service and a whole cluster under the simulator."""

@@ -1,0 +1,230 @@
+"""What outlives a node's process: its disk and clock, and the site at which it stands."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from random import Random
+from typing import Any, Final
+
+from ringleader.errors import InvariantViolation, StorageError
+from ringleader.runtime.membership.map.cluster_map import EMPTY
+from ringleader.runtime.membership.map.interfaces import Kept
+from ringleader.sim.clock import Clock, NodeClock, Ticker
+from ringleader.sim.disk import SimDisk
+from ringleader.sim.family import family
+from ringleader.sim.network import Network
+from ringleader.sim.profiles import Faults, Profile
+from ringleader.sim.scenarios.cluster.truth import Truth
+from ringleader.storage.files import Done
+
+#: For every profile: a move takes seconds anyway, and ticks are much of a run's cost.
+TICK_US: Final = 50_000
+
+
+class Site:
+    """What the nodes of a run share.
+
+    Attributes:
+        boot: makes a computer's `process.Process`.
+        draft: the first map.
+        is_calm: nothing fails in this run.
+    """
+
+    def __init__(
+        self,
+        profile: Profile,
+        faults: Faults,
+        seed: int,
+        consensus: str,
+        boot: Callable[[Computer], Any],
+    ) -> None:
+        self.profile = profile
+        self.faults = faults
+        self.seed = seed
+        self.boot = boot
+        self.family = family(consensus)
+        self.clock = Clock()
+        self.election_us = profile.election_ticks * TICK_US
+        self.truth = Truth(self.clock, self.election_us)
+        self.network = Network(self.clock, Random(f"{seed}:network"), profile, faults.network)
+        self.nodes: dict[str, Computer] = {}
+        self.draft = EMPTY
+        self.is_healed = False
+        self.is_calm = {*faults.parts} <= {"membership"}
+        random = Random(f"{seed}:site")
+        drawn: Any = self.family.draw_config(profile, faults, random)
+        # As in a real node, but small enough that a few keys take several pieces and segments.
+        self.config = type(drawn)(
+            election_ticks=profile.election_ticks,
+            heartbeat_ticks=3,
+            priority_ticks=2 * profile.election_ticks,
+            lease=True,
+            eager_commit=False,
+            snapshot_chunk_bytes=random.choice((64, 256, 2**18)),
+            **({"window": max(16, drawn.window)} if consensus == "paxos" else {}),
+        )
+        self.keep_entries = random.choice((0, 5, 50))
+        self.snapshot_bytes = random.choice((1000, 4000, 2**22))
+        self.segment_bytes = random.choice((4000, 50_000, 2**20))
+
+    def running(self) -> list[Computer]:
+        return [node for node in self.nodes.values() if node.up]
+
+
+class _Disk(SimDisk):
+    """The end of a sync is an event of the process.  Healing skips a disk that hangs for good."""
+
+    run: Callable[..., None]
+    hangs_for_good = False
+
+    def go_on(self) -> None:
+        if not self.hangs_for_good:
+            super().go_on()
+
+    def sync(self, name: str, done: Done) -> None:
+        super().sync(name, partial(self.run, done))
+
+    def sync_names(self, done: Done) -> None:
+        super().sync_names(partial(self.run, done))
+
+
+class Computer:
+    """One node.  `sim.nemesis` treats it as a `SimNode`.
+
+    kept, keeping   the agent's durable state, and the one being written.
+    orders          all that were sent to it, with their senders.
+    rollback        the fault that has put its disk back, until the node knows of that.
+    lost            it never starts again.
+    fuse            steps of turns until it crashes; -1: never.
+    """
+
+    def __init__(self, site: Site, name: str, dc: str, kept: Kept) -> None:
+        self.site = site
+        self.id = name
+        self.kept = self.keeping = kept
+        self.random = random = Random(f"{site.seed}:node:{name}")
+        drift = site.faults.clock.drift_ppm_max
+        self.clock = NodeClock(site.clock, random.randint(-drift, drift))
+        self.wall_offset_ms = random.randint(-3000, 3000)
+        faults = None if site.is_healed else replace(site.faults.disk, flip_synced_rate=0.0)
+        self.disk = _Disk(site.clock, random, sync=site.profile.sync, faults=faults)
+        self.disk.run = self.run
+        self.disk_id = name
+        self.wiped_epoch = 0
+        self.port = site.network.add(name, dc)
+        self.orders: dict[bytes, str] = {}
+        self.process: Any = None
+        self.rollback: Any = None
+        self.ticker: Ticker | None = None
+        self.up = self.lost = self._is_busy = False
+        self.power = True
+        self.life = self.fuse_down_us = 0
+        self.fuse = -1
+        site.nodes[name] = self
+
+    @property
+    def is_broken(self) -> bool:
+        """Whether the node has to be replaced or removed."""
+        return self.lost or self.disk.hangs_for_good
+
+    def hang_for_good(self) -> None:
+        """Let no sync finish any more.  The process goes on, and answers its peers."""
+        self.site.truth.note(self.id, "has a disk that hangs for good")
+        self.site.truth.coverage["disks hung for good"] += 1
+        self.disk.hangs_for_good = True
+        self.disk.hang()
+
+    def start(self, life: int = 0) -> None:
+        """Start a process, unless another has started since the one numbered `life`."""
+        site = self.site
+        if self.up or self.lost or life != self.life:
+            return
+        if self.disk.hangs or self.disk.full:
+            site.clock.after(site.election_us, self.start, life)
+            return
+        self.life += 1
+        try:
+            self.process = process = site.boot(self)
+        except StorageError as error:
+            if not self.disk.flipped:
+                site.truth.violate(14, f"the disk of {self.id} is not damaged, but: {error}")
+            site.truth.coverage["damaged disks refused"] += 1
+            self.wipe()
+            self.start(self.life)
+            return
+        site.truth.note(self.id, "starts")
+        self.up = True
+        self.connect()
+        self.run(process.start)
+
+    def connect(self) -> None:
+        """Give the process its ticks and its frames."""
+        self.ticker = Ticker(self.clock, TICK_US, partial(self.run, self.process.tick))
+        self.site.network.attach(self.id, partial(self.run, self.process.receive))
+
+    def crash(self, down_us: int) -> None:
+        if not self.up:
+            return
+        site = self.site
+        site.truth.note(self.id, "stops")
+        site.truth.coverage["crashes"] += 1
+        self.up, self.fuse = False, -1
+        assert self.ticker is not None
+        self.ticker.cancel()
+        site.network.detach(self.id)
+        self.disk.crash(self.power)
+        self.kept = self.keeping = self.random.choice((self.kept, self.keeping))
+        if self.rollback is not None:
+            self.rollback.undo()
+        site.clock.after(down_us + 1, self.start, self.life)
+
+    def wipe(self) -> None:
+        """Prepare a start with `--refetch`, with or without the old map."""
+        self.site.truth.note(self.id, "loses its disk")
+        self.site.truth.coverage["disks lost"] += 1
+        self.disk.wipe()
+        self.disk_id += "'"
+        self.wiped_epoch = self.site.truth.map.epoch
+        self.kept = self.keeping = Kept(self.random.choice((self.kept.map, None)))
+
+    def revive(self) -> None:
+        """Start a node that was thought to be gone for good."""
+        self.lost = False
+        self.start(self.life)
+
+    def burns(self) -> bool:
+        """Count one step.  Returns whether the process has crashed at it."""
+        self.fuse -= 1
+        if self.fuse < 0:
+            self.site.truth.coverage["crashes inside a turn"] += 1
+            self.crash(self.fuse_down_us)
+        return not self.up
+
+    def run(self, call: Callable[..., object], *arguments: object) -> None:
+        """One event of the process, and the turn after it."""
+        if self._is_busy:
+            call(*arguments)
+        elif self.up:
+            self._is_busy = True
+            try:
+                self.process.catch_up()
+                call(*arguments)
+                self.process.turn()
+            except InvariantViolation:
+                raise
+            except Exception as error:
+                try:
+                    self.site.truth.violate(14, f"{self.id} raises {error!r}")
+                except InvariantViolation as violation:
+                    raise violation from error
+            self._is_busy = False
+
+    def later(self, delay_us: int, call: Callable[..., object], *arguments: object) -> None:
+        """`run` after a time, if the same process still runs."""
+        self.site.clock.after(delay_us, self._run_in, (self.life, call, arguments))
+
+    def _run_in(self, event: tuple[int, Callable[..., object], tuple[object, ...]]) -> None:
+        if event[0] == self.life:
+            self.run(event[1], *event[2])

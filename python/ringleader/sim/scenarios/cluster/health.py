@@ -1,0 +1,136 @@
+"""Compares the coordinator's "healthy" and "safe to stop" with the real state of the replicas.
+
+The coordinator judges by reports, so it cannot know of a fault at once.  A replica counts as broken
+here only if it was so for some time before the oldest of these reports was made, and ever since.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator
+from typing import Any, Final
+
+from ringleader.consensus.membership import NodeId
+from ringleader.runtime.datadir.replica_ids import node_of
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, title
+from ringleader.runtime.membership.report import Status
+from ringleader.runtime.monitor.state import LAGGING_S
+from ringleader.sim.scenarios.cluster.computer import Site
+
+LOOK_US: Final = 500_000
+#: A node may need this long, and two election timeouts, to notice a fault.
+NOTICE_US: Final = 3_000_000
+
+
+class HealthCheck:
+    """Checks invariant 8 twice a second."""
+
+    def __init__(self, site: Site) -> None:
+        self.site = site
+        #: By group and voter: its fault, in which process, and since when.
+        self._faults: dict[tuple[int, NodeId], tuple[str, int, int]] = {}
+        #: By group: its voters and its last term, each with the time of the last change.
+        self._voters: dict[int, tuple[object, int]] = {}
+        self._terms: dict[int, tuple[object, int]] = {}
+        #: By node: the number of its process, and the time of the last change.
+        self._starts: dict[str, tuple[int, int]] = {}
+        #: The commit index of each group at earlier looks, newest first.
+        self._commits: deque[tuple[int, dict[int, int]]] = deque(maxlen=64)
+        site.clock.after(LOOK_US, self._look)
+
+    def _coordinator(self) -> Any:
+        """Return the agent of the coordinator, if there is one and its map is the newest."""
+        truth = self.site.truth
+        node = self.site.nodes.get(truth.leader(MAP_GROUP))
+        agent = node.process.agent if node and node.up else None
+        is_current = (
+            agent and agent.coordinator and agent.map and agent.map.epoch == truth.map.epoch
+        )
+        return agent if is_current else None
+
+    def problems(self) -> Iterator[str]:
+        """Yield what the coordinator says is wrong.  A cluster at rest must come to have none."""
+        agent = self._coordinator()
+        for words in agent.status().problems if agent else ["there is no coordinator"]:
+            yield f"the status says: {words}"
+
+    def _look(self, _: None) -> None:
+        site, truth, now_us = self.site, self.site.truth, self.site.clock.now_us
+        site.clock.after(LOOK_US, self._look)
+        self._commits.appendleft((now_us, {n: it.commit for n, it in truth.groups.items()}))
+        for name, node in site.nodes.items():
+            if name not in self._starts or self._starts[name][0] != node.life:
+                self._starts[name] = node.life, now_us
+        before, self._faults = self._faults, {}
+        for number, facts in truth.groups.items():
+            term = max(facts.leaders, default=0)
+            for known, value in ((self._voters, facts.membership), (self._terms, term)):
+                if number not in known or known[number][0] != value:
+                    known[number] = value, now_us
+            for id in facts.membership.voters:
+                fault, life = self._fault(number, id)
+                if fault:
+                    old = before.get((number, id), ("", 0, 0))
+                    is_same = old[:2] == (fault, life)
+                    self._faults[number, id] = old if is_same else (fault, life, now_us)
+        if agent := self._coordinator():
+            made_us = [
+                truth.reported_us[it.boot][it.sequence - 1] for it in agent.census.up().values()
+            ]
+            self._check(agent.status(), min(made_us, default=0) - NOTICE_US - 2 * site.election_us)
+
+    def _fault(self, number: int, id: NodeId) -> tuple[str, int]:
+        """Return what is wrong with a voter, or "", and the number of its node's process."""
+        node = self.site.nodes.get(node_of(id))
+        if node is None or not node.up:
+            return "is down", node.life if node else 0
+        driver = node.process.drivers.get(number)
+        if driver is None or driver.core.id != id:
+            return "is missing", node.life
+        if driver.failed is not None:
+            return "has failed", node.life
+        if driver.core.repairing:
+            return "is being repaired", node.life
+        hangs = node.disk.hangs and driver.core.disk_silent_ticks and not driver.restoring
+        return "has a disk that hangs" if hangs else "", node.life
+
+    def _broken(self, number: int, since_us: int, lag_us: int) -> dict[NodeId, str]:
+        """Return the voters that have had a fault since `since_us`, or that lack an entry which
+        was committed before `lag_us`."""
+        facts = self.site.truth.groups[number]
+        due = next((it.get(number, 0) for at_us, it in self._commits if at_us <= lag_us), 0)
+        found = {}
+        for id in facts.membership.voters:
+            fault, _, begun_us = self._faults.get((number, id), ("", 0, 0))
+            if fault:
+                # A node that has missed a split does not know what it lacks.  Only its leader does.
+                if begun_us <= (lag_us if fault == "is missing" else since_us):
+                    found[id] = fault
+            # A restart may have lost entries that the replica had until then.
+            elif self._starts[node_of(id)][1] <= lag_us and facts.cores[id].log.last < due:
+                found[id] = f"lacks entry {due}"
+        return found
+
+    def _check(self, status: Status, since_us: int) -> None:
+        truth = self.site.truth
+        safe = [node.name for node in status.nodes if not node.stop_risks]
+        truth.coverage["unhealthy" if status.problems else "healthy"] += 1
+        truth.coverage["safe to stop"] += len(safe)
+        truth.coverage["not safe to stop"] += len(status.nodes) - len(safe)
+        for number in truth.map.groups:
+            # A new leader measures lag from its election on.
+            lag_us = since_us - round(LAGGING_S * 1e6)
+            if max(self._terms[number][1], self._voters[number][1]) > lag_us:
+                lag_us = -1
+            if self._voters[number][1] > since_us:
+                continue
+            if not status.problems:
+                for id, fault in self._broken(number, since_us, lag_us).items():
+                    truth.violate(8, f"the status is healthy, but {id} of {title(number)} {fault}")
+            voters = truth.groups[number].membership.voters
+            broken = self._broken(number, since_us, since_us)
+            for name in safe if voters else ():
+                left = [id for id in voters if id not in broken and node_of(id) != name]
+                if 2 * len(left) <= len(voters):
+                    words = f"{title(number)} would have only {left} of {voters}: {broken}"
+                    truth.violate(8, f"{name} is called safe to stop, but {words}")

@@ -1,0 +1,227 @@
+"""The operator of a simulated cluster: founds it, makes wishes, and starts new machines."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from random import Random
+from typing import Final
+
+import msgspec
+
+from ringleader.limits import DISK_ID_BYTES
+from ringleader.runtime.config.cluster import NodeConfig
+from ringleader.runtime.config.layout import Layout
+from ringleader.runtime.datadir.level import NEWEST
+from ringleader.runtime.membership.map.cluster_map import (
+    MAP_GROUP,
+    Group,
+    Head,
+    Map,
+    Node,
+    Policy,
+    Replica,
+)
+from ringleader.runtime.membership.map.interfaces import Held, Kept
+from ringleader.runtime.membership.moves.local_replicas import placed
+from ringleader.runtime.membership.planner import goal, requests
+from ringleader.runtime.membership.planner.requests import Reply, Request, Wish
+from ringleader.sim.scenarios.cluster.computer import Computer, Site
+
+SHARDS: Final = 4
+SHARDS_MAX: Final = 7
+NODES_MAX: Final = 9
+ZONES: Final = ("x", "y", "z")
+ASK_AGAIN_US: Final = 1_500_000
+_SECRET: Final = b"secret"
+
+
+class Operator:
+    """Repeats each wish, at any node, until it is granted or refused.
+
+    Attributes:
+        fewest: it never asks for fewer replicas.
+        open: the wishes without an answer.
+    """
+
+    def __init__(self, site: Site, fewest: int) -> None:
+        self.site = site
+        self.fewest = fewest
+        self.random = Random(f"{site.seed}:operator")
+        self.open: dict[int, Wish] = {}
+        self._asked = self._named = self._tries = 0
+
+    def _name(self) -> str:
+        self._named += 1
+        return f"n{self._named}"
+
+    def found(self, count: int, replicas: int) -> None:
+        """Start the first nodes, as from a cluster file."""
+        site = self.site
+        nodes = [
+            Node(name := self._name(), dc, self.random.choice(ZONES), disk=_disk_of(name))
+            for dc in site.profile.nodes[:count]
+        ]
+        placed = [NodeConfig(it.name, it.dc, it.zone, it.name, 1, 2, 3).placed for it in nodes]
+        groups = [
+            Group(it.number, tuple(map(Replica, it.replicas)), it.slots.start, it.slots.stop)
+            for it in Layout.of_nodes(placed, SHARDS, replicas).shards
+        ]
+        groups.append(Group(MAP_GROUP, groups[0].replicas))
+        head = Head("simulated", b"simulated", site.family.name, NEWEST)
+        site.draft = Map(head, policy=Policy(replicas)).with_nodes(*nodes).with_groups(*groups)
+        for node in nodes:
+            held = {it.number: Held(0, it.nodes) for it in groups if node.name in it.nodes}
+            Computer(site, node.name, node.dc, Kept(None, held))
+        for computer in site.nodes.values():
+            site.clock.after(self.random.randrange(site.election_us // 4), computer.start, 0)
+
+    def ask(self, wish: Wish, then: Callable[[], None] = lambda: None) -> None:
+        """Make a wish.  `then` follows if it is granted."""
+        site, truth = self.site, self.site.truth
+        id = self._asked = self._asked + 1
+        self.open[id] = wish
+
+        def answered(data: bytes) -> None:
+            reply = msgspec.msgpack.decode(data, type=Reply)
+            if reply.outcome != "later" and id in self.open:
+                del self.open[id]
+                truth.note(wish, reply.outcome, reply.reason)
+                truth.coverage[f"wishes {reply.outcome}: {type(wish).__name__}"] += 1
+                if reply.outcome == "done":
+                    then()
+
+        def again(_: None) -> None:
+            if id in self.open:
+                nodes = [node for node in site.running() if node.process.agent.map]
+                site.clock.after(ASK_AGAIN_US if nodes else ASK_AGAIN_US // 10, again)
+                if nodes:
+                    node = self.random.choice(nodes)
+                    node.run(node.process.agent.status)
+                    request = msgspec.msgpack.encode(Request(wish))
+                    node.run(node.process.agent.admin, request, answered)
+
+        site.clock.after(0, again)
+
+    def add(self, random: Random) -> None:
+        name, dc = self._name(), random.choice(self.site.profile.nodes)
+        wish = requests.Add(name, _SECRET, dc, random.choice(ZONES), random.choice((1, 1, 2)))
+        self.ask(wish, partial(self._join, name))
+
+    def replace(self, old: str) -> None:
+        name = self._name()
+        self.ask(requests.Replace(old, name, _SECRET), partial(self._join, name))
+
+    def _join(self, name: str) -> None:
+        def start() -> None:
+            map = self.site.truth.map
+            if name in map.nodes:
+                computer = Computer(self.site, name, map.nodes[name].dc, Kept(map))
+                self.site.clock.after(0, computer.start, 0)
+
+        self.ask(requests.Join(name, _SECRET, _disk_of(name), knows=NEWEST), start)
+
+    def wish(self, random: Random) -> None:
+        """Ask for anything, sensible or not."""
+        site = self.site
+        map = site.truth.map if site.truth.map.epoch else site.draft
+        name = random.choice(sorted(map.nodes))
+        has_room = self._named - len(map.removed) < NODES_MAX
+        kind = random.randrange(10)
+        if kind < 2 and has_room:
+            self.add(random)
+        elif kind < 3 and has_room:
+            self.replace(name)
+        elif kind < 5:
+            self.ask(requests.Remove(name))
+        elif kind < 6:
+            self.ask(requests.Split(min(SHARDS_MAX, len(map.shards) + random.randint(1, 2))))
+        else:
+            self.ask(self._setting(map, name, random))
+
+    def _setting(self, map: Map, name: str, random: Random) -> Wish:
+        count = random.randint(self.fewest, self.fewest + 2)
+        dcs = [node.dc for node in map.nodes.values()]
+        some = random.sample(dcs, count) if count <= len(dcs) else dcs[:1] * count
+        wishes: list[Wish] = [
+            requests.SetNode(name, weight=random.choice((0, 0.5, 3))),
+            requests.SetNode(name, zone=random.choice(ZONES)),
+            requests.SetPolicy(replicas=count),
+            requests.SetPolicy(replicas={dc: some.count(dc) for dc in some}),
+            requests.SetPolicy(leaders=(some[0],), moves=random.choice((1, 4))),
+            requests.SetPolicy(repair_after_s=random.choice((2, 5))),
+            requests.Drain(name, random.choice((3, 3600))),
+            requests.Rebalance(),
+        ]
+        return random.choice(wishes)
+
+    def regret(self, random: Random) -> None:
+        """Cancel a job, or pause for a while."""
+        jobs = [id for id, job in self.site.truth.map.jobs.items() if job.state == "running"]
+        if not jobs or self.site.is_healed:
+            return
+        if random.random() < 0.75:
+            self.ask(requests.Cancel(random.choice(jobs)))
+        else:
+            pause_us, resume = random.randrange(3_000_000), requests.Resume()
+            self.ask(requests.Pause(), partial(self.site.clock.after, pause_us, self.ask, resume))
+
+    def tidy(self) -> None:
+        """After the healing: do what no cluster does by itself."""
+        map, nodes = self.site.truth.map, self.site.nodes
+        self._refetch()
+        self._repair_disks()
+        if map.policy.paused and not self.open:
+            self.ask(requests.Resume())
+        for name, node in map.nodes.items():
+            if self.open or node.is_gone or (name in nodes and not nodes[name].is_broken):
+                continue
+            # A refusal changes nothing.  So it may try both ways, until one is open.
+            self._tries += 1
+            if self._tries % 2 and not node.leaving:
+                self.replace(name)
+            elif any(name in pair for group in map.groups.values() for pair in _pairs(group)):
+                self._give_up(name)
+
+    def _give_up(self, name: str) -> None:
+        """Remove a dead node that has one of two replicas.  That may need a new node first."""
+        map = self.site.truth.map
+        old = map.nodes[name]
+        if goal.shortage(map.policy.replicas, goal.holders(map, [name])):
+            new = self._name()
+            self.ask(requests.Add(new, _SECRET, old.dc, old.zone), partial(self._join, new))
+        else:
+            self.ask(requests.Remove(name, is_gone=True))
+
+    def _repair_disks(self) -> None:
+        """Let a hung disk go on if a group has no majority without it.  No request could help."""
+        groups = self.site.truth.map.groups.values()
+        for name, node in self.site.nodes.items():
+            if node.disk.hangs_for_good and any(
+                group.nodes == (name,) or any(name in pair for pair in _pairs(group))
+                for group in groups
+            ):
+                node.disk.hangs_for_good = False
+                node.disk.go_on()
+
+    def _refetch(self) -> None:
+        """If a dead node is one of the map's two, no wish is heard.  Its name gets a new disk."""
+        group = self.site.truth.map.groups.get(MAP_GROUP)
+        for name in sorted({name for pair in _pairs(group) for name in pair} if group else ()):
+            node = self.site.nodes.get(name)
+            if node and node.lost and not self.site.truth.map.nodes[name].is_gone:
+                node.wipe()
+                node.revive()
+
+
+def _disk_of(name: str) -> str:
+    return name.encode().ljust(DISK_ID_BYTES, b"\0").hex()
+
+
+def _pairs(group: Group) -> list[set[str]]:
+    """The nodes of each two voters that a group may have."""
+    both = {each.node for each in placed(group)}
+    sets = [{*group.nodes}, both]
+    if group.move and group.move.source:
+        sets.append(both - {group.move.source.node})
+    return [nodes for nodes in sets if len(nodes) == 2]

@@ -1,0 +1,409 @@
+"""A running node: what `node.node.Node` assembles, on a simulated computer."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import lru_cache
+from typing import Any, Final
+
+import msgspec
+
+from ringleader.consensus.driver import Driver, StateMachine
+from ringleader.consensus.membership import ConfChange, Membership, NodeId
+from ringleader.consensus.message import SnapshotChunk
+from ringleader.consensus.pacing import Cut
+from ringleader.errors import StorageError
+from ringleader.limits import DISK_SILENT_S
+from ringleader.runtime.datadir.level import NEWEST
+from ringleader.runtime.datadir.replica_ids import member, node_of
+from ringleader.runtime.groups import quiescence
+from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.router import Router
+from ringleader.runtime.membership.agent import PERIOD_S, Agent
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Map, Step
+from ringleader.runtime.membership.map.interfaces import Kept
+from ringleader.runtime.membership.moves import messages
+from ringleader.runtime.membership.moves.throttle import Pace
+from ringleader.runtime.monitor.state import NodeState
+from ringleader.services.store.machine import commands
+from ringleader.services.store.machine.store import Store
+from ringleader.services.store.split_log import Newborn, hurry
+from ringleader.sim.paced import SimPacer
+from ringleader.sim.scenarios.cluster.computer import TICK_US, Computer
+from ringleader.sim.scenarios.cluster.truth import Truth
+from ringleader.sim.scenarios.cluster.wire import Frame, Wire
+from ringleader.sim.scenarios.store.watched import EPOCH_MS
+from ringleader.storage.record import LogIdentity
+from ringleader.storage.wal import Wal
+
+PATIENCE_S: Final = 3.0
+_AGENT_TICKS: Final = round(PERIOD_S * 1e6 / TICK_US)
+_CLAIM_TICKS: Final = 10
+
+
+class _Driver(Driver):
+    """Shows the checks what an agent asks of a leader."""
+
+    truth: Truth
+    number: int
+
+    def change_config(self, change: ConfChange) -> int:
+        core: Any = self.core
+        old = core.membership
+        index = super().change_config(change)
+        self.truth.proposed(self.number, core, old, change)
+        return index
+
+    def transfer(self, to: NodeId) -> None:
+        super().transfer(to)
+        self.truth.reach(self.number, Step.LEAD, self.core.id)
+
+
+class _Transport:
+    def __init__(self, process: Process, number: int) -> None:
+        self.process = process
+        self.number = number
+
+    def send(self, messages: Sequence[Any]) -> None:
+        process, number = self.process, self.number
+        for each in messages:
+            if isinstance(each, SnapshotChunk) and process.pace.holds(
+                number, each, process.now_s()
+            ):
+                continue
+            process.wire.frame(node_of(each.to)).messages.append((number, each))
+
+
+class _Pacer:
+    """A `consensus.pacing.Pacer`.  With the faults `pieces`, a turn often has no time left."""
+
+    costly = SimPacer.costly
+
+    def __init__(self, computer: Computer) -> None:
+        self.computer = computer
+        self.is_tight = computer.site.faults.pieces.paced
+
+    def has_time(self) -> bool:
+        return not self.is_tight or self.computer.random.random() < 0.5
+
+    def soon(self, call: Callable[[], None]) -> None:
+        self.computer.later(self.computer.random.randrange(TICK_US if self.is_tight else 500), call)
+
+    def read(self, cut: Cut, done: Callable[[list[bytes] | Exception], None]) -> None:
+        self.soon(lambda: done([piece] if (piece := cut.read()) else []))
+
+
+@lru_cache(maxsize=16)
+def _table(slots: tuple[range, ...]) -> list[int]:
+    by_start = sorted(range(len(slots)), key=lambda number: slots[number].start)
+    return [number for number in by_start for _ in slots[number]]
+
+
+class Process:
+    """The `elastic.host.Host` of an agent, and the clock of its shards.
+
+    Raises:
+        StorageError: the log is damaged.
+    """
+
+    def __init__(self, computer: Computer) -> None:
+        self.computer = computer
+        self.site = site = computer.site
+        self.truth = site.truth
+        self.name = computer.id
+        self.wal = Wal(
+            computer.disk,
+            LogIdentity(cluster="simulated", node=self.name),
+            segment_bytes=site.segment_bytes,
+            manual=True,
+            on_failure=self._fail,
+            on_pressure=self.take_snapshot,
+        )
+        self.wal.load()
+        self.wire = Wire(computer)
+        self.pace = Pace()
+        self.pacer = _Pacer(computer)
+        #: The map in use, or what the cluster file says.
+        self.map = site.draft
+        shards = self.map.shards
+        nodes, table = [each.nodes for each in shards], _table(tuple(each.slots for each in shards))
+        self.router = Router(self.name, nodes, table, commands, self.wire, self, PATIENCE_S)
+        self.drivers: dict[int, Any] = {}
+        self.shards: dict[int, Shard] = {}
+        self._born: dict[int, Newborn] = {}
+        self._dirty: dict[Shard, None] = {}
+        self._late: set[Shard] = set()
+        self._ticks = 0
+        self._ticked = computer.clock.now_us // TICK_US
+        self._is_ending = False
+        self.resting = quiescence.Resting(
+            self,
+            site.config.election_ticks,
+            site.config.heartbeat_ticks,
+            computer.random.getrandbits(62),
+            self.wire.send_data,
+            lambda: self.wal.failed is None,
+        )
+        boot = computer.random.getrandbits(62)
+        self._reported_us = self.truth.reported_us[boot] = []
+        self.agent = Agent(
+            self,
+            msgspec.json.decode(msgspec.json.encode(computer.kept), type=Kept),
+            boot=boot,
+            node_state=self._state,
+            election_s=site.election_us / 1e6,
+        )
+
+    def start(self) -> None:
+        self.agent.start()
+        self._claim()
+
+    # --- events ---------------------------------------------------------------------------------
+
+    def tick(self, _: int) -> None:
+        self.router.tick()
+        for number, chunk in self.pace.release(self.now_s()):
+            self.wire.frame(node_of(chunk.to)).messages.append((number, chunk))
+        self._ticks += 1
+        if self._ticks % _AGENT_TICKS == 0:
+            if self.agent.map is None:
+                self.agent.found(self.site.draft)
+            self.agent.tick()
+            if self.agent.coordinator is not None:
+                for name in self.agent.census.down(self.map):
+                    self.truth.suspected_us[name] = self.site.clock.now_us
+        if self._ticks % _CLAIM_TICKS == 0:
+            self._claim()
+            self.wire.give_up()
+            self.wal.mark()
+            for shard in [*self.shards.values()]:
+                if shard.rests:
+                    self.truth.coverage["replicas seen at rest"] += 1
+                else:
+                    shard.attend()
+                shard.end_waits(PATIENCE_S)
+                if shard.failed is not None:
+                    self.router.lose(shard)
+
+    def _claim(self) -> None:
+        claims = self.router.claims()
+        for name in self.map.nodes:
+            if name != self.name:
+                self.wire.frame(name).claims = claims
+
+    def receive(self, frame: Frame) -> None:
+        sender = frame.sender
+        if sender not in self.map.nodes:
+            self._swap_maps(self.site.nodes[sender])
+            return
+        now_us = self.wire.heard_us[sender] = self.site.clock.now_us
+        for number, message in frame.messages:
+            driver = self.drivers.get(number)
+            if driver is not None and (core := driver.core).id == message.to:
+                facts = self.truth.groups[number]
+                facts.heard_us[core.id, sender] = now_us
+                driver.receive(message)
+                if isinstance(message, SnapshotChunk):
+                    self.truth.reach(number, Step.COPY, core.id)
+                elif facts.membership.learners and core.last_applied:
+                    self.truth.reach(number, Step.CATCH_UP, core.id)
+        for data in frame.data:
+            if not data.startswith(quiescence.MARK):
+                self.agent.receive(sender, data)
+                continue
+            for number, shard in self.shards.items():
+                if shard.rests:
+                    self.truth.groups[number].heard_us[shard.core.id, sender] = now_us
+            self.resting.receive(sender, data)
+        if frame.claims is not None:
+            self.router.learn_claims(sender, frame.claims)
+
+    def _swap_maps(self, other: Computer) -> None:
+        """Nodes that refuse each other compare their maps, as in `elastic.door`."""
+        if other.up and not self.site.network.link(self.name, other.id).cut:
+            for giver, taker in ((other, self.computer), (self.computer, other)):
+                if giver.process.map.epoch > taker.process.map.epoch:
+                    taker.later(self.site.election_us, taker.process.agent.adopt, giver.process.map)
+
+    def turn(self) -> None:
+        """As in a real node: propose, send, write, send."""
+        computer, wire = self.computer, self.wire
+        while self._dirty:
+            shard, _ = self._dirty.popitem()
+            if shard.flush() and shard not in self._late:
+                self._late.add(shard)
+                computer.later(TICK_US // 2, self._flush_late, shard)
+        for number, driver in self.drivers.items():
+            self.truth.after(number, driver.core)
+        if wire.frames:
+            if computer.fuse >= 0 and computer.burns():
+                return
+            wire.flush()
+        if not self.wal.idle:
+            if computer.fuse >= 0 and computer.burns():
+                return
+            self.wal.flush()
+            wire.flush()
+        if self._is_ending:
+            computer.power = False
+            computer.crash(self.site.election_us)
+
+    def _flush_late(self, shard: Shard) -> None:
+        self._late.remove(shard)
+        self._dirty[shard] = None
+
+    def _state(self) -> NodeState:
+        """Return the node's state.  The agent asks once for each report."""
+        self._reported_us.append(self.site.clock.now_us)
+        working = [it for it in self.drivers.values() if it.failed is None and not it.restoring]
+        silent_us = TICK_US * max((it.core.disk_silent_ticks for it in working), default=0)
+        hangs = silent_us >= max(DISK_SILENT_S * 1e6, self.site.election_us)
+        return NodeState(disk_hangs="the disk has not answered" if hangs else "")
+
+    def take_snapshot(self, number: int) -> None:
+        if number in self.drivers:
+            self.drivers[number].take_snapshot()
+
+    def _fail(self, _: StorageError) -> None:
+        self.truth.coverage["nodes stopped by their disk"] += 1
+        self._is_ending = True
+
+    # --- the clock ------------------------------------------------------------------------------
+
+    def now_s(self) -> float:
+        return self.computer.clock.now_us / 1e6
+
+    def make_key(self) -> bytes:
+        return f"{self.name} {self.computer.clock.now_us}".encode()
+
+    def level_in_force(self) -> int:
+        return NEWEST
+
+    def wall_ms(self) -> int:
+        return EPOCH_MS + self.computer.clock.now_us // 1000 + self.computer.wall_offset_ms
+
+    def catch_up(self) -> float:
+        now_us = self.computer.clock.now_us
+        if count := now_us // TICK_US - self._ticked:
+            self._ticked += count
+            self.resting.tick(count)
+            if driver := self.drivers.get(MAP_GROUP):
+                driver.tick(count)
+        return now_us / 1e6
+
+    # --- the host -------------------------------------------------------------------------------
+
+    def send(self, node: str, data: bytes) -> None:
+        if b"Out" in data and type(out := messages.decode(data)) is messages.Out:
+            self.truth.groups[out.group].confirmed_out.add(member(node, out.life))
+        if b"Order" in data[:12] and node in self.site.nodes:
+            self.site.nodes[node].orders[data] = self.name
+        self.wire.send_data(node, data)
+
+    def is_up(self, node: str) -> bool:
+        return not self.wire.silent(node)
+
+    def save(self, kept: Kept, done: Callable[[], None]) -> None:
+        def synced(error: StorageError | None) -> None:
+            if error is not None:
+                self._fail(error)
+            else:
+                self.computer.kept = kept
+                done()
+
+        self.computer.keeping = kept
+        self.computer.disk.sync_names(synced)
+
+    def use(self, map: Map) -> None:
+        self.truth.used(self.name, map)
+        if map.epoch < self.map.epoch:
+            self.truth.violate(3, f"{self.name} goes back to epoch {map.epoch}")
+        self.map, shards = map, map.shards
+        table = _table(tuple(each.slots for each in shards))
+        self.router.use([it.nodes for it in shards], table, [it.generation for it in shards])
+        self.pace.use(map)
+        if self.name in map.removed:
+            self.truth.coverage["nodes that learn of their removal"] += 1
+            self._is_ending = self.computer.lost = True
+
+    def begin(
+        self, group: int, life: int, founders: Sequence[str], machine: StateMachine | None
+    ) -> Driver:
+        if group in self.drivers:
+            running: Driver = self.drivers[group]
+            return running
+        site, storage = self.site, self.wal.group(group)
+        id, seed = member(self.name, life), self.computer.random.getrandbits(56)
+        born = self._born.pop(group, None)
+        recovered = born.recovered if born else storage.load()
+        core = site.family.core(id, Membership(founders), recovered, site.config, seed)
+        core.announces_loss = True
+        self.truth.started(group, core, self.computer.disk_id)
+        state = self._watched(machine) if machine else born.store if born else self._store()
+        driver = self.drivers[group] = _Driver(
+            core,
+            storage,
+            _Transport(self, group),
+            state,
+            forward=False,
+            snapshot_bytes=site.snapshot_bytes,
+            keep_entries=site.keep_entries,
+            patience_ticks=round(PATIENCE_S * 1e6 / TICK_US),
+            pacer=self.pacer,
+        )
+        driver.truth, driver.number = self.truth, group
+        if machine is None:
+            self.shards[group] = Shard(
+                group,
+                driver,
+                state,
+                self,
+                on_dirty=self._dirty.setdefault,
+                on_refused=self.router.refused,
+                on_unknown=self.router.unknown,
+            )
+            self.router.add(self.shards[group])
+            self.resting.add(self.shards[group])
+        if born:
+            hurry(driver)
+        return driver
+
+    def bear(self, group: int) -> Newborn:
+        storage, consensus = self.wal.group(group), self.site.family.name
+        born = self._born[group] = Newborn(self._store(), storage, self.pacer, consensus)
+        return born
+
+    def _store(self) -> Store:
+        return Store(lambda: self.map.head.level)
+
+    def _watched(self, machine: Any) -> Any:
+        """The map's machine, which now shows the checks every epoch."""
+        execute = machine.execute
+
+        def watched(command: bytes) -> Any:
+            result = execute(command)
+            self.truth.applied(self.name, machine.map)
+            return result
+
+        machine.execute = watched
+        return machine
+
+    def drop(self, group: int, done: Callable[[], None]) -> None:
+        self._born.pop(group, None)
+        if shard := self.shards.pop(group, None):
+            self.resting.remove(group)
+            self.router.lose(shard)
+        if driver := self.drivers.pop(group, None):
+            self.truth.dropped(group, driver.core.id)
+            driver.close()
+        if shard:
+            shard.end_waits(-1.0)
+        self.wal.drop(group, done)
+
+    def size(self, group: int) -> int:
+        return self.shards[group].machine.size
+
+    memory = size
+
+    def log(self, event: str, **fields: object) -> None:
+        self.truth.note(self.name, event, fields)

@@ -1,0 +1,173 @@
+"""The fault `rollback` for a whole node: its log and its map are put back to an older image.
+
+As in `sim.rollback`, safety is promised only from the moment that the node knows of its loss.  An
+image holds many groups.  So it is put back only if each group has either lost nothing, or has a
+leader that can notice the loss.  Until all those replicas abstain, the node gets no ticks, and its
+cores hear only new heartbeats of those leaders.  If it stops first, it gets its real disk back.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from random import Random
+from typing import Any, Final
+
+from ringleader.consensus.driver import Driver, Recovered
+from ringleader.consensus.repair import LossNotice
+from ringleader.errors import MembershipError, NotLeader, ProposalRefused
+from ringleader.runtime.groups import quiescence
+from ringleader.runtime.membership.map.cluster_map import title
+from ringleader.sim.clock import Clock
+from ringleader.sim.disk import SimDisk
+from ringleader.sim.scenarios.cluster.computer import TICK_US, Computer
+from ringleader.sim.scenarios.cluster.wire import Frame
+from ringleader.storage.wal import Wal
+
+#: The node gets its real disk back after this many election timeouts without all notices.
+PATIENCE_ELECTIONS: Final = 4
+
+
+def _contents(found: Recovered) -> object:
+    """Return all that a replica must not forget.  Two entries of one index and term are equal."""
+    log, state = found.log, found.hard_state
+    terms = [log.term(index) for index in range(log.first, log.last + 1)]
+    return state.term, state.vote, log.last, terms, [bytes(block) for block in found.aside]
+
+
+class _Image:
+    """A copy of all that a node has written."""
+
+    def __init__(self, node: Computer) -> None:
+        self.node = node
+        self.files = node.disk.image()
+        self.kept = node.kept
+        self.disk_id = node.disk_id
+
+    def load(self) -> dict[int, Recovered]:
+        """Return what each replica would find at a start."""
+        disk = SimDisk(Clock(), Random(0), sync=self.node.site.profile.sync)
+        disk.put_back(self.files)
+        wal = Wal(disk, self.node.process.wal.identity, manual=True)
+        wal.load()
+        return {number: wal.group(number).load() for number in wal.groups}
+
+    def put_back(self) -> None:
+        self.node.disk.put_back(self.files)
+        self.node.kept = self.node.keeping = self.kept
+
+
+class Rollback:
+    """One such fault.  The node hands over its groups, because a leader's own loss is not noticed.
+    Then the image is taken, and it is put back after `age_us` if the node `is_spare`."""
+
+    def __init__(
+        self, node: Computer, age_us: int, random: Random, is_spare: Callable[[Computer], bool]
+    ) -> None:
+        self.node = node
+        self.site = node.site
+        self.is_spare = is_spare
+        #: For each group that has lost something: its leader's core, and that core's term and round
+        #: at the time of the rollback.
+        self._leaders: dict[int, tuple[Any, int, int]] = {}
+        for driver in [*node.process.drivers.values()]:
+            node.run(self._hand_over, driver, random)
+        self.site.clock.after(self.site.election_us // 2, self._take_image, age_us)
+
+    def _hand_over(self, driver: Any, random: Random) -> None:
+        others = [voter for voter in driver.core.membership.voters if voter != driver.core.id]
+        if others and driver.failed is None and driver.core.role == "leader":
+            with contextlib.suppress(NotLeader, MembershipError, ProposalRefused):
+                Driver.transfer(driver, random.choice(others))
+
+    def _take_image(self, age_us: int) -> None:
+        if self.is_spare(self.node):
+            self._old = _Image(self.node)
+            self.site.clock.after(age_us, self._roll_back)
+
+    def _leader(self, number: int) -> Any:
+        """Return the core that leads a group now, if it has this node's replica as a member."""
+        node = self.site.nodes.get(self.site.truth.leader(number))
+        driver = node.process.drivers.get(number) if node and node.up else None
+        own = self.node.process.drivers.get(number)
+        if driver is None or own is None or driver.failed is not None:
+            return None
+        return driver.core if own.core.id in driver.core.progress else None
+
+    def _is_noticeable(self, real: _Image) -> bool:
+        """Whether something is lost, and all of it can be noticed.  This fills `_leaders`."""
+        before, now = self._old.load(), real.load()
+        if before.keys() != now.keys():
+            return False
+        for number, old in before.items():
+            if _contents(old) == _contents(now[number]):
+                continue
+            if (core := self._leader(number)) is None:
+                return False
+            peer = core.progress[self.node.process.drivers[number].core.id]
+            if old.aside or max(old.log.last, core.term_start) >= peer.held():
+                return False
+            self._leaders[number] = core, core.term, core.round
+        return bool(self._leaders)
+
+    def _roll_back(self, _: None) -> None:
+        node, truth, old = self.node, self.site.truth, self._old
+        if not self.is_spare(node) or node.disk.hangs or node.disk.full or node.process.wal.failed:
+            return
+        if node.disk_id != old.disk_id or not old.kept.held == node.kept.held == node.keeping.held:
+            return
+        self._real = _Image(node)
+        if not self._is_noticeable(self._real):
+            return
+        self._members = {number: node.process.drivers[number].core.id for number in self._leaders}
+        for number, member in self._members.items():
+            truth.groups[number].rolled_back.add(member)
+        truth.note(node.id, "is rolled back in", *map(title, self._leaders))
+        node.power = False
+        node.crash(0)
+        old.put_back()
+        node.start(node.life)
+        node.rollback = self
+        assert node.ticker is not None
+        node.ticker.cancel()
+        self.site.network.attach(node.id, self._receive)
+        self._watch(self.site.clock.now_us + PATIENCE_ELECTIONS * self.site.election_us)
+
+    def _shows_loss(self, number: int, message: Any) -> bool:
+        if number not in self._leaders:
+            return False
+        core, term, round = self._leaders[number]
+        if (message.sender, message.term) != (core.id, term):
+            return False
+        is_heartbeat = getattr(message, "block", True) is None and hasattr(message, "round")
+        return isinstance(message, LossNotice) or (is_heartbeat and message.round > round)
+
+    def _receive(self, frame: Frame) -> None:
+        passed = Frame(frame.sender, frame.to)
+        passed.messages = [it for it in frame.messages if self._shows_loss(*it)]
+        passed.data = [data for data in frame.data if data.startswith(quiescence.MARK)]
+        self.node.run(self.node.process.receive, passed)
+
+    def _watch(self, until_us: int) -> None:
+        node, site = self.node, self.site
+        if node.rollback is not self:
+            return
+        # A replica sends its nonce only after it has recorded that it abstains.
+        peers = [it[0].progress.get(self._members[number]) for number, it in self._leaders.items()]
+        if all(peer is not None and peer.nonce and peer.repairing for peer in peers) and all(
+            node.process.drivers[number].core.repairing for number in self._leaders
+        ):
+            site.truth.note(node.id, "knows of its loss")
+            site.truth.coverage["disks rolled back"] += 1
+            node.rollback = None
+            node.connect()
+        elif site.clock.now_us > until_us:
+            node.crash(0)
+        else:
+            site.clock.after(TICK_US // 10, self._watch, until_us)
+
+    def undo(self) -> None:
+        """Give the stopped node its real disk back.  It has promised nothing meanwhile."""
+        self._real.put_back()
+        self.site.truth.coverage["rollbacks undone"] += 1
+        self.node.rollback = None

@@ -1,0 +1,227 @@
+"""One run of a whole cluster: wishes under faults, the healing, and the last checks."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from random import Random
+from typing import Final
+
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Move, Step, encode
+from ringleader.runtime.membership.planner import requests
+from ringleader.sim import profiles
+from ringleader.sim.runner import Settings, Simulation
+from ringleader.sim.scenarios.cluster import copies, ending
+from ringleader.sim.scenarios.cluster.clients import KEYS, THINK_US, Clients
+from ringleader.sim.scenarios.cluster.computer import Site
+from ringleader.sim.scenarios.cluster.faults import ClusterNemesis, fail_replica, in_role, repeat
+from ringleader.sim.scenarios.cluster.health import HealthCheck
+from ringleader.sim.scenarios.cluster.operator import Operator
+from ringleader.sim.scenarios.cluster.process import Process
+
+#: For each wait of a healed cluster.  A move waits a minute for a dead target.
+PATIENCE_US: Final = 180_000_000
+LOOK_US: Final = 250_000
+
+
+class Elastic:
+    """A `sim.runner.Simulation` with random wishes.  The first one always makes replicas move."""
+
+    def __init__(self, settings: Settings) -> None:
+        self.settings = settings
+        profile, faults = profiles.profile(settings.profile), profiles.faults(settings.faults)
+        self.site = site = Site(profile, faults, settings.seed, settings.consensus, Process)
+        self.clock, self.network, self.checker = site.clock, site.network, site.truth
+        self.random = Random(f"{settings.seed}:cluster")
+        self.count = settings.nodes or self.random.randint(3, len(profile.nodes))
+        self.operator = Operator(site, min(self.count, self.random.choice((1, 2, 2, 3, 3, 3))))
+        self.clients = Clients(site, settings.clients)
+        self.health = HealthCheck(site)
+
+    def run(self) -> None:
+        site, operator = self.site, self.operator
+        operator.found(self.count, operator.fewest)
+        if self.random.random() < 0.5:
+            operator.replace(site.draft.shards[0].nodes[0])
+        else:
+            operator.add(self.random)
+        nemesis = ClusterNemesis(operator, self.clients, self.settings.decisions())
+        random = Random(f"{site.seed}:failed replica")
+        if "crash" in site.faults.parts and random.random() < 0.4:
+            at_us = random.randrange(self.settings.duration_us)
+            self.clock.after(at_us, lambda _: fail_replica(site, random, self.settings.end_us))
+        if not site.is_calm:
+            copies.plan(site, self.settings.end_us)
+        self.clock.run(self.settings.end_us)
+        site.truth.note("all is healed")
+        site.is_healed = True
+        nemesis.heal()
+        for node in site.nodes.values():
+            node.start(node.life)
+        self.wait(self.unfinished)
+        # Cancelled jobs and repairs may have left it uneven.
+        operator.ask(requests.Rebalance())
+        self.finish()
+        ending.check_placement(site)
+
+    def wait(self, reasons: Callable[[], Iterator[str]]) -> None:
+        """Run until no reason is left."""
+        due_us = self.clock.now_us + PATIENCE_US
+        while why := next(reasons(), ""):
+            if self.clock.now_us > due_us:
+                self.checker.violate(12, f"after {PATIENCE_US // 10**6} s without faults, {why}")
+            self.clock.run(self.clock.now_us + LOOK_US)
+
+    def unfinished(self) -> Iterator[str]:
+        self.operator.tidy()
+        yield from (f"{wish} has no answer" for wish in self.operator.open.values())
+        yield from ending.unfinished(self.site)
+
+    def _restless(self) -> Iterator[str]:
+        yield from self.unfinished()
+        yield from (f"{call} has no answer" for call in self.clients.waiting())
+        yield from ending.restless(self.site)
+
+    def finish(self) -> None:
+        """Let the cluster come to rest, read every key, and check the history."""
+        self.wait(self.unfinished)
+        self.clients.is_stopped = True
+        self.wait(self._restless)
+        nodes = [self.site.nodes[name] for name in self.checker.map.nodes]
+        reads = [
+            self.clients.send(at, nodes[at % len(nodes)], key, [False])[0]
+            for at, key in enumerate(KEYS)
+        ]
+        self.wait(self._restless)
+        for read in reads:
+            if not read.is_ok:
+                self.checker.violate(12, f"a cluster at rest refuses {read}")
+        self.wait(self.health.problems)
+        self.clients.check(ending.values(self.site))
+
+    def digest(self) -> str:
+        replies = [(call.returned_us, call.is_ok and call.reply) for call in self.clients.calls]
+        seen = repr((self.clock.scheduled_count, replies)).encode() + encode(self.checker.map)
+        return hashlib.blake2b(seen, digest_size=16).hexdigest()
+
+
+@dataclass(frozen=True)
+class Kill:
+    """Makes runs with one fault: a node is replaced, and at `step` of a shard's move, the node in
+    `role` loses power.  The move must end without another wish."""
+
+    step: Step
+    role: str
+
+    def __call__(self, settings: Settings) -> Simulation:
+        return _Killing(settings, self)
+
+
+class _Killing(Elastic):
+    def __init__(self, settings: Settings, kill: Kill) -> None:
+        super().__init__(settings)
+        self.kill = kill
+        self.site.is_calm = False
+        # So every move copies a snapshot.
+        self.site.keep_entries, self.clients.think_us = 0, THINK_US[0]
+        self.checker.on_step = self._on_step
+
+    def run(self) -> None:
+        site, truth = self.site, self.checker
+        self.operator.found(self.count, 3)
+        self.wait(self.unfinished)
+        self.clock.run(self.clock.now_us + 2 * site.election_us)
+        for node in site.running():
+            for number in node.process.shards:
+                node.later(20_000 * number, node.process.take_snapshot, number)
+        # The source leads some shards and not others, and if possible not the map.
+        leaders = [truth.leader(shard.number) for shard in truth.map.shards]
+        self.operator.replace(min(leaders, key=truth.leader(MAP_GROUP).__eq__))
+        self.finish()
+
+    def _on_step(self, number: int, move: Move, step: Step) -> None:
+        coverage = self.checker.coverage
+        node = in_role(self.site, self.kill.role, number, move)
+        if node and step == self.kill.step and number != MAP_GROUP and not coverage["kills"]:
+            coverage["kills"] += 1
+            self.clock.after(0, node.crash, self.random.choice((1, 4)) * self.site.election_us)
+
+
+@dataclass(frozen=True)
+class HungDisk:
+    """Makes runs with one fault: the disk of a node hangs for good, and the node is replaced or
+    removed.  The disk hangs from `step` of the first move on, or from before the request.
+
+    If `is_idle`, no client writes meanwhile, and each move needs a new snapshot.
+    """
+
+    is_replaced: bool = True
+    step: Step | None = None
+    is_idle: bool = False
+
+    def __call__(self, settings: Settings) -> Simulation:
+        return _Hanging(settings, self)
+
+
+class _Hanging(Elastic):
+    def __init__(self, settings: Settings, plan: HungDisk) -> None:
+        super().__init__(settings)
+        self.plan = plan
+        self.site.is_calm = False
+        self.count = max(self.count, 4)
+
+    def run(self) -> None:
+        site, truth = self.site, self.checker
+        self.operator.found(self.count, 3)
+        self.wait(self.unfinished)
+        self.clock.run(self.clock.now_us + 2 * site.election_us)
+        if self.plan.is_idle:
+            self.clients.is_stopped = True
+            self.wait(self._restless)
+            for each in site.running():
+                each.process.agent.member.log_bytes_max = 0
+        node = site.nodes[truth.leader(self.random.choice((0, MAP_GROUP)))]
+
+        def on_step(number: int, move: Move, step: Step) -> None:
+            if step == self.plan.step and not node.is_broken:
+                node.hang_for_good()
+
+        truth.on_step = on_step
+        if self.plan.step is None:
+            node.hang_for_good()
+        if self.plan.is_replaced:
+            self.operator.replace(node.id)
+        else:
+            self.operator.ask(requests.Remove(node.id))
+        self.finish()
+
+
+class OldOrders(Elastic):
+    """A replacement is cancelled, and the orders for its moves come again: first to leaders that
+    remember a later epoch, then after a restart of all nodes."""
+
+    def run(self) -> None:
+        site, truth = self.site, self.checker
+        site.is_calm = False
+        self.operator.found(self.count, 3)
+        self.wait(self.unfinished)
+        truth.on_step = self._cancel
+        self.operator.replace(truth.map.shards[0].nodes[0])
+        self.wait(self.unfinished)
+        self._repeat()
+        for node in site.running():
+            node.crash(0)
+        self.clock.run(self.clock.now_us + 6 * site.election_us)
+        self._repeat()
+        self.finish()
+
+    def _repeat(self) -> None:
+        for node in self.site.running():
+            for at, order in enumerate(node.orders):
+                repeat(node, order, 50_000 * at)
+        self.clock.run(self.clock.now_us + 3 * self.site.election_us)
+
+    def _cancel(self, number: int, move: Move, step: Step) -> None:
+        if step == Step.LEARN:
+            self.operator.ask(requests.Cancel(self.checker.map.groups[number].job))

@@ -1,0 +1,339 @@
+"""What is committed in a simulated cluster, and the checks after every event.
+
+Numbers from 12 on mean what they do in `sim.checker`.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Any, Final, NoReturn
+
+from ringleader.consensus.constants import LEADER
+from ringleader.consensus.membership import ConfChange, Membership, NodeId
+from ringleader.consensus.quorum import Majority
+from ringleader.consensus.survivor import is_makeshift, written_off
+from ringleader.errors import InvariantViolation
+from ringleader.runtime.datadir.replica_ids import node_of
+from ringleader.runtime.membership.map.cluster_map import EMPTY, Group, Map, Move, Step, title
+from ringleader.sim.checker import STORY_EVENTS
+from ringleader.sim.clock import Clock
+
+INVARIANTS: Final = {
+    1: "a swap brings in a live voter that has caught up, keeps a live majority and its leader, "
+    "and is over only when a quorum of the new voters holds the log before it",
+    2: "no move crowds a zone, except on the way to a goal that had no free zone",
+    3: "one map for each epoch; moves keep their limits; a group's members are those of the map",
+    4: "a replica is deleted only after its group has confirmed that it is out",
+    5: "no life is used twice, and no member comes back with an empty disk",
+    6: "a term has one leader, and a shard's replicas end with the same keys: those of its slots",
+    7: "if nothing fails, clients get no errors but those of a change of leader",
+    8: "the status is healthy only if every replica works and is up to date, and calls a stop safe "
+    "only if every group keeps a majority of such replicas",
+    9: "the admin key in force was in no map that a removed node belonged to",
+    10: "a replica is taken to have lost entries only if its disk was put back",
+    12: "after healing, the goal is reached, nothing is left over, and every client is answered",
+    13: "the history is linearizable, and a connection's commands take effect in order",
+    14: "nothing raises",
+    15: "a write takes effect once if acknowledged, never if refused, and else at most once",
+}
+#: The design allows a new voter to lack this many entries.
+BEHIND_MAX: Final = 16
+#: A leader may take a silent member for live for this many election timeouts.
+SILENT_ELECTIONS: Final = 3
+#: A plan may rest on a suspicion of this age.
+SUSPECT_US: Final = 10_000_000
+
+
+@dataclass(slots=True)
+class Facts:
+    """One group.
+
+    commit, membership  the newest that any replica knew to be committed.
+    cores       the last core of each life, even if its process has ended.
+    entered     for each life that ever was a member: the commit index before that.
+    since       the last entry that the present voters have from the former ones.
+    alone       the member that a leader has proposed as the only voter, in this move.
+    disks       on which each life last began.
+    rolled_back the members that lost entries when their disk was put back.
+    heard_us    (member, node) -> when the member last got a message from there.
+    """
+
+    commit: int = 0
+    first_epoch: int = 0
+    since: int = 0
+    alone: NodeId | None = None
+    membership: Membership = field(default_factory=Membership)
+    leaders: dict[int, NodeId] = field(default_factory=dict)
+    cores: dict[NodeId, Any] = field(default_factory=dict)
+    entered: dict[NodeId, int] = field(default_factory=dict)
+    disks: dict[NodeId, str] = field(default_factory=dict)
+    heard_us: dict[tuple[NodeId, NodeId], int] = field(default_factory=dict)
+    lives: set[int] = field(default_factory=set)
+    written_off: set[NodeId] = field(default_factory=set)
+    rolled_back: set[NodeId] = field(default_factory=set)
+    confirmed_out: set[NodeId] = field(default_factory=set)
+    steps: set[Step] = field(default_factory=set)
+
+
+def crowding(map: Map, names: Iterable[str]) -> int:
+    """How many of these nodes are not the first in their zone."""
+    zones = [(map.nodes[name].dc, map.nodes[name].zone) for name in names]
+    return len(zones) - len(set(zones))
+
+
+def with_room(map: Map, names: tuple[str, ...]) -> list[str]:
+    """The nodes in free zones of the datacenters in which `names` share a zone."""
+    zones = Counter((map.nodes[name].dc, map.nodes[name].zone) for name in names)
+    crowded = {dc for (dc, _), count in zones.items() if count > 1}
+    return [
+        name
+        for name, node in map.nodes.items()
+        if node.dc in crowded and (node.dc, node.zone) not in zones
+        if node.weight and not node.leaving
+    ]
+
+
+class Truth:
+    """Believes no agent: it looks at cores, and at what they apply.
+
+    Attributes:
+        map: the newest committed one.
+        suspected_us: when a coordinator last took each node for down.
+        reported_us: when each process, by its boot number, made its reports.
+        on_step: is told when a move reaches a step for the first time.
+        on_leader: is told the group and the node of each new leader.
+    """
+
+    def __init__(self, clock: Clock, election_us: int) -> None:
+        self.clock = clock
+        self.election_us = election_us
+        self.map = EMPTY
+        self.groups: dict[int, Facts] = {}
+        self.coverage: Counter[str] = Counter()
+        self.suspected_us: dict[str, int] = {}
+        self.reported_us: dict[int, list[int]] = {}
+        self.on_step: Callable[[int, Move, Step], None] = lambda *_: None
+        self.on_leader: Callable[[int, str], None] = lambda *_: None
+        self.story: deque[tuple[int, tuple[object, ...]]] = deque(maxlen=STORY_EVENTS)
+        self._maps = [EMPTY]
+
+    def note(self, *words: object) -> None:
+        self.story.append((self.clock.now_us, words))
+
+    def violate(self, number: int, text: str) -> NoReturn:
+        now_s = self.clock.now_us / 1e6
+        story = (f"{at / 1e6:12.6f}  {' '.join(map(str, words))}" for at, words in self.story)
+        raise InvariantViolation(
+            f"invariant {number} at {now_s:.6f} s: {text}\nIt says: {INVARIANTS[number]}",
+            number=number,
+            time=now_s,
+            story=tuple(story),
+        )
+
+    def leader(self, number: int) -> str:
+        """The node that was elected last, or ""."""
+        leaders = self.groups[number].leaders if number in self.groups else {}
+        return node_of(leaders[max(leaders)]) if leaders else ""
+
+    def reach(self, number: int, step: Step, by: NodeId | None = None) -> None:
+        """A group's move is at this step, provided that `by` is its source or target."""
+        move = self.map.groups[number].move if number in self.map.groups else None
+        if move is None or move.undo or step in self.groups[number].steps:
+            return
+        end = move.source if step == Step.LEAD else move.target
+        if by is None or (end and end.member == by):
+            self._reach(number, move, step)
+
+    def _reach(self, number: int, move: Move, step: Step) -> None:
+        self.groups[number].steps.add(step)
+        self.coverage[f"step {step.value}: {step.name.lower().replace('_', ' ')}"] += 1
+        self.on_step(number, move, step)
+
+    # --- the map --------------------------------------------------------------------------------
+
+    def used(self, node: str, new: Map) -> None:
+        if new.epoch > self.map.epoch or new != self._maps[new.epoch]:
+            self.violate(3, f"{node} has a map of epoch {new.epoch} that was never committed")
+
+    def applied(self, node: str, new: Map) -> None:
+        """A replica of the map group has executed a command."""
+        old = self.map
+        if new.epoch != old.epoch + 1:
+            self.used(node, new)
+            return
+        self.map = new
+        self._maps.append(new)
+        for name in sorted(old.nodes.keys() - new.nodes.keys()):
+            if any(name in each.nodes and each.head.key == new.head.key for each in self._maps):
+                self.violate(9, f"{name} is removed at epoch {new.epoch}, and has the admin key")
+        for number, group in new.groups.items():
+            facts = self.groups.setdefault(number, Facts())
+            if number not in old.groups:
+                facts.first_epoch = new.epoch
+                facts.lives.update(each.life for each in group.replicas)
+                if old.epoch:
+                    self.coverage["splits"] += 1
+            elif group != old.groups[number]:
+                self.note("epoch", new.epoch, Told(group))
+                self._changed(old.groups[number], group)
+        for id, job in new.jobs.items():
+            if job.state != "running" and old.jobs.get(id) != job:
+                self.coverage[f"jobs {job.state}: {job.kind}"] += 1
+
+    def _changed(self, old: Group, new: Group) -> None:
+        self._check_members(new.number)
+        before, after = ((it.source, it.target) if it else None for it in (old.move, new.move))
+        if old.move and before != after:
+            self.groups[new.number].alone = None
+            if set(old.replicas) == set(new.replicas):
+                self.coverage["moves undone"] += 1
+            else:
+                self._check_handed_over(new)
+                self._reach(new.number, old.move, Step.DELETE)
+        worst = max(crowding(self._maps[-2], old.goal), crowding(self.map, new.nodes))
+        if set(new.goal) != set(old.goal) and crowding(self.map, new.goal) > worst:
+            since_us = self.clock.now_us - SUSPECT_US
+            for name in with_room(self.map, new.goal):
+                if self.suspected_us.get(name, since_us) <= since_us:
+                    self.violate(2, f"{Told(new)}: the zone of {name} is free")
+        if new.move and before != after:
+            self._begun(new, new.move)
+
+    def _check_handed_over(self, group: Group) -> None:
+        facts, members = self.groups[group.number], [each.member for each in group.replicas]
+        held = {id: core.log.last for id, core in facts.cores.items()}
+        lacking = [id for id in members if held.get(id, 0) < facts.since]
+        lacking = [id for id in lacking if id not in facts.rolled_back]
+        if len(members) == 2:
+            lacking = [id for id in lacking if id not in facts.written_off]
+        if 2 * len(lacking) >= len(members):
+            self.violate(1, f"{Told(group)}: the move is over, but {lacking} lack {facts.since}")
+
+    def _begun(self, group: Group, move: Move) -> None:
+        map, facts = self.map, self.groups[group.number]
+        if map.policy.paused:
+            self.violate(3, f"{Told(group)}: the move begins during a pause")
+        for side in ("source", "target"):
+            busy = [end.node for _, each in map.moves() if (end := getattr(each, side))]
+            if (own := getattr(move, side)) and busy.count(own.node) > map.policy.moves:
+                self.violate(3, f"{own.node} is the {side} of {busy.count(own.node)} moves")
+        if move.target:
+            if move.target.life in facts.lives:
+                self.violate(5, f"{Told(group)}: life {move.target.life} was used before")
+            facts.lives.add(move.target.life)
+            after = [each.node for each in (*group.replicas, move.target) if each != move.source]
+            if crowding(map, after) > max(crowding(map, group.nodes), crowding(map, group.goal)):
+                self.violate(2, f"{Told(group)}: the move crowds a zone")
+        facts.steps.clear()
+        self.reach(group.number, Step.MAKE)
+
+    def _check_members(self, number: int) -> None:
+        group, now = self.map.groups.get(number), self.groups[number].membership
+        if group is None or not now.voters:
+            return
+        move = group.move or Move(None, None)
+        most = {each.member for each in (*group.replicas, move.target) if each}
+        least = {each.member for each in group.replicas if each != move.source}
+        if not (least <= {*now.voters} and {*now.members} <= most):
+            self.violate(3, f"the map has {Told(group)}, but the group has {now}")
+        if move.source and move.target and len(now.voters) < len(group.replicas):
+            self.violate(1, f"{Told(group)} has lost a voter: {now}")
+        done = least | {each.member for each in (move.target,) if each}
+        if {*now.voters} == done and not now.joint:
+            self.reach(number, Step.ROUTE)
+
+    # --- replicas -------------------------------------------------------------------------------
+
+    def started(self, number: int, core: Any, disk: str) -> None:
+        facts, id = self.groups.setdefault(number, Facts()), core.id
+        if id in facts.entered and facts.disks.get(id, disk) != disk:
+            self.violate(5, f"{id} of {title(number)} begins again on an empty disk")
+        node = self.map.nodes.get(node_of(id))
+        if id in facts.written_off and node and not node.is_gone:
+            self.violate(5, f"{id} of {title(number)} was written off, and begins")
+        facts.cores[id], facts.disks[id] = core, disk
+
+    def after(self, number: int, core: Any) -> None:
+        """An event may have changed this core."""
+        facts = self.groups[number]
+        if core.role_number == LEADER and facts.leaders.get(core.term) != core.id:
+            if (other := facts.leaders.setdefault(core.term, core.id)) != core.id:
+                self.violate(6, f"{other} and {core.id} lead {title(number)} in one term")
+            self.note(core.id, "leads", title(number))
+            self.coverage["elections"] += 1
+            self.on_leader(number, node_of(core.id))
+        if core.losses and (intact := core.losses.keys() - facts.rolled_back):
+            self.violate(
+                10, f"{core.id} finds that {sorted(intact)} lost entries of {title(number)}"
+            )
+        if core.config.quorum is not Majority:
+            facts.written_off |= written_off(core.config)
+            if core.commit > facts.commit and is_makeshift(core.quorum):
+                self.coverage["commits of a pair's survivor"] += 1
+        if core.commit > facts.commit:
+            before, facts.commit = facts.commit, core.commit
+            now = core.membership_at(core.commit)
+            if now is not facts.membership and now.voters:
+                if facts.membership.voters not in ((), now.voters):
+                    facts.since = next(at for at, it in core.memberships if it is now) - 1
+                is_new, facts.membership = now != facts.membership, now
+                if is_new:
+                    self.note(title(number), "commits", now)
+                    facts.entered = dict.fromkeys(now.members, before) | facts.entered
+                    self._check_members(number)
+
+    def proposed(self, number: int, core: Any, old: Membership, change: ConfChange) -> None:
+        """A leader has proposed a change of membership."""
+        facts, said = self.groups[number], f"{core.id} proposes {change} in {title(number)}"
+        self.note(said)
+        if change.learners:
+            self.reach(number, Step.LEARN)
+        voters = {*old.voters, *change.voters} - {*change.remove}
+        if voters == {*old.voters}:
+            return
+        if len(voters) == 1:
+            facts.alone = core.id
+        since_us = max(0, self.clock.now_us - SILENT_ELECTIONS * self.election_us)
+        live = {id for id in voters if facts.heard_us.get((core.id, node_of(id)), 0) > since_us}
+        live.add(core.id)
+        if core.id not in voters:
+            self.violate(1, f"{said}: it removes itself")
+        if 2 * len(live) <= len(voters) or not live.issuperset(change.voters):
+            self.violate(1, f"{said}: only {sorted(live)} are live")
+        for id in change.voters:
+            held, due = facts.cores[id].log.last, facts.entered.get(id, facts.commit)
+            if (not held or held + BEHIND_MAX < due) and id not in facts.rolled_back:
+                self.violate(1, f"{said}: {id} has {held} of {due} entries")
+        self.reach(number, Step.SWAP)
+
+    def dropped(self, number: int, id: NodeId) -> None:
+        facts = self.groups[number]
+        self.note(id, "drops", title(number))
+        self.coverage["replicas dropped"] += 1
+        if id in facts.membership.members:
+            self.violate(4, f"{id} drops {title(number)}, which has {facts.membership}")
+        if id not in facts.confirmed_out:
+            self.violate(4, f"{id} drops {title(number)} without the word of a leader")
+
+
+@dataclass(slots=True)
+class Told:
+    """A group of the map in words, which are made only for a failure."""
+
+    group: Group
+
+    def __str__(self) -> str:
+        group = self.group
+        words = [f"{title(group.number)} on", *(each.member for each in group.replicas)]
+        if group.goal:
+            words += ["goal", *group.goal]
+        if move := group.move:
+            ends = (each.member if each else "-" for each in (move.source, move.target))
+            words += ["undo" if move.undo else move.step.name.lower(), " > ".join(ends)]
+        if group.debts:
+            words += ["debts", *(each.member for each in group.debts)]
+        if group.parent is not None:
+            words.append(f"parent {group.parent}")
+        return " ".join(words)

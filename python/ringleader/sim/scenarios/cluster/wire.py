@@ -1,0 +1,129 @@
+"""The connections of one simulated process.
+
+Messages of cores and agents travel in frames, which suffer every fault of `sim.network`.  A router
+relies on TCP: so its requests and responses come once and in order, and wait while a link is cut.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import Any, Final
+
+from ringleader.runtime.peers.codec import Request, Response
+from ringleader.runtime.peers.peer import Responder
+from ringleader.sim.scenarios.cluster.computer import Computer
+
+#: A peer without a frame for this long is silent.  After twice as long, it is not connected.
+SILENT_US: Final = 1_200_000
+RETRANSMIT_US: Final = 200_000
+#: With faults of the network, this share of the agents' messages comes again, up to so much later.
+ECHO_RATE: Final = 0.1
+ECHO_US: Final = 8_000_000
+
+
+class Frame:
+    """What one turn sends to one peer."""
+
+    __slots__ = ("claims", "data", "messages", "sender", "to")
+
+    def __init__(self, sender: str, to: str) -> None:
+        self.sender = sender
+        self.to = to
+        self.messages: list[tuple[int, Any]] = []
+        self.data: list[bytes] = []
+        self.claims: list[tuple[int, int]] | None = None
+
+
+class _Pipe:
+    """One direction of a connection to the process that runs on `target` now."""
+
+    def __init__(self, source: Computer, target: Computer, take: Callable[[Any], None]) -> None:
+        self.life = target.life
+        self._target = target
+        self._take = take
+        self._link = source.site.network.link(source.id, target.id)
+        self._queue: deque[object] = deque()
+
+    def send(self, item: object) -> None:
+        self._queue.append(item)
+        delay_us = self._target.random.choice(self._link.table) + self._link.extra_us
+        self._target.site.clock.after(delay_us, self._arrive)
+
+    def _arrive(self, _: None) -> None:
+        if self._link.cut or self._link.clog is not None:
+            self._target.site.clock.after(RETRANSMIT_US, self._arrive)
+        elif self._target.life == self.life:
+            self._target.run(self._take, self._queue.popleft())
+
+
+class Wire:
+    """The `router.Calls` of a process, and its frames.
+
+    Attributes:
+        heard_us: when the last frame of each peer came.
+        frames: those of this turn, by peer.
+    """
+
+    def __init__(self, computer: Computer) -> None:
+        self.computer = computer
+        self.clock = computer.site.clock
+        self.heard_us: dict[str, int] = {}
+        self.frames: dict[str, Frame] = {}
+        self._pipes: dict[str, _Pipe] = {}
+        self._calls: dict[int, tuple[Callable[[Response], None], str, int]] = {}
+        self._count = 0
+
+    def frame(self, to: str) -> Frame:
+        frame = self.frames.get(to)
+        if frame is None:
+            frame = self.frames[to] = Frame(self.computer.id, to)
+        return frame
+
+    def send_data(self, to: str, data: bytes) -> None:
+        self.frame(to).data.append(data)
+        random = self.computer.random
+        if self.computer.site.network.faults.duplicate_rate and random.random() < ECHO_RATE:
+            echo = Frame(self.computer.id, to)
+            echo.data.append(data)
+            self.clock.after(random.randrange(ECHO_US), self._echo, echo)
+
+    def _echo(self, frame: Frame) -> None:
+        if not self.computer.site.is_healed:
+            self.computer.port.send([frame])
+
+    def flush(self) -> None:
+        frames, self.frames = self.frames, {}
+        self.computer.port.send([*frames.values()])
+
+    def silent(self, peer: str) -> bool:
+        return peer not in self.heard_us or self.clock.now_us - self.heard_us[peer] > SILENT_US
+
+    def connected(self, peer: str) -> bool:
+        return peer in self.heard_us and self.clock.now_us - self.heard_us[peer] < 2 * SILENT_US
+
+    def call(self, peer: str, request: Request, done: Callable[[Response], None]) -> bool:
+        other = self.computer.site.nodes[peer]
+        if peer not in self._pipes or self._pipes[peer].life != other.life:
+            self._pipes[peer] = self._connect(other)
+        request.id = self._count = self._count + 1
+        self._calls[request.id] = done, peer, self.clock.now_us + 1000 * request.budget_ms
+        self._pipes[peer].send(request)
+        return True
+
+    def _connect(self, other: Computer) -> _Pipe:
+        back = _Pipe(other, self.computer, self._answer)
+        unused: Any = None  # only very long replies ask for the peer
+        respond = Responder(lambda _, __, response: back.send(response), unused, 0)
+        router = other.process.router
+        return _Pipe(self.computer, other, lambda request: router.serve([request], respond))
+
+    def _answer(self, response: Response) -> None:
+        if call := self._calls.pop(response.id, None):
+            call[0](response)
+
+    def give_up(self) -> None:
+        """End the calls that will get no answer."""
+        for id, (_, peer, due_us) in [*self._calls.items()]:
+            if due_us < self.clock.now_us or not self.connected(peer):
+                self._answer(Response(id, "lost"))

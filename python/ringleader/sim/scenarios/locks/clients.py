@@ -1,0 +1,252 @@
+"""What simulated clients do.
+
+A client runs two jobs on one session.  A job is a generator.  It yields requests, to wait for their
+replies or the loss of the connection; a time in microseconds, to sleep; or None, to wait for an
+event.  No request has a timeout, so one that the cell forgets keeps the run from ending.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from dataclasses import dataclass, field
+from functools import partial
+from random import Random
+from typing import Final, TypeAlias
+
+from ringleader.locks.claims import DELAY
+from ringleader.locks.jute import Op, Reader
+from ringleader.services.locks import commands as c
+from ringleader.sim.scenarios.locks.mirror import EXCLUSIVE, SHARED, ahead, parent, sequencer
+from ringleader.sim.scenarios.locks.session import CACHED, Session, World
+from ringleader.sim.scenarios.locks.truth import LOCKS
+from ringleader.sim.scenarios.locks.wire import Request, create, read, sync, watch_below, write
+
+#: The znodes whose history is checked.  They are persistent, and written without a version.
+KEYS: Final = (CACHED + b"/a", CACHED + b"/b", b"/key")
+_BOX, _ITEM, _TTL, _MEMBER = b"/box", b"/box/item", CACHED + b"/ttl", CACHED + b"/member"
+
+Job: TypeAlias = Generator[list[Request] | int | None, None, None]
+
+
+@dataclass
+class Service:
+    """What the locks protect.  Each client is also one of its servers.
+
+    writes      the claim and generation of each write that was sent to it.
+    highest     lock -> the highest exclusive generation that it has taken.
+    believed    client -> the claim that it believes to hold, and in which session.
+    """
+
+    writes: list[tuple[bytes, int]] = field(default_factory=list)
+    highest: dict[bytes, int] = field(default_factory=dict)
+    believed: dict[Session, tuple[bytes, int]] = field(default_factory=dict)
+
+
+class Client(Session):
+    """`answered`, `stopped`, `waiting` and `operation` are as in `sim.workload.Client`."""
+
+    def __init__(self, world: World, service: Service, number: int, seed: int) -> None:
+        super().__init__(world, number, Random(seed))
+        self.service = service
+        self.answered = 0
+        self.stopped = False
+        self._jobs: list[Job] = []
+        self._values = 0
+
+    @property
+    def waiting(self) -> str | None:
+        if self.has_left:
+            return self.truth.leftover()
+        it = self.connection
+        return f"{[*it.pending] or 'a lock'}" if it and it.attachment else "a connection"
+
+    operation = waiting
+
+    def begin(self, _: None = None) -> None:
+        while self._jobs:
+            self._jobs.pop().close()
+        self._start(self._main())
+
+    def _start(self, job: Job) -> None:
+        self._jobs.append(job)
+        self.later(0, partial(self._step, job))
+
+    def _step(self, job: Job) -> None:
+        try:
+            wish = next(job)
+        except StopIteration:
+            return
+        then = partial(self._step, job)
+        if wish is None:
+            self.sleepers.append(then)
+        elif isinstance(wish, int):
+            self.later(wish, then)
+        else:
+            wish[-1].then = then
+            self.send(wish)
+
+    def _ask(self, *requests: Request) -> Job:
+        while not self.is_attached:
+            yield None
+        yield [*requests]
+
+    def _insist(self, operation: c.Operation) -> Job:
+        while True:
+            yield from self._ask(request := write(operation))
+            if request.code is not None:
+                return
+
+    def _pause_us(self, units: int) -> int:
+        return self.random.randrange(units * self.truth.unit_us)
+
+    def _value(self) -> bytes:
+        self._values += 1
+        return b"%d.%d" % (self.number, self._values)
+
+    def misbehave(self) -> None:
+        """Hang, die, reconnect, or lose the network for a while."""
+        random, truth = self.random, self.truth
+        kind = random.choice(("hang", "hang", "die", "reconnect", "reconnect", "stall"))
+        # Often just so long that the client's return races with the expiry.
+        lasts_us = self.timeout_ms * random.choice((random.randrange(2000), 1000))
+        truth.coverage[f"cell: clients that {kind}"] += 1
+        truth.cluster.note("client", 0, f"{self.number}: {kind}")
+        if kind == "hang":
+            self.hangs_until_us = truth.clock.now_us + lasts_us
+        elif kind != "stall":
+            if kind == "die" and self.connection and self.is_attached:
+                self.world.dead.add(self.connection.attachment)
+                self.send([write(create(_MEMBER + b"_", b"", c.EPHEMERAL))])
+            self.disconnect(is_silent=random.random() < 0.5)
+            if kind == "die":
+                self.forget()
+                self.begin()
+            self.later(0, self.connect)
+        elif self.connection is not None:
+            self.connection.socket.stall(random.randrange(2), lasts_us)
+
+    # --- data -----------------------------------------------------------------------------------
+
+    def _main(self) -> Job:
+        if CACHED not in self.truth.mirror.state:
+            delay = create(DELAY + LOCKS[0], b"%d" % (3 * self.truth.unit_us // 1000))
+            yield from self._insist(c.Multi([*map(create, (*LOCKS, CACHED, *KEYS)), delay]))
+        yield from self._ask(sync())
+        self._start(locking := self._locking())
+        while not self.stopped:
+            if self.service.writes and self.random.random() < 0.3:
+                yield from self._serve()
+            else:
+                yield from self._ask(*(requests := self._draw_packet()))
+                self.answered += requests[-1].code is not None
+            yield self._pause_us(6)
+        while locking in self._jobs:
+            yield self.truth.unit_us // 2
+        yield from self._ask(write(c.Close()))
+        self.has_left = True
+        self.forget()
+
+    def _draw_packet(self) -> list[Request]:
+        random, requests = self.random, []
+        if self.number % 2 == 0 and not (self.caching and self.caching.code == 0):
+            requests.append(write(c.Cache(CACHED, True)))
+        elif self.caching and random.random() < 0.03:
+            requests.append(write(c.Cache(CACHED, False)))
+        for _ in range(random.choice((1, 1, 1, 2, 5))):
+            kind, key = random.random(), random.choice(KEYS)
+            if kind < 0.3:
+                requests.append(write(self._draw_part()))
+            elif kind < 0.42:
+                requests += map(write, self._draw_others())
+            elif kind < 0.6:
+                requests += [sync(), *(read(Op.GET_DATA, it, is_current=True) for it in KEYS)]
+            elif kind < 0.7:
+                requests.append(watch_below(random.choice((CACHED, LOCKS[1]))))
+            else:
+                op = random.choice((Op.GET_DATA, Op.EXISTS, Op.GET_CHILDREN))
+                path = random.choice((key, key, key, CACHED, _MEMBER, _TTL))
+                requests.append(read(op, path, watches=random.random() < 0.5))
+        if self.caching and random.random() < 0.5:
+            requests += [read(Op.GET_DATA, key) for key in KEYS[:2]]
+        return requests
+
+    def _draw_part(self) -> c.Part:
+        key, value = self.random.choice(KEYS), self._value()
+        if self.random.random() < 0.7:
+            return c.SetData(key, value, -1)
+        return create(key, value) if self.random.random() < 0.7 else c.Delete(key, -1)
+
+    def _draw_others(self) -> list[c.Operation]:
+        match self.random.randrange(6):
+            case 0:
+                return [create(_MEMBER, self._value(), c.EPHEMERAL)]
+            case 1:
+                ttl_ms = 1 + self._pause_us(3) // 1000
+                return [create(_TTL, b"", c.TTL, ttl_ms), c.SetData(_TTL, self._value(), -1)]
+            case 2:
+                return [create(_BOX, b"", c.CONTAINER), create(_ITEM), c.Delete(_ITEM, 0)]
+            case 3:  # mostly undone
+                return [c.Multi([c.Delete(_MEMBER, -1), self._draw_part(), c.Check(KEYS[0], 1)])]
+        return [c.Multi([self._draw_part(), self._draw_part()])]
+
+    # --- locks ----------------------------------------------------------------------------------
+
+    def _locking(self) -> Job:
+        random = self.random
+        while not self.stopped:
+            name = b"%x-%b" % (random.getrandbits(8), self._value())
+            marker = SHARED if random.random() < 0.3 else EXCLUSIVE
+            yield from self._lock(random.choice(LOCKS) + b"/" + name + marker)
+            for _ in range(random.randrange(12)):
+                yield 0 if self.stopped else self._pause_us(2)
+        self._jobs.pop()
+
+    def _lock(self, prefix: bytes) -> Job:
+        """As kazoo does it: a client finds its claim by the prefix, also after a lost reply."""
+        lock, first = parent(prefix), [write(create(prefix, b"", c.EPHEMERAL))]
+        while True:
+            yield from self._ask(*first, listing := read(Op.GET_CHILDREN, lock))
+            first = []
+            if listing.code is None:
+                continue
+            claims = [lock + b"/" + name for name in Reader(listing.reply).strings()]
+            if not (own := next((each for each in claims if each.startswith(prefix)), None)):
+                return
+            if not (others := ahead(own, claims)):
+                break
+            other = max(others, key=lambda claim: claim[-10:])
+            yield from self._ask(watch := read(Op.EXISTS, other, watches=True))
+            if watch.code == 0:
+                yield None
+        yield from self._hold(own, self.truth.mirror.steps[listing.zxid].state[own].czxid)
+        yield from self._insist(c.Delete(own, -1))
+
+    def _hold(self, own: bytes, generation: int) -> Job:
+        believed = self.service.believed
+        self.truth.coverage["cell: locks taken"] += 1
+        for other, (claim, session) in () if self.is_in_doubt else believed.items():
+            is_sure = other.id == session and other.is_attached and not other.is_in_doubt
+            if is_sure and parent(claim) == parent(own) and EXCLUSIVE in claim + own:
+                self.truth.violate("belief", f"{own!r} and {claim!r} are both believed to hold")
+        believed[self] = own, self.id
+        self.service.writes.append((own, generation))
+        yield 0 if self.stopped else self._pause_us(3)
+        if self.random.random() < 0.2:
+            guard = c.Check(sequencer(own, generation), -1)
+            yield from self._ask(write(c.Multi([guard, self._draw_part()])))
+        del believed[self]
+
+    def _serve(self) -> Job:
+        """A write reaches the service, maybe late."""
+        claim, generation = self.random.choice(self.service.writes[-3:])
+        highest, lock = self.service.highest, parent(claim)
+        before = highest.get(lock, 0)
+        yield from self._ask(check := read(Op.EXISTS, sequencer(claim, generation)))
+        if check.code:
+            self.truth.coverage["cell: sequencers refused"] += 1
+        elif check.code == 0:
+            self.truth.coverage["cell: sequencers accepted"] += 1
+            if generation < before:
+                self.truth.violate("sequencer", f"generation {generation} passes after {before}")
+            if EXCLUSIVE in claim:
+                highest[lock] = max(generation, highest.get(lock, 0))

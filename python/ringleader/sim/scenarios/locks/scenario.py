@@ -1,0 +1,216 @@
+"""A `sim.workload.Scenario` with a cell on every node.
+
+It adds these checks to the group's invariants, numbered as in `sim.checker`:
+
+     5  the tree and every reply equal the mirror's; snapshots are equal byte for byte, after every
+        entry and every restore
+    12  after all faults are healed, every request is answered and every waiter gets its lock; then
+        all sessions, placeholders and due znodes go
+    13  writes, and reads behind a `sync`, are linearizable for each znode
+    16  `truth.RULES`
+
+And these faults: processes pause, leaders stall again and again, wall clocks jump, replicas lag,
+clients misbehave, and commands reach the log late or again.  Some runs begin below the level that
+has checkpoints.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from random import Random
+from typing import Any
+
+from ringleader.consensus.membership import NodeId
+from ringleader.limits import CELL_CONTAINER_MS, CELL_STALL_S
+from ringleader.locks.jute import Reader
+from ringleader.services.locks import commands as c
+from ringleader.sim.cluster import Cluster, SimNode
+from ringleader.sim.linearizability import Operation, check
+from ringleader.sim.scenarios.locks.clients import KEYS, Client, Service
+from ringleader.sim.scenarios.locks.library import LibraryClient
+from ringleader.sim.scenarios.locks.mirror import ZnodeModel
+from ringleader.sim.scenarios.locks.replica import Replica, WatchedMachine
+from ringleader.sim.scenarios.locks.session import World
+from ringleader.sim.scenarios.locks.truth import RULES, Truth
+from ringleader.sim.scenarios.locks.wire import Request
+from ringleader.sim.scenarios.store.watched import NodeTime
+from ringleader.sim.workload import Undecided, Workload
+
+
+class CellWorkload(Workload):
+    """The replicas and the clients of one run."""
+
+    def __init__(self, cluster: Cluster, seed: int, rules: Collection[str], **sizes: int) -> None:
+        self.random = Random(f"{seed}:cell")
+        self.truth = Truth(cluster, rules, cache_units=self.random.choice((3, 4, 8)))
+        self.world = World(self.truth)
+        self.service = Service()
+        self._times: dict[NodeId, NodeTime] = {}
+        #: A kind of command and its attachment -> until when these are kept from the log.
+        self._kept_us: dict[tuple[type, int], int] = {}
+        super().__init__(cluster, seed, **sizes)
+        cluster.on_start = self._start
+        for node in cluster.nodes.values():
+            self._start(node)
+        if [*cluster.faults.parts]:
+            self._every(4, self._disturb_client)
+            if len(self.clients) > len(self.world.sessions):
+                self._every(12, self._disturb_library)
+        if cluster.faults.network.partition_every_us:
+            self._every(10, self._lag)
+            self._every(40, self._isolate)
+        if cluster.faults.clock.late_rate:
+            self._every(15, self._pause)
+            self._every(10, self._jump)
+            if seed % 3 == 0:
+                self._every(8, self.stall_leader)
+            if seed % 7 == 0:
+                self.truth.expiry.level_us = self.random.randrange(40 * self.truth.unit_us)
+
+    def client(self, number: int, seed: int) -> Any:
+        if number % 6 >= 4:  # two of the usual six
+            return LibraryClient(self.world, number, seed)
+        return Client(self.world, self.service, number, seed)
+
+    def _start(self, node: SimNode) -> None:
+        if node.id not in self._times:
+            self._times[node.id] = NodeTime(node, Random(f"{self.cluster.seed}:wall:{node.id}"))
+        replica = self.world.replicas[node.id] = Replica(self.truth, node, self._times[node.id])
+        replica.group.passes = self._passes
+
+    # --- faults ---------------------------------------------------------------------------------
+
+    def _every(self, units: int, fault: Callable[[Random], None]) -> None:
+        """Each fault has its own generator, so that a run with an earlier end begins the same."""
+        random, most_us = Random(self.random.random()), 2 * units * self.truth.unit_us
+        at_us = 0
+        while (at_us := at_us + random.randrange(most_us)) < self.cluster.until_us:
+            self.cluster.clock.at(at_us, fault, Random(random.random()))
+
+    def _some_node(self, random: Random) -> NodeId:
+        leader = self.cluster.leader()
+        return leader.id if leader and random.random() < 0.5 else random.choice([*self._times])
+
+    def _disturb_client(self, random: Random) -> None:
+        holders = [*self.service.believed] if random.random() < 0.4 else []
+        client: Any = random.choice(holders or self.world.sessions)
+        client.misbehave()
+
+    def _disturb_library(self, random: Random) -> None:
+        clients: list[Any] = self.clients
+        random.choice([each for each in clients if isinstance(each, LibraryClient)]).misbehave()
+
+    def _pause(self, random: Random) -> None:
+        most_us = random.choice((4, 4, 16)) * self.truth.unit_us
+        self.world.replicas[self._some_node(random)].pause(random.randrange(most_us))
+
+    def stall_leader(self, random: Random) -> None:
+        """Stop the leader just so long that it counts as an outage, or have it hand over."""
+        if (leader := self.cluster.leader()) is None:
+            return
+        self.truth.coverage["cell: short outages"] += 1
+        replica, others = self.world.replicas[leader.id], {*self.cluster.members} - {leader.id}
+        if others and random.random() < 0.4:
+            replica.do(partial(leader.transfer, random.choice(sorted(others))))
+        else:
+            replica.pause(round(CELL_STALL_S * random.uniform(1.1, 1.5) * 1e6))
+
+    def _jump(self, random: Random) -> None:
+        most_ms = random.choice((5_000, 3 * CELL_CONTAINER_MS))
+        node, by_ms = self._some_node(random), random.randint(-most_ms, most_ms)
+        self._times[node].offset_ms += by_ms
+        self.cluster.note("wall clock", node, f"jumps by {by_ms} ms")
+        self.truth.coverage["jumps of wall clocks"] += 1
+
+    def _lag(self, random: Random) -> None:
+        """A replica falls behind, but keeps its clients.  It may need a snapshot afterwards."""
+        clock, leader = self.cluster.clock, self.cluster.leader()
+        replica = self.world.replicas[random.choice(self.cluster.members)]
+        if leader is None or leader is replica.node:
+            return
+        self.cluster.note("lags", replica.node.id, "")
+        if random.random() < 0.6:
+            replica.lag_us = clock.now_us, clock.now_us + random.randrange(16 * self.truth.unit_us)
+        else:
+            replica.deaf_us = clock.now_us + random.randrange(5 * self.truth.unit_us)
+            clock.at(replica.deaf_us, lambda _: leader.take_snapshot())
+
+    def _isolate(self, random: Random) -> None:
+        """Cut off the leader for so long that the others can expire its clients."""
+        cluster, network = self.cluster, self.cluster.network
+        if (leader := cluster.leader()) is not None:
+            cluster.note("is cut off", leader.id, "")
+            network.isolate(leader.id)
+            lasts_us = 16 * self.truth.unit_us
+            cluster.clock.after(lasts_us, partial(network.mend, network.nodes), [leader.id])
+            cluster.clock.after(lasts_us, partial(network.mend, [leader.id]), network.nodes)
+
+    def _passes(self, command: c.Command) -> bool:
+        """Delay expiries and the writes of dead clients.  A link or a shard's queue can keep a
+        command for any time, even into a later term, but that is too rare to wait for."""
+        cluster, now_us = self.cluster, self.cluster.clock.now_us
+        if isinstance(command, c.Expire):
+            units = self.random.choice((0, 0, 2, 6))
+        elif isinstance(command, c.Write) and command.attachment in self.world.dead:
+            units = self.random.choice((0, 16))
+        else:
+            return True
+        key, end_us = (type(command), command.attachment), now_us + units * self.truth.unit_us
+        if self._kept_us.setdefault(key, min(end_us, cluster.until_us)) <= now_us:
+            return True
+        cluster.clock.at(self._kept_us[key], self._propose, [command])
+        return False
+
+    def _propose(self, commands: list[c.Command]) -> None:
+        if (leader := self.cluster.leader()) is not None:
+            replica = self.world.replicas[leader.id]
+            replica.do(partial(replica.group.propose, commands))
+
+    def burst(self, node: SimNode, random: Random) -> None:
+        """Propose old commands again."""
+        for old in (self.truth.proposed, self.truth.proposed[-20:]):
+            self._propose(random.sample(old, min(len(old), 4)))
+
+    # --- the history ----------------------------------------------------------------------------
+
+    def close(self, applied: object) -> Sequence[Operation]:
+        return [
+            Operation(client, key, call, result, request.sent_us, request.done_us)
+            for client, request in self.world.requests
+            if request.zxid
+            for key, call, result in self._calls(request)
+            if key in KEYS
+        ]
+
+    def _calls(self, request: Request) -> Iterator[tuple[bytes, Any, Any]]:
+        op, step = request.operation, self.truth.mirror.steps[request.zxid]
+        if request.is_current:
+            data = None if request.code else Reader(request.reply).buffer()
+            yield request.path, ("Get", None), data
+        for part in op.parts if isinstance(op, c.Multi) and step.events else [op]:
+            if isinstance(part, (c.Create, c.SetData, c.Delete)):
+                call = type(part).__name__, getattr(part, "data", None)
+                yield part.path, call, not step.reply[0]
+
+
+@dataclass(frozen=True)
+class Cells:
+    """The scenario of `ringleader simulate --machine cell`.  It checks these `rules`."""
+
+    rules: Collection[str] = tuple(RULES)
+    #: As in a real node, groups have no witnesses, and each driver has its own core.
+    plain = True
+
+    def machine(self, cluster: Cluster, node: NodeId) -> WatchedMachine:
+        return WatchedMachine(cluster)
+
+    def workload(self, cluster: Cluster, seed: int, **sizes: int) -> Workload:
+        return CellWorkload(cluster, seed, self.rules, **sizes)
+
+    def problem(self, history: Sequence[Operation]) -> str:
+        verdict = check(history, ZnodeModel())
+        if verdict.outcome == "unknown":
+            raise Undecided(str(verdict))
+        return "" if verdict.ok else str(verdict)

@@ -1,0 +1,61 @@
+"""A `sim.workload.Scenario` whose machine is a `Store`, with a `Shard` above every driver.
+
+It adds these checks to the group's invariants, numbered as in `sim.checker`:
+
+     5  every store equals the mirror after every entry, and gives its replies
+     9  a linearizable read is answered from a state that has all entries committed before it began
+    12  after all faults are healed, every command is answered, and due keys expire
+    13  each key's history is linearizable, where an expiry is an event of its own
+    14  nothing raises; `inflight`, `settled` and `answering` are correct
+    15  a command is answered once; a refused command never takes effect
+    16  the other guarantees of `runtime.groups.replica`: commands take effect in the order they
+    were
+        sent (rule 4), also across keys; a stale read is as fresh as its bound (rule 6); an EXEC
+        takes effect if and only if no watched key was modified; under any faults, no command waits
+        beyond its patience (rule 7)
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from ringleader.sim.linearizability import Operation, check
+from ringleader.sim.scenarios.store.clients import ShardWorkload
+from ringleader.sim.scenarios.store.mirror import KeyModel
+from ringleader.sim.scenarios.store.watched import ShardMachine
+from ringleader.sim.workload import Undecided, Workload
+
+if TYPE_CHECKING:
+    from ringleader.consensus.membership import NodeId
+    from ringleader.sim.cluster import Cluster
+
+
+class Shards:
+    """The scenario of `ringleader simulate --machine store`."""
+
+    #: As in a real node, groups have no witnesses, and each driver has its own core.
+    plain = True
+
+    def machine(self, cluster: Cluster, node: NodeId) -> ShardMachine:
+        return ShardMachine(cluster, node)
+
+    def workload(
+        self,
+        cluster: Cluster,
+        seed: int,
+        *,
+        clients: int,
+        keys: int,
+        think_us: int,
+        timeout_us: int,
+    ) -> Workload:
+        return ShardWorkload(
+            cluster, seed, clients=clients, keys=keys, think_us=think_us, timeout_us=timeout_us
+        )
+
+    def problem(self, history: Sequence[Operation]) -> str:
+        verdict = check(history, KeyModel())
+        if verdict.outcome == "unknown":
+            raise Undecided(str(verdict))
+        return "" if verdict.ok else str(verdict)

@@ -1,0 +1,108 @@
+"""The level in force: what a directory says of it, when it may rise, and who refuses whom."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from ringleader.errors import IdentityError
+from ringleader.runtime.datadir import checksummed, identity
+from ringleader.runtime.datadir.about import About
+from ringleader.runtime.datadir.identity import Identity
+from ringleader.runtime.datadir.level import FIRST, NEWEST, Level, founding, is_new_cluster, missing
+
+CLUSTER = Identity("orders", "raft", 1, (("a", "b", "c"),))
+OLD, NEW = About(), About(FIRST, NEWEST, NEWEST)
+
+
+def fields_of(directory: Path) -> dict[str, object]:
+    found: dict[str, object] = json.loads((directory / "identity.json").read_text("utf-8"))
+    return found
+
+
+def change(directory: Path, **changes: object) -> None:
+    fields = {**fields_of(directory), **changes}
+    del fields["check"]
+    checksummed.write(
+        directory / "identity.json", {k: v for k, v in fields.items() if v is not None}
+    )
+
+
+def test_a_level_is_durable_and_never_goes_back(tmp_path: Path) -> None:
+    CLUSTER.claim(tmp_path, "a")
+    level = identity.level(tmp_path)
+    assert (level.in_force, level.made_at) == (FIRST, NEWEST)
+    assert fields_of(tmp_path)["format"] == 1, "the first release can be put back"
+    identity.note_log(tmp_path, 3)
+    assert level.rise(2)
+    assert not level.rise(2)
+    assert not level.rise(1)
+    assert level.in_force == identity.level(tmp_path).in_force == 2
+    assert fields_of(tmp_path)["format"] == 2, "which the first release refuses"
+    assert identity.log_incarnation(tmp_path) == 3
+    CLUSTER.claim(tmp_path, "a")
+    with pytest.raises(IdentityError, match="the node was 'a', now it is 'b'"):
+        CLUSTER.claim(tmp_path, "b")
+
+
+def test_a_directory_of_the_first_release(tmp_path: Path) -> None:
+    CLUSTER.claim(tmp_path, "a")
+    assert not identity.level(tmp_path).is_old
+    change(tmp_path, made_at=None)
+    assert identity.level(tmp_path).made_at == FIRST
+    assert identity.level(tmp_path).is_old
+
+
+def test_data_of_a_later_release_are_refused(tmp_path: Path) -> None:
+    CLUSTER.claim(tmp_path, "a")
+    change(tmp_path, format=2, level=NEWEST + 1)
+    with pytest.raises(IdentityError, match=f"level {NEWEST + 1}, .* up to {NEWEST}: install a"):
+        CLUSTER.claim(tmp_path, "a")
+    change(tmp_path, format=3)
+    with pytest.raises(IdentityError, match="format 3"):
+        CLUSTER.claim(tmp_path, "a")
+
+
+def test_what_cannot_be_recorded_is_not_in_force() -> None:
+    def fail(to: int) -> None:
+        raise OSError("full")
+
+    level = Level(save=fail)
+    with pytest.raises(OSError, match="full"):
+        level.rise(2)
+    assert level.in_force == FIRST
+
+
+def test_a_level_needs_every_node() -> None:
+    assert missing(2, {"b": NEW, "c": NEW}) == []
+    assert missing(2, {}) == []
+    assert missing(2, {"b": None, "c": OLD}) == [
+        "b is not connected",
+        "c knows levels up to 1: upgrade it",
+    ]
+    assert missing(NEWEST + 1, {}) == [f"this node knows levels up to {NEWEST}: upgrade it"]
+
+
+def test_what_began_before_there_were_levels_is_no_new_cluster() -> None:
+    """Also when all nodes are upgraded, or one of them has a new disk."""
+    upgraded = About(FIRST, NEWEST)
+    own = Level(made_at=NEWEST)
+    assert is_new_cluster(own, {})
+    assert is_new_cluster(own, {"b": NEW, "c": None})
+    assert is_new_cluster(own, {"b": NEW, "c": About(FIRST, NEWEST, refetched=True)})
+    assert not is_new_cluster(own, {"b": NEW, "c": About(FIRST, NEWEST, old=True, refetched=True)})
+    assert not is_new_cluster(Level(is_old=True), {"b": NEW})
+    assert not is_new_cluster(own, {"b": NEW, "c": upgraded})
+    assert not is_new_cluster(own, {"b": OLD, "c": None})
+
+
+def test_only_a_new_cluster_begins_above_the_first_level() -> None:
+    own = Level(made_at=NEWEST)
+    assert founding(own, {}) == NEWEST
+    assert founding(own, {"b": NEW, "c": NEW}) == NEWEST
+    assert founding(own, {"b": NEW, "c": None}) == FIRST
+    assert founding(own, {"b": NEW, "c": OLD}) == FIRST
+    assert founding(own, {"b": NEW, "c": About(FIRST, NEWEST)}) == FIRST, "upgraded"
+    assert founding(Level(made_at=FIRST), {"b": NEW, "c": NEW}) == FIRST

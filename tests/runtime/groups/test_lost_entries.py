@@ -1,0 +1,99 @@
+"""A node logs a replica's lost entries, reports them to the health model, and obeys the level."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from consensus.test_repair import Group
+from msgspec.structs import replace
+from structlog.testing import CapturingLogger
+
+from ringleader.consensus import paxos, raft
+from ringleader.consensus.repair import LossNotice
+from ringleader.runtime.datadir.level import Level
+from ringleader.runtime.groups.repair import PERIOD_MS, Repairs
+from ringleader.runtime.membership.inspector import Inspector
+from ringleader.runtime.membership.map import cluster_map as maps
+from ringleader.runtime.monitor import state
+
+pytestmark = pytest.mark.parametrize("family", [raft, paxos], ids=["raft", "paxos"])
+LOST = "a replica lost entries that it had acknowledged"
+BACK = "a replica has its lost entries back"
+
+
+class Watch:
+    """What one node of a group logs, if it has that group as shards 0 and 1."""
+
+    def __init__(self, group: Group, name: str, level: int) -> None:
+        self.logger: Any = CapturingLogger()
+        shards: Any = dict.fromkeys((0, 1), SimpleNamespace(core=group[name]))
+        self.repairs = Repairs(shards, Level(level), self.logger, str, PERIOD_MS)
+        assert self.said() == []
+
+    def said(self) -> list[tuple[str, str, str]]:
+        self.logger.calls.clear()
+        self.repairs.tick()
+        return [(it.args[0], it.kwargs["who"], it.kwargs["shards"]) for it in self.logger.calls]
+
+
+@pytest.mark.parametrize("level", [4, 5])
+def test_a_replica_is_logged_and_not_up_to_date_until_it_is_repaired(
+    family: Any, level: int
+) -> None:
+    group = Group(family, "abcde")
+    group.lose_last_write()
+    leader, follower = Watch(group, "a", level), Watch(group, "c", level)
+    group.cuts = {"e"}  # the repair waits for its answer
+    group.run(3)
+    assert leader.said() == [(LOST, "c", "0,1")]
+    assert leader.said() == []
+    assert "c" in Inspector("a").look({0: group.drivers["a"]}, None, (), 0).behind[0]
+    faults = Inspector("c").look({0: group.drivers["c"]}, None, (), 0).faults
+    if level == 5:
+        assert follower.said() == [(LOST, "c", "0,1")]
+        assert faults == {0: state.Fault(state.REPAIRING)}
+    else:
+        assert not group.kinds()[LossNotice], "an older release cannot read it"
+    group.cuts = set()
+    group.run(5)
+    assert leader.said() == [(BACK, "c", "0,1")]
+    assert follower.said() == ([(BACK, "c", "0,1")] if level == 5 else [])
+    assert not Inspector("a").look({0: group.drivers["a"]}, None, (), 0).behind
+    assert not Inspector("c").look({0: group.drivers["c"]}, None, (), 0).faults
+
+
+def faults_of_target(driver: Any) -> dict[int, state.Fault]:
+    """Return what node c reports while the map has its replica only as the target of a move."""
+    a, b, c = map(maps.Replica, "abc")
+    moving = replace(maps.EMPTY, groups={0: maps.Group(0, (a, b), move=maps.Move(a, c))})
+    return Inspector("c").look({0: driver}, moving, (), 0).faults
+
+
+def test_the_target_of_a_move_reports_its_repair(family: Any) -> None:
+    group = Group(family, "abcde")
+    group.lose_last_write()
+    group.cuts = {"e"}  # the repair waits for its answer
+    group.run(3)
+    assert faults_of_target(group.drivers["c"]) == {0: state.Fault(state.REPAIRING)}
+    group.cuts = set()
+    group.run(5)
+    assert not faults_of_target(group.drivers["c"])
+
+
+def test_the_target_of_a_move_reports_a_snapshot_only_once_it_votes(family: Any) -> None:
+    def loading(core: Any) -> Any:
+        return SimpleNamespace(core=core, failed=None, restoring=True)
+
+    voter = Group(family)["c"]
+    assert faults_of_target(loading(voter)) == {0: state.Fault(state.LOADING)}
+    assert not faults_of_target(loading(type(voter)("c")))
+
+
+def test_a_repair_between_two_looks_is_logged_too(family: Any) -> None:
+    group = Group(family)
+    group.lose_last_write()
+    leader = Watch(group, "a", 5)
+    group.run(5)
+    assert leader.said() == [(LOST, "c", "0,1"), (BACK, "c", "0,1")]

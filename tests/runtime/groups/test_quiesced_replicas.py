@@ -1,0 +1,111 @@
+"""Clients cannot tell that a shard rests."""
+
+from __future__ import annotations
+
+import contextlib
+from random import Random
+from typing import Any
+
+import pytest
+from support.node_group import Answer, NodeGroup
+
+from ringleader.consensus.quiescence import Beat, Echo, Lull
+from ringleader.errors import FormatError
+from ringleader.runtime.base.scheduler import Work
+from ringleader.runtime.groups.expiry import Expiry
+from ringleader.runtime.groups.quiescence import Resting, pack, unpack
+from ringleader.runtime.groups.routing import PENDING
+
+
+class Group(NodeGroup):
+    def __init__(self, consensus: str) -> None:
+        super().__init__(consensus=consensus)
+        self.is_allowed = True
+        self.data: list[tuple[str, str, bytes]] = []
+        self.resting = {name: self._resting(name) for name in self.nodes}
+
+    def _resting(self, name: str) -> Resting:
+        def send(to: str, data: bytes) -> None:
+            self.data.append((name, to, data))
+
+        time: Any = self[name].time
+        resting = Resting(time, 15, 5, 1, send, lambda: self.is_allowed)
+        resting.add(self[name].shards[0])
+        time.drivers = [resting]
+        return resting
+
+    def settle(self) -> None:
+        super().settle()
+        while self.data:
+            sender, to, data = self.data.pop(0)
+            if not self.is_cut(sender, to):
+                self.resting[to].receive(sender, data)
+
+    @property
+    def count(self) -> int:
+        return sum(each.rest.count for each in self.resting.values())
+
+
+@pytest.fixture(params=["raft", "paxos"])
+def group(request: pytest.FixtureRequest) -> Group:
+    group = Group(request.param)
+    group.lead("a")
+    group["a"].ask("SET", "k", "v", "PX", "5000")
+    group.tick(300)
+    assert group.count == 3
+    return group
+
+
+def test_a_leader_reads_at_once_unless_it_was_stopped(group: Group) -> None:
+    assert group["a"].ask("GET", "k") == [b"v"]
+    group.tick(20)
+    assert group.count == 3
+    group["a"].time.pass_s(0.2)
+    assert group["a"].ask("GET", "k") == []
+
+
+def test_a_follower_serves_readonly(group: Group) -> None:
+    shard, answer = group["b"].shards[0], Answer()
+    assert shard.rests
+    shard.read_stale([b"GET", b"k"], answer, 0.5)
+    assert not shard.rests
+    group.settle()
+    assert answer.got == [b"v"]
+
+
+@pytest.mark.parametrize(("ticks", "reply"), [(0, b"v"), (40, b"v"), (51, PENDING)])
+def test_a_leader_that_is_cut_off_serves_readonly(group: Group, ticks: int, reply: object) -> None:
+    group.cut("a")
+    group.tick(ticks)
+    assert group["a"].shards[0].read_stale([b"GET", b"k"], Answer(), 0.5) == reply
+
+
+def test_keys_expire(group: Group) -> None:
+    group.tick(210)
+    Expiry(Work()).attend(group["a"].shards)
+    group.tick(10)
+    assert not any(node.shards[0].machine.expires for node in group.nodes.values())
+
+
+def test_nothing_rests_unless_allowed(group: Group) -> None:
+    group.is_allowed = False
+    group.tick(200)
+    assert (group.count, group.leader()) == (0, "a")
+
+
+def test_bytes(group: Group) -> None:
+    beat = Beat(1, 2, 1 | 1 << 9, [Lull(0, "a", "b", 3, 4)])
+    stored = {"72940102c4020102919500a161a1620304": beat, "72940102c400c0": Echo(1, 2, 0)}
+    for text, message in stored.items():
+        assert (pack(message).hex(), unpack(bytes.fromhex(text))) == (text, message)
+    for long in (pack(Echo(1, 2, 1 << 4096)), pack(beat) + bytes(2**22)):
+        with pytest.raises(FormatError):
+            unpack(long)
+    random = Random(0)
+    for _ in range(2000):
+        data = bytearray.fromhex(random.choice([*stored]))
+        data[random.randrange(len(data))] = random.randrange(256)
+        with contextlib.suppress(FormatError):
+            group.resting[random.choice("ab")].receive("c", bytes(data))
+    group.tick(200)
+    assert group.count == 3

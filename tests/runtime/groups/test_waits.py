@@ -1,0 +1,101 @@
+"""Every command is answered, also if a fault is never healed."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+from support.node_group import NAMES, TICK_S, Answer, NodeGroup
+
+from ringleader.runtime.base.replies import ReplyError
+from ringleader.runtime.groups.routing import PENDING, Origin
+from ringleader.services.store.machine.store import Store
+
+pytestmark = pytest.mark.parametrize("consensus", ["raft", "paxos"])
+
+
+def run(group: NodeGroup, seconds: float) -> None:
+    for _ in range(round(seconds / TICK_S)):
+        group.tick()
+        for node in group.nodes.values():
+            for shard in node.shards:
+                shard.attend()
+                shard.end_waits(node.router.patience_s)
+
+
+def reader() -> Origin:
+    origin = Origin(3600.0)
+    origin.readonly = True
+    return origin
+
+
+@pytest.mark.sampled(11)
+@pytest.mark.parametrize("seed", range(12))
+def test_all_is_answered_while_links_break_for_good(consensus: str, seed: int) -> None:
+    random = Random(seed)
+    group = NodeGroup(consensus=consensus)
+    group.lead("a")
+    group.mute = set(NAMES)  # as `Peers` does, end the calls that get no response
+    asked = []
+    for link in random.sample(["ab", "ac", "bc"], random.randint(2, 3)):
+        group.cuts.add(frozenset(link))
+        for _ in range(12):
+            node = group[random.choice(NAMES)]
+            command = random.choice([("GET", "k"), ("SET", "k", "v", "PX", "30")])
+            origin = random.choice([node.origin, Origin(0.5), reader()])
+            asked.append((node.name, command, node.ask(*command, origin=origin)))
+            run(group, random.choice([0, 0.01, 0.1]))
+    run(group, 1.1 * group["a"].router.patience_s)
+    assert [each for each in asked if not each[2]] == []
+
+
+def test_a_stale_read_ends_though_every_probe_is_lost(consensus: str) -> None:
+    group = NodeGroup(consensus=consensus)
+    group["b"].shards[0]._probe = lambda now_s: None  # type: ignore[method-assign]
+    read = group["b"].ask("GET", "k", origin=reader())
+    run(group, 1.1 * group["b"].router.patience_s)
+    assert read[0].text.startswith("STALE")
+
+
+def test_a_stale_read_is_answered_once_there_is_a_leader(consensus: str) -> None:
+    group = NodeGroup(consensus=consensus)
+    read = group["b"].ask("GET", "k", origin=reader())
+    group.lead("a")
+    run(group, 0.5)
+    assert read == [None]
+
+
+def test_a_stale_read_does_not_see_half_of_a_batch(
+    consensus: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    group = NodeGroup(consensus=consensus)
+    group.lead("a")
+    run(group, 0.1)
+    shard, answer = group["a"].shards[0], Answer()
+
+    def set_half(store: Store, pairs: list[bytes]) -> None:
+        store.set(*pairs[:2])
+        if store is shard.machine:
+            raise MemoryError
+
+    monkeypatch.setattr(Store, "set_all", set_half)
+    shard.enqueue(b"MSET k 1 l 1".split(), Answer())
+    with pytest.raises(MemoryError):
+        group.settle()
+    assert shard.read_stale(b"MGET k l".split(), answer, 3600.0) is PENDING
+    shard.end_waits(5.0)
+    assert answer.got == [ReplyError("STALE shard 0 has failed on this node")]
+
+
+def test_wait_ends_with_the_leadership(consensus: str) -> None:
+    group = NodeGroup(consensus=consensus)
+    group.lead("a")
+    group.cut("c")
+    node, answer = group["a"], Answer()
+    node.ask("SET", "k", "v")
+    group.settle()
+    assert node.router.wait(node.origin, 2, 0, answer) is PENDING
+    group.lead("b")
+    group.tick()
+    assert answer.got == [1]
+    assert node.router.wait(node.origin, 2, 0, Answer()) == 1

@@ -1,0 +1,93 @@
+"""Damaged requests of visitors that have a key, and damaged answers to a newcomer."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+from collections.abc import Iterator
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+from msgspec.msgpack import encode
+from msgspec.structs import replace
+
+from ringleader.errors import FormatError, RefusedError
+from ringleader.runtime.config.cluster import Tls
+from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.datadir.replica_ids import LIFE_MAX
+from ringleader.runtime.membership import joining
+from ringleader.runtime.membership.admin_server import Door
+from ringleader.runtime.membership.joining import Application, Denial, Terms, Welcome
+from ringleader.runtime.membership.map import bootstrap
+from ringleader.runtime.membership.map import cluster_map as maps
+from ringleader.runtime.membership.map.effective import effective
+from ringleader.runtime.membership.planner import decide, goal
+from ringleader.runtime.membership.planner.requests import Add, Wish
+from ringleader.runtime.peers import admin
+
+CONFIG = parse_config(
+    {"name": "c", "shards": 2, "replicas": 1, "nodes": [{"name": "n1", "host": "127.0.0.1"}]}
+)
+PORTS = {"port": 1, "peer_port": 2, "http_port": 3}
+
+
+def granted(map: maps.Map, wish: Wish) -> maps.Map:
+    return goal.finish(decide.decide(map, wish, goal.Facts(0, {}, {}))).map
+
+
+MAP = granted(replace(bootstrap.draft(CONFIG, {}, b"key"), epoch=1), Add("n2", b"secret"))
+
+
+def damaged(data: bytes) -> Iterator[bytes]:
+    chance = random.Random(1)
+    for _ in range(600):
+        at = chance.randrange(len(data))
+        yield data[:at] + chance.randbytes(1) + chance.choice([b"", data[at:], data[at + 1 :]])
+    yield b"\x81\xa1x" + b"\x91" * 100_000
+    yield b"\x81\xa5ports\xdf\xff\xff\xff\xff"
+
+
+@pytest.mark.parametrize(
+    ("purpose", "whole"),
+    [
+        ("join", Application(bytes(32), "127.0.0.2", PORTS, 4)),
+        ("map", {"epoch": 1, "map": maps.encode(MAP)}),
+    ],
+)
+def test_a_request_is_refused_or_gives_a_map_that_nodes_can_use(
+    purpose: str, whole: object
+) -> None:
+    peers, agent, found = Mock(connected=lambda name: False), Mock(), []
+    peers.name, peers.disks = "n1", None
+    agent.adopt = found.append
+    agent.wish = lambda wish, done: found.append(granted(MAP, wish))
+    Door(peers, agent, None, bytes, Mock()).use(MAP, CONFIG)
+    for request in damaged(encode(whole)):
+        with contextlib.suppress(FormatError, decide.Refused):
+            peers.offices[purpose].serve(Mock(key=b"secret", names=None), request)
+    assert 0 < len(found) < 600
+    for map in found:
+        effective(CONFIG, maps.decode(maps.encode(map)))
+
+
+@pytest.mark.parametrize("whole", [Terms("n2", "h", PORTS, False), Welcome(b"m", b"s"), Denial("")])
+def test_an_answer_raises_nothing_but_format_errors(whole: object) -> None:
+    for answer in damaged(encode(whole)):
+        with contextlib.suppress(FormatError):
+            assert type(joining.decoded(answer, type(whole))) is type(whole)
+
+
+def test_a_damaged_key_file_is_refused(tmp_path: Path) -> None:
+    admin.write_key(tmp_path, b"key", [("127.0.0.1", 1)], Tls())
+    file = tmp_path / admin.FILE_NAME
+    for text in damaged(file.read_bytes()):
+        file.write_bytes(text)
+        with contextlib.suppress(RefusedError):
+            assert admin._read(file).nodes
+
+
+def test_no_map_has_a_life_that_does_not_fit_on_the_wire() -> None:
+    group = replace(MAP.groups[0], replicas=(maps.Replica("n1", LIFE_MAX + 1),))
+    with pytest.raises(FormatError, match=f"<= {LIFE_MAX}"):
+        maps.decode(maps.encode(MAP.with_groups(group)))

@@ -1,0 +1,147 @@
+"""The throttle of moves, between real cores and on a counted clock."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from ringleader.consensus.driver import Driver
+from ringleader.consensus.membership import ConfChange
+from ringleader.consensus.message import SnapshotChunk
+from ringleader.consensus.paxos.config import Config as PaxosConfig
+from ringleader.consensus.paxos.core import MultiPaxos
+from ringleader.consensus.raft.config import Config as RaftConfig
+from ringleader.consensus.raft.core import Raft
+from ringleader.consensus.raft.messages import InstallSnapshot
+from ringleader.runtime.membership.map.cluster_map import Group, Head, Map, Policy, Replica
+from ringleader.runtime.membership.moves.throttle import Pace
+from ringleader.runtime.monitor.metrics import Latencies
+from ringleader.storage.memory import MemoryStorage
+
+TICK_S = 0.01
+PIECE = bytes(2**18)
+
+
+def moving(*numbers: int, **policy: Any) -> Map:
+    map = Map(Head("test"), policy=Policy(**policy))
+    for number in numbers:
+        map = map.with_groups(Group(number, (Replica("a"),))).begin(number, "", "b", 0)
+    return map
+
+
+def piece(number: int, to: str = "b#1", index: int = 1) -> InstallSnapshot:
+    return InstallSnapshot("a", to, 1, index, 1, b"", 2**40, 0, number * len(PIECE), PIECE, 0)
+
+
+class Blob:
+    def __init__(self, data: bytes) -> None:
+        self.data = data
+
+    def apply(self, entries: Any) -> list[None]:
+        return [None for _ in entries.commands()]
+
+    def snapshot(self) -> bytes:
+        return self.data
+
+    def restore(self, source: Any) -> None:
+        self.data = source.read(0, source.total_bytes)
+
+
+class Copy:
+    """A leader and a new learner, 50 ms apart."""
+
+    def __init__(self, consensus: str) -> None:
+        self.pace, self.ticks, self.sent_bytes, self.loses = Pace(), 0, 0, 0
+        self.due: dict[int, list[Any]] = {}
+        kind, config = (Raft, RaftConfig) if consensus == "raft" else (MultiPaxos, PaxosConfig)
+        self.drivers = {}
+        for name, members, data in (("a", ["a"], PIECE * 20), ("b#1", [], b"")):
+            core = kind(name, members, config=config(election_ticks=40, heartbeat_ticks=5))
+            self.drivers[name] = Driver(core, MemoryStorage(), self, Blob(data), keep_entries=0)
+        self.leader, self.learner = self.drivers.values()
+        self.run(1)
+        self.leader.propose([b"x"], lambda *outcome: None)
+        self.leader.take_snapshot()
+        self.leader.change_config(ConfChange(learners=["b#1"]))
+
+    def send(self, messages: Any) -> None:
+        for each in messages:
+            if not (isinstance(each, SnapshotChunk) and self.pace.holds(0, each, self.now_s)):
+                self.due.setdefault(self.ticks + 5, []).append(each)
+
+    @property
+    def now_s(self) -> float:
+        return self.ticks * TICK_S
+
+    def run(self, seconds: float) -> None:
+        for _ in range(round(seconds / TICK_S)):
+            self.ticks += 1
+            for driver in self.drivers.values():
+                driver.tick()
+            for message in self.due.pop(self.ticks, []):
+                self.drivers[message.to].receive(message)
+            for _, chunk in self.pace.release(self.now_s):
+                self.sent_bytes += len(chunk.data)
+                self.loses -= 1
+                if self.loses < 0:
+                    self.due.setdefault(self.ticks + 5, []).append(chunk)
+
+
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+def test_a_slow_and_paused_copy_sends_each_piece_once(consensus: str) -> None:
+    copy = Copy(consensus)
+    term = copy.leader.core.term
+    copy.pace.use(moving(0, rate=len(PIECE)))
+    copy.run(10)
+    before = copy.sent_bytes
+    assert 9 <= before / len(PIECE) <= 12
+    copy.pace.use(moving(0, paused=True))
+    copy.run(10)
+    assert copy.sent_bytes == before
+    assert copy.learner.core.leader == "a"
+    copy.pace.use(moving(0, rate=10**6))
+    copy.run(4)
+    assert copy.sent_bytes == len(copy.learner.machine.data) == 20 * len(PIECE)
+    assert copy.leader.core.term == term
+
+
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+def test_a_lost_piece_is_sent_again(consensus: str) -> None:
+    copy = Copy(consensus)
+    copy.pace.use(moving(0, rate=10**6))
+    copy.run(2)
+    copy.loses = 1
+    copy.run(8)
+    assert copy.sent_bytes > len(copy.learner.machine.data) == 20 * len(PIECE)
+
+
+def test_streams_take_turns_and_end_with_their_moves() -> None:
+    pace = Pace()
+    pace.use(moving(0, 1))
+    assert not pace.holds(0, piece(0, to="c#2"), 0)
+    for group in (0, 1):
+        assert all(pace.holds(group, piece(number), 0) for number in range(8))
+    assert [group for group, _ in pace.release(100)] == [0, 1, 0, 1]
+    pace.use(moving(1))
+    pace.holds(1, piece(0, index=2), 100)
+    assert pace.release(101) == [(1, piece(0, index=2))]
+
+
+def test_the_rate_follows_the_p99() -> None:
+    pace, writes, clock = Pace(), Latencies(), iter(range(1, 99))
+
+    def second(slowest_s: float) -> float:
+        writes.add(0.001, 980)
+        writes.add(slowest_s, 20)
+        pace.holds(0, piece(0), now_s := next(clock))
+        pace.release(now_s)
+        pace.observe(writes.counts)
+        return pace.rate / 10**6
+
+    pace.use(moving())
+    second(0.003)
+    pace.use(moving(0))
+    assert second(0.004) == 32
+    assert [second(0.02) for _ in range(6)] == [16, 8, 4, 2, 1, 1]
+    assert [second(0.003) for _ in range(6)] == [2, 4, 8, 16, 32, 32]

@@ -1,0 +1,171 @@
+"""Certificates that cannot do a node's work are refused before it starts."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import subprocess
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from support.certificates import Authority
+
+from ringleader.errors import ClusterFileError
+from ringleader.node import serve
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.monitor.certificates import Findings, examined
+
+PAGE = Path(__file__).resolve().parents[3] / "docs" / "operations.md"
+SAN = "subjectAltName=DNS:eu-1,IP:10.0.1.1"
+
+
+@pytest.fixture(scope="module")
+def ca(tmp_path_factory: pytest.TempPathFactory) -> Authority:
+    return Authority(tmp_path_factory.mktemp("ca"))
+
+
+def configured(of: Authority, cert: Path, *, nodes: int = 3, **tls: Any) -> ClusterConfig:
+    given = {
+        "name": "orders",
+        "shards": 1,
+        "replicas": 1,
+        "nodes": [{"name": f"eu-{n}", "host": f"10.0.1.{n}"} for n in range(1, nodes + 1)],
+        "tls": {
+            "cert": str(cert), "key": str(cert.with_suffix(".key")), "ca": str(of.pem),
+            "peers": True, "clients": True, **tls,
+        },
+    }  # fmt: skip
+    return parse_config(given)
+
+
+def found(of: Authority, cert: Path, **given: Any) -> Findings:
+    return examined(configured(of, cert, **given), "eu-1")
+
+
+def test_a_good_one_has_nothing_wrong(ca: Authority) -> None:
+    uses = ("extendedKeyUsage=serverAuth,clientAuth", "keyUsage=digitalSignature")
+    for extensions in ((SAN,), (SAN, *uses)):
+        seen = found(ca, ca.issue("eu-1", *extensions))
+        assert (seen.fatal, seen.faults) == ([], [])
+        (words,) = seen.advice
+        assert "on Python 3.13 or newer may refuse" in words
+    assert found(ca, ca.issue("eu-1", SAN), clients=False) == Findings()
+    assert found(ca, ca.issue("eu-1"), clients=False) == Findings()  # a common name alone
+
+
+@pytest.mark.parametrize(
+    ("how", "words"),
+    [
+        ({"to_days": -0.5}, "for a server or client: certificate has expired: renew it"),
+        ({"use": "serverAuth"}, "for a client: unsuitable certificate purpose: extendedKeyUsage"),
+        ({"use": "clientAuth"}, "for a server: unsuitable certificate purpose: extendedKeyUsage"),
+        ({"key": "keyCertSign"}, "for a server or client: unsuitable certificate purpose"),
+        ({"san": "DNS:eu-2,DNS:a"}, "is for a, eu-2, not for eu-1: its subjectAltName must"),
+        ({"san": "IP:10.0.1.1"}, "is for nobody, not for eu-1"),
+    ],
+)
+def test_what_never_works_keeps_a_node_from_starting(
+    ca: Authority, how: dict[str, Any], words: str
+) -> None:
+    extensions = [f"subjectAltName={how.pop('san', 'DNS:eu-1')}"]
+    extensions += [f"extendedKeyUsage={how.pop('use')}"] if "use" in how else []
+    extensions += [f"keyUsage={how.pop('key')}"] if "key" in how else []
+    cert = ca.issue("eu-1", *extensions, **how)
+    seen = found(ca, cert)
+    assert len(seen.fatal) == 1
+    assert words in seen.fatal[0]
+    assert seen.faults == []
+    alone = found(ca, cert, nodes=1)
+    assert (alone.fatal, alone.faults) == ([], seen.fatal)
+
+
+def test_what_may_pass_is_no_reason_not_to_start(ca: Authority) -> None:
+    other = Authority(ca.folder / "other", "other")
+    for cert, words in (
+        (ca.issue("eu-1", SAN, from_days=1), "is not yet valid: check this machine's clock"),
+        (other.issue("eu-1", SAN), "unable to get local issuer certificate: it must be signed"),
+    ):
+        seen = found(ca, cert)
+        assert seen.fatal == []
+        assert len(seen.faults) == 1
+        assert words in seen.faults[0]
+
+
+def test_for_clients_alone(ca: Authority) -> None:
+    """Some do not check certificates: so it may start with any."""
+    server = ca.issue("eu-1", SAN, "extendedKeyUsage=serverAuth")
+    expired = ca.issue("eu-1", SAN, to_days=-0.5, file="expired")
+    for authority in ({}, {"ca": ""}):
+        seen = found(ca, server, peers=False, **authority)
+        assert (seen.fatal, seen.faults) == ([], [])
+        seen = found(ca, expired, peers=False, **authority)
+        assert seen.fatal == []
+        assert "clients do not accept" in seen.faults[0]
+        assert "certificate has expired: renew it" in seen.faults[0]
+    seen = found(ca, ca.issue("eu-1", "subjectAltName=DNS:eu-1"), peers=False)
+    assert any("that check the host name 10.0.1.1 may refuse" in words for words in seen.advice)
+
+
+def test_an_end_that_is_near_is_told(ca: Authority) -> None:
+    seen = found(ca, ca.issue("eu-1", SAN, to_days=12.5), clients=False)
+    assert seen.fatal == seen.faults == []
+    assert "expires on 20" in seen.advice[0]
+    assert "in 12 days: renew it" in seen.advice[0]
+
+
+def test_the_key_of_another_is_refused(ca: Authority) -> None:
+    cert = ca.issue("eu-1", SAN)
+    with pytest.raises(ClusterFileError, match=r"cannot be used: .*key values mismatch"):
+        found(ca, cert, key=str(ca.issue("eu-2").with_suffix(".key")))
+
+
+@pytest.mark.needs("openssl")
+def test_the_recipe_of_the_page(tmp_path: Path) -> None:
+    """As it stands there, and strict as Python 3.13 is: `examined` tries that."""
+    section = PAGE.read_text(encoding="utf-8").partition("### TLS\n")[2].partition("```")[0]
+    commands = "".join(re.findall(r"^    (.*\n)", section, re.MULTILINE))
+    assert commands.count("openssl ") == 3
+    subprocess.run(["sh", "-euc", commands], cwd=tmp_path, check=True, capture_output=True)
+    tls = {"cert": "eu-1.pem", "key": "eu-1.key", "ca": "ca.pem", "peers": True, "clients": True}
+    given = {"name": "orders", "shards": 1, "replicas": 1, "tls": tls}
+    nodes = [{"name": f"eu-{n}", "host": f"10.0.1.{n}"} for n in (1, 2)]
+    config = parse_config({**given, "nodes": nodes}, path=str(tmp_path / "cluster.toml"))
+    assert examined(config, "eu-1") == Findings()
+    assert "is for eu-1, not for eu-2" in examined(config, "eu-2").fatal[0]
+
+
+def test_a_running_node_warns_again(ca: Authority, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A certificate may come near its end years after the node was started."""
+    monkeypatch.setattr(serve, "CERTIFICATE_PERIOD_S", 0.001)
+    told: list[str] = []
+
+    async def wait() -> None:
+        stop = asyncio.Event()
+
+        def warning(event: str, *, advice: str) -> None:
+            told.append(advice)
+            if len(told) == 4:
+                stop.set()
+
+        config = configured(ca, ca.issue("eu-1", SAN, to_days=20), clients=False)
+        logger: Any = SimpleNamespace(warning=warning)
+        await asyncio.wait_for(serve.until(stop, lambda: config, "eu-1", logger, lambda: 1.0), 20)
+
+    asyncio.run(wait())
+    assert all("expires on 20" in words for words in told[::2])
+    assert all("renewed, but not in use" in words for words in told[1::2])
+
+
+@pytest.mark.parametrize("peers", [True, False])
+def test_of_two_authorities_the_end_of_the_signer_counts(tmp_path: Path, peers: bool) -> None:
+    old, new = Authority(tmp_path / "old", days=10), Authority(tmp_path / "new")
+    both = tmp_path / "both.pem"
+    both.write_text(old.pem.read_text("utf-8") + new.pem.read_text("utf-8"), encoding="utf-8")
+    for signer in (old, new):
+        cert = signer.issue("eu-1", SAN, "authorityKeyIdentifier=keyid")
+        seen = examined(configured(signer, cert, ca=str(both), peers=peers), "eu-1")
+        assert seen.fatal == seen.faults == []
+        assert any("both.pem expires" in words for words in seen.advice) == (signer is old)

@@ -1,0 +1,101 @@
+"""What `ringleader status`, /ready and /health make of a node's troubles."""
+
+from __future__ import annotations
+
+import asyncio
+import io
+from typing import Any
+
+import pytest
+from rich.console import Console
+
+from ringleader.cli.cluster.status import show, state_of
+from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.monitor.health import HealthServer
+from ringleader.runtime.monitor.metrics import Metrics
+from ringleader.runtime.monitor.watch import is_serving, merged, problems
+
+NODES = [{"name": name, "host": name} for name in "abc"]
+CONFIG = parse_config({"name": "t", "shards": 2, "replicas": 3, "nodes": NODES})
+FIRST = {"id": 0, "leader": "a"}
+
+
+def status(role: str = "follower", **changes: Any) -> Any:
+    shards = [{"id": number, "leader": "a", "role": role} for number in range(2)]
+    return {"ready": True, "shards": shards, **changes}
+
+
+def seen_with(**changes: Any) -> dict[str, Any]:
+    return merged(CONFIG, {"a": status("leader"), "b": status(**changes), "c": status()})
+
+
+def first_line(seen: dict[str, Any]) -> str:
+    out = io.StringIO()
+    show(Console(file=out, color_system=None), seen)
+    return out.getvalue().splitlines()[0]
+
+
+@pytest.mark.parametrize(
+    ("changes", "words"),
+    [
+        ({"failed": "no space"}, "failed: no space"),
+        ({"disk_short": True, "disk_free_bytes": 2**21}, "the disk is nearly full: 2 MiB free"),
+        ({"certificate_left_s": -1}, "its certificate or authority has expired: renew it"),
+        ({"shards": [FIRST]}, "it lacks shard 1"),
+        ({"shards": [FIRST, {"id": 1, "failed": "torn"}]}, "shard 1 failed: torn"),
+        ({"shards": [FIRST, {"id": 1}]}, "it does not hear the leader of shard 1"),
+        ({"peers": {"c": {"connected": False, "trouble": "why"}}}, "not connected to c: why"),
+    ],
+)
+def test_a_problem_comes_first_and_fails_the_check(changes: dict[str, Any], words: str) -> None:
+    seen = seen_with(**changes)
+    assert not is_serving(seen)
+    assert first_line(seen) == f"b: {words}"
+    assert [state_of(node) == "ready" for node in seen["nodes"]] == [True, False, True]
+
+
+@pytest.mark.parametrize(
+    ("changes", "words"),
+    [
+        ({"timing_warning": "too short"}, "too short"),
+        ({"disk_low": True, "disk_free_bytes": 2**30}, "disk space is low: 1,024 MiB free"),
+        ({"certificate_left_s": 86_400}, "its certificate or authority expires in 1.0 days"),
+    ],
+)
+def test_a_warning_passes_the_check(changes: dict[str, Any], words: str) -> None:
+    seen = seen_with(**changes)
+    assert is_serving(seen)
+    assert first_line(seen) == f"b: warning: {words}"
+
+
+def test_a_failed_disk_is_one_problem() -> None:
+    shards = [{"id": number, "failed": "no space"} for number in range(2)]
+    assert problems(seen_with(failed="no space", shards=shards)) == ["b: failed: no space"]
+
+
+def test_others_are_not_blamed_for_a_dead_node() -> None:
+    left = status(peers={"a": {"connected": False}}, shards=[{"id": 0}, {"id": 1}])
+    seen = merged(CONFIG, {"a": "refused", "b": left, "c": left})
+    assert problems(seen) == ["no leader for shard 0, 1", "a: no answer: refused"]
+
+
+@pytest.mark.parametrize(
+    ("changes", "ready", "health"),
+    [
+        ({}, 200, 200),
+        ({"shards": [FIRST, {"id": 1}]}, 200, 503),
+        ({"shards": [], "cut_off": True}, 503, 503),
+        ({"disk_short": True}, 200, 200),
+        ({"certificate_left_s": -1}, 200, 200),
+        ({"failed": "no space"}, 503, 503),
+        ({"waiting": "it lost its data"}, 503, 503),
+    ],
+)
+def test_alive_ready_and_healthy_differ(changes: dict[str, Any], ready: int, health: int) -> None:
+    async def codes() -> list[int]:
+        server = HealthServer(lambda: status(**changes))
+        assert server.answer("GET", "/health/all")[0] == (503 if changes else 200)
+        return [server.answer("GET", path)[0] for path in ("/live", "/ready", "/health")]
+
+    assert asyncio.run(codes()) == [200, ready, health]
+    assert b"\nringleader_ready %d" % (ready == 200) in Metrics(lambda: status(**changes)).page()

@@ -1,0 +1,101 @@
+"""What a founder with an empty directory begins, by what it has heard.  There is no network."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from unittest.mock import Mock
+
+from msgspec.structs import replace
+
+from ringleader.node.node import Node
+from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.datadir import disks, identity, level, prior_cluster
+from ringleader.runtime.membership.map import bootstrap
+from ringleader.runtime.membership.map.cluster_map import Map
+
+
+def file(count: int, replicas: int = 1) -> ClusterConfig:
+    nodes = [{"name": f"n{n}", "host": f"127.0.0.{n}"} for n in range(1, count + 1)]
+    return parse_config({"name": "c", "shards": count, "replicas": replicas, "nodes": nodes})
+
+
+def map_of(config: ClusterConfig, disk: bytes, epoch: int) -> Map:
+    return replace(bootstrap.draft(config, {"n1": disk}, b"key"), epoch=epoch)
+
+
+@asynccontextmanager
+async def life(config: ClusterConfig, directory: Path) -> AsyncIterator[Node]:
+    node = Node(config, "n1", directory, Mock())
+    node.peers.tried = lambda name: True
+    try:
+        yield node
+    finally:
+        await node.steward.close()
+        node.disk.close()
+
+
+async def settle(node: Node) -> None:
+    for _ in range(4):
+        node.part.step()
+        node.steward.tick()
+        await asyncio.sleep(0)
+        while node.steward.agent.replicas._is_saving:
+            await asyncio.sleep(0.01)
+
+
+def test_an_only_replica_begins_empty_only_by_a_map_with_the_new_disk(tmp_path: Path) -> None:
+    """An older map may lack replicas that have its data."""
+    config = file(3)
+    config.check_identity(tmp_path, "n1")
+    identity.note(tmp_path, {identity.PART: disks.LOST})
+    identity.level(tmp_path).rise(level.MAPPED)
+
+    async def test() -> None:
+        async with life(config, tmp_path) as node:  # it ends before it has saved the map
+            node.steward.agent.adopt(map_of(config, b"o" * 16, 1))
+            node.part.step()
+            assert node.waiting is None
+        async with life(config, tmp_path) as node:
+            await settle(node)
+            assert not node.groups.running
+            node.steward.agent.adopt(map_of(config, b"o" * 16, 1))
+            await settle(node)
+            assert not node.groups.running
+        async with life(config, tmp_path) as node:
+            node.steward.agent.adopt(map_of(config, node.part.disks.id, 2))
+            await settle(node)
+            assert list(node.groups.running) == [it.number for it in config.layout.of("n1")]
+            assert identity.PART not in identity.read(tmp_path)
+
+    asyncio.run(test())
+
+
+def test_a_stray_node_stops_no_cluster_that_others_have_confirmed(tmp_path: Path) -> None:
+    async def stops(config: ClusterConfig, name: str, *, has_map: bool) -> bool:
+        config.check_identity(tmp_path / name, "n1")
+        identity.note(tmp_path / name, {identity.PART: None})
+        async with life(config, tmp_path / name) as node:
+            if has_map:
+                node.steward.agent.adopt(map_of(config, node.part.disks.id, 1))
+            node.peers.on_earlier("n9 saw another disk", False)
+            return identity.EARLIER in identity.read(tmp_path / name)
+
+    assert asyncio.run(stops(file(1), "a", has_map=True))
+    assert asyncio.run(stops(file(3), "b", has_map=False))
+    assert not asyncio.run(stops(file(3), "c", has_map=True))
+    assert not asyncio.run(stops(file(3, replicas=3), "d", has_map=False))
+
+
+def test_a_mark_stops_neither_another_cluster_nor_a_restore(tmp_path: Path) -> None:
+    born, directory = file(1).identity(), tmp_path / "n1"
+    born.claim(directory, "n1")
+    prior_cluster.leave_mark(directory, born.cluster_id)
+    assert (tmp_path / "n1.grown").read_text("utf-8") == f"{born.cluster_id.hex()}\n"
+    assert "n1.grown" in prior_cluster.sign(directory, born.cluster_id)
+    assert not prior_cluster.sign(directory, file(2).identity().cluster_id)
+    born.claim_restored(directory, "n1", bytes(16), ())
+    assert not prior_cluster.sign(directory, born.cluster_id)

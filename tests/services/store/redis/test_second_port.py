@@ -1,0 +1,48 @@
+"""The port for cluster clients has the guards of the first."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+from services.store.redis.test_server import Wire, contexts, serving
+from support.ports import free_ports
+from support.resp import encoded
+
+
+async def said(port: int, text: str, **options: Any) -> bytes:
+    client = Wire(*await asyncio.open_connection("127.0.0.1", port, **options))
+    try:
+        await client.send(b"".join(encoded(*line.split()) for line in text.split(";") if line))
+        return await client.rest()
+    finally:
+        await client.close()
+
+
+def test_tls_and_passwords(tmp_path: Path) -> None:
+    context, trusting = contexts(tmp_path)
+
+    async def main() -> None:
+        async with serving(tls=context, password="old") as server:
+            await server.open_second(port := free_ports(1)[0])
+            assert b"+OK" not in await said(port, "QUIT")
+            text = "AUTH new;SET a 1;DBSIZE;QUIT"
+            assert (await said(port, text, ssl=trusting)).count(b"-NOAUTH") == 2
+            server.service.set_passwords("new", "")
+            assert (await said(port, text, ssl=trusting)).split() == b"+OK +OK :0 +OK".split()
+            assert b":1" in await said(server.port, text, ssl=trusting)
+
+    asyncio.run(main())
+
+
+def test_protected_mode(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ringleader.services.store.redis.server.is_from_here", lambda *_: False)
+
+    async def main() -> None:
+        async with serving(is_protected=lambda: True) as server:
+            await server.open_second(port := free_ports(1)[0])
+            assert (await asyncio.wait_for(said(port, ""), 60)).startswith(b"-DENIED")
+
+    asyncio.run(main())

@@ -1,0 +1,177 @@
+"""Mistakes in moves and splits, put in one by one: the simulator must find each.
+
+tests/support/mutants.py describes the command line.
+
+Only the invariant that a mistake is about counts as finding it.  Any change of an agent changes all
+runs.  The test then searches by itself, which only takes longer.
+"""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Any
+
+from support.injection import Changes, patched
+from support.mutants import Outcome, Story, Table, main
+from support.mutants import in_function as Mutant
+
+from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.router import Router
+from ringleader.runtime.membership import inspector, split
+from ringleader.runtime.membership.map import relocation
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Map, Step
+from ringleader.runtime.membership.moves import leader, steps
+from ringleader.runtime.membership.moves.leader import Member
+from ringleader.runtime.membership.moves.local_replicas import Replicas
+from ringleader.runtime.membership.planner import admin_key, goal, reconcile
+from ringleader.runtime.membership.planner.requests import Split
+from ringleader.runtime.monitor import verdict
+from ringleader.sim.runner import Settings, run
+from ringleader.sim.scenarios.cluster.faults import FAILED_US, fail_replica
+from ringleader.sim.scenarios.cluster.operator import SHARDS
+from ringleader.sim.scenarios.cluster.process import Process
+from ringleader.sim.scenarios.cluster.scenario import Elastic, HungDisk, OldOrders
+from ringleader.sim.scenarios.cluster.wire import Frame
+
+
+def settings(seed: int, **more: Any) -> Settings:
+    """Four seeds in a row have both cores on both networks."""
+    profile = "lan-5" if seed % 4 < 2 else "wan-3dc"
+    return Settings(seed, profile, consensus="raft" if seed % 2 else "paxos", **more)
+
+
+def _run(changes: Changes, setting: Story, seed: int) -> Outcome:
+    """Run one seed with `changes` made. The story of a mutant is a scenario."""
+    with patched(changes):
+        chosen = settings(seed, faults=setting.faults)
+        failure = run(chosen, scenario=setting.story or Elastic).failure
+    return (
+        Outcome(seed, frozenset({str(failure.number)}), failure.text) if failure else Outcome(seed)
+    )
+
+
+class _Deaf(Process):
+    def receive(self, frame: Frame) -> None:
+        frame.messages = [it for it in frame.messages if self.site.is_healed or self._hears(*it)]
+        super().receive(frame)
+
+    def _hears(self, number: int, message: object) -> bool:
+        group = self.truth.map.groups.get(number)
+        if group is None or number == MAP_GROUP or not getattr(message, "block", None):
+            return True
+        if (move := group.move) and move.source and move.source.node != self.name:
+            return Step.SWAP not in self.truth.groups[number].steps
+        return not self.truth.coverage["splits"]
+
+
+class Lagging(Elastic):
+    """From a swap on, a shard's entries reach only the source.  From a split on, nobody."""
+
+    def __init__(self, settings: Settings) -> None:
+        super().__init__(settings)
+        self.site.boot, self.site.is_calm = _Deaf, False
+        self.clock.after(settings.end_us // 2, self.operator.ask, Split(SHARDS + 1))
+
+
+class Failing(Elastic):
+    """Nothing moves.  One replica fails, and stays so for a while."""
+
+    def run(self) -> None:
+        self.site.is_calm = False
+        self.operator.found(3, 3)
+        self.wait(self.unfinished)
+        self.clock.run(self.clock.now_us + 2 * self.site.election_us)
+        self.break_replica()
+        self.clock.run(self.clock.now_us + 14_000_000)
+        self.site.is_healed = True
+        self.finish()
+
+    def break_replica(self) -> None:
+        fail_replica(self.site, self.random, self.clock.now_us + FAILED_US)
+
+
+def _has_data(message: object) -> bool:
+    return bool(getattr(message, "block", None) or getattr(message, "data", None))
+
+
+class _Stuck(Process):
+    def receive(self, frame: Frame) -> None:
+        if self.name == "n3" and self.truth.coverage["stuck"] and not self.site.is_healed:
+            frame.messages = [it for it in frame.messages if not _has_data(it[1])]
+        super().receive(frame)
+
+
+class Stuck(Failing):
+    """The replicas of n3 answer heartbeats, but get no more entries or snapshots."""
+
+    def __init__(self, settings: Settings) -> None:
+        super().__init__(settings)
+        self.site.boot, self.clients.think_us = _Stuck, 400_000
+
+    def break_replica(self) -> None:
+        self.checker.coverage["stuck"] += 1
+
+
+# fmt: off
+MUTANTS = {
+    "swap-before-catching-up": Mutant(
+        "1", steps.next_step, "if view.is_copying:", "if not why:\n            continue\n"
+        "        if view.is_copying:"),
+    "leader-removes-itself": Mutant("1", steps.next_step, "view.leader in going", "False"),
+    "source-goes-first": Mutant(
+        "1", steps.next_step, "voters=coming, remove", "voters=() if going else coming, remove"),
+    "zones-ignored": Mutant(
+        "2", goal.balanced, "nodes = holders(map)",
+        "nodes = [replace(node, zone='') for node in holders(map)]", "membership"),
+    "old-coordinator-obeyed": Mutant(
+        "3", Member.obey, "order.epoch >= self._epochs[number]", "True", "none", OldOrders),
+    "order-of-an-old-term": Mutant(
+        "3", Member._step, "order.term == work.term", "order.term", "none", OldOrders),
+    "routed-before-the-swap": Mutant(
+        "3", steps.next_step, "Next(Step.CATCH_UP,", "Next(Step.ROUTE,"),
+    "undo-leaves-the-learner": Mutant("3", steps._undo, "if coming and", "if False and"),
+    "no-limit-on-moves": Mutant("3", goal.next_moves, "map.policy.moves", "64"),
+    "delete-without-asking": Mutant(
+        "4", Replicas.ask, "self._tell(Ask(number, held.life))",
+        "self.put_out(Out(number, held.life))"),
+    "only-the-first-removal-changes-the-key": Mutant(
+        "9", admin_key.after_removals, "old.nodes.keys() - new.nodes.keys() or ", "", "membership"),
+    "life-reused": Mutant("5", Map.begin, ", next_life=life", ""),
+    "empty-disk-believes-the-map": Mutant(
+        "5", Replicas.ask, "self._tell(Lost(number, life))", "self.hold(number, life)", "loss"),
+    "survivor-waits-for-the-lost": Mutant(
+        "12", Member.write_off, "core.write_off(name)", "pass", "loss,membership"),
+    "paxos-move-ends-before-the-new-voters-know": Mutant(
+        "1", leader._is_settled, "or core.terms_stay", "or True", "none", Lagging),
+    "paxos-refuses-writes-during-a-change": Mutant(
+        "7", Shard.is_pressed.fget, "core.terms_stay or", "True or", "membership"),
+    "log-not-dropped": Mutant(
+        "12", Replicas._drop, "self.host.drop(number, dropped)", "dropped()", "none"),
+    "removal-waits-for-a-hung-disk": Mutant(
+        "12", reconcile._forgotten, "cleared and is_deleting", "cleared", "none", HungDisk()),
+    "idle-leader-with-a-hung-disk-stays": Mutant(
+        "12", Member.steer, " or blocks_move", "", "none", HungDisk(is_idle=True)),
+    "split-ends-before-the-child-is-saved": Mutant(
+        "12", split.advance, "_born(child, reports)", "[True] * len(child.replicas)", "none",
+        Lagging),
+    "a-copy-dials-its-original": Mutant(
+        "3", relocation.awaited, "[] if name in stayed else stayed", "[]", "crash"),
+    "the-map-of-a-copy-is-taken": Mutant(
+        "3", relocation.displaced, "if is_connected(name)", "if False", "crash"),
+    "old-slots-after-a-split": Mutant(
+        "6", Router._switch, "self.shard_of_slot[:], ", "_, ", "membership"),
+    "healthy-with-a-failed-replica": Mutant(
+        "8", verdict.node_problems, "if is_own or not found:", "if False:", "none", Failing),
+    "stop-relies-on-a-replica-that-is-behind": Mutant(
+        "8", inspector._behind, "or now_s - since_s >= BEHIND_S", "", "none", Stuck),
+    "stop-counts-nodes-and-not-replicas": Mutant(
+        "8", verdict._assess_group, "if name not in reasons]", "if name in faults]", "none",
+        Failing),
+}
+# fmt: on
+TABLE = Table(MUTANTS, _run, 150, Path(__file__).with_suffix(".json"))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,42 @@
+"""A node whose disk hangs for good can be replaced or removed."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from sim.scenarios.cluster.cluster_mutants import settings
+from sim.scenarios.cluster.test_simulated_cluster import sound
+from support.scale import seeds
+
+from ringleader.runtime.membership.map.cluster_map import Step
+from ringleader.sim.profiles import FAULTS, SECOND
+from ringleader.sim.runner import Settings
+from ringleader.sim.scenarios.cluster.scenario import HungDisk
+
+
+@pytest.mark.sampled(2)
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+@pytest.mark.parametrize("kind", ["replace", "remove"])
+@pytest.mark.parametrize("step", [None, Step.LEARN, Step.SWAP, Step.DELETE], ids=repr)
+def test_the_job_ends_whenever_the_disk_begins_to_hang(
+    step: Step | None, kind: str, consensus: str
+) -> None:
+    chosen = Settings(int(step or 1), "lan-5", "none", clients=2, nodes=4, consensus=consensus)
+    coverage = sound(chosen, HungDisk(kind == "replace", step)).coverage
+    assert coverage["disks hung for good"] == coverage[f"jobs done: {kind}"] == 1
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_a_leader_with_a_hung_disk_hands_over_an_idle_shard_that_moves(seed: int) -> None:
+    coverage = sound(settings(seed, faults="none"), HungDisk(is_idle=True)).coverage
+    assert coverage["jobs done: replace"] == 1
+
+
+@pytest.mark.soak
+def test_disks_hang_for_good_among_other_faults(monkeypatch: pytest.MonkeyPatch) -> None:
+    usual = FAULTS["all"]
+    often = replace(usual, disk=replace(usual.disk, hang_every_us=2 * SECOND))
+    monkeypatch.setitem(FAULTS, "all", often)
+    runs = [sound(settings(seed, faults="all")) for seed in seeds(range(1, 7), soak=12)]
+    assert sum(report.coverage.get("disks hung for good", 0) for report in runs)

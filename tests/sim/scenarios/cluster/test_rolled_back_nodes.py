@@ -1,0 +1,44 @@
+"""A cluster keeps all invariants while the disks of its nodes are put back to older images."""
+
+from __future__ import annotations
+
+import pytest
+from sim.scenarios.cluster.cluster_mutants import settings
+from sim.scenarios.cluster.test_simulated_cluster import sound
+from support.scale import seeds
+
+from ringleader.sim.profiles import SECOND
+from ringleader.sim.runner import run
+from ringleader.sim.scenarios.cluster.scenario import Elastic
+from ringleader.sim.scenarios.cluster.truth import Truth
+
+
+def test_a_rolled_back_node_is_repaired() -> None:
+    # Any change of an agent changes all runs, so this searches for one with a rollback.
+    runs = (settings(seed, faults="rollback", duration_us=10 * SECOND) for seed in range(5, 30))
+    assert any(sound(chosen).coverage["disks rolled back"] for chosen in runs)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", seeds(range(4), soak=24))
+def test_rollbacks_among_other_faults(seed: int) -> None:
+    sound(settings(seed, faults="all,rollback"))
+
+
+@pytest.mark.soak
+def test_a_loss_that_no_fault_explains_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Unrecorded(set[str]):
+        def add(self, member: str) -> None:
+            pass
+
+    started = Truth.started
+
+    def forgetful(truth: Truth, number: int, core: object, disk: str) -> None:
+        started(truth, number, core, disk)
+        truth.groups[number].rolled_back = Unrecorded()
+
+    monkeypatch.setattr(Truth, "started", forgetful)
+    failures = (
+        run(settings(it, faults="rollback"), scenario=Elastic).failure for it in range(5, 30)
+    )
+    assert next(filter(None, failures)).number == 10

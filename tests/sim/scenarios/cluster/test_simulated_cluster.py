@@ -1,0 +1,163 @@
+"""A changing cluster in the simulator: its invariants hold, and each mistake is found."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+
+import pytest
+from sim.scenarios.cluster.cluster_mutants import MUTANTS, TABLE, Failing, Lagging, Stuck, settings
+from support.scale import seeds
+
+from ringleader.errors import InvariantViolation
+from ringleader.runtime.groups.replica import BUSY
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Step
+from ringleader.sim.runner import SECOND, Report, Settings, Subject, Total, run
+from ringleader.sim.scenarios.cluster import ending
+from ringleader.sim.scenarios.cluster.clients import THINK_US
+from ringleader.sim.scenarios.cluster.faults import ROLES
+from ringleader.sim.scenarios.cluster.process import Process
+from ringleader.sim.scenarios.cluster.scenario import Elastic, Kill, OldOrders
+from ringleader.sim.scenarios.cluster.wire import Frame
+
+MUST_HAPPEN = (
+    *(f"jobs done: {kind}" for kind in ("add", "remove", "replace", "set", "split")),
+    "commits of a pair's survivor",
+    "copies that wait",
+    "crashes inside a turn",
+    "disks lost",
+    "disks lost in a move of one or two replicas",
+    "maps of copies offered",
+    "moves undone",
+    "nodes that learn of their removal",
+    "replicas failed",
+    "replicas seen at rest",
+    "step 3: copy",
+    "step 5: lead",
+)
+
+
+def sound(chosen: Settings, scenario: Subject = Elastic) -> Report:
+    report = run(chosen, scenario=scenario)
+    if failure := report.failure:
+        replay = f"{chosen.command} --machine cluster" if scenario is Elastic else str(scenario)
+        pytest.fail("\n".join((*failure.story, failure.text, replay)))
+    return report
+
+
+@pytest.mark.soak
+def test_the_invariants_hold_and_everything_happens() -> None:
+    total = Total()
+    for seed in seeds(range(1, 13), soak=24):
+        total.add(sound(settings(seed, faults="all,pieces" if (seed - 1) % 12 >= 8 else "all")))
+    assert [name for name in MUST_HAPPEN if not total.coverage[name]] == []
+    assert total.coverage["operations checked"] > 100 * total.runs
+
+
+def test_the_no_ops_of_a_change_of_members_do_not_hold_up_a_busy_node() -> None:
+    """They were applied one in each slice, so the moves of this seed did not end in time."""
+    sound(Settings(29305, "wan-3dc", "all,rollback,pieces", consensus="paxos"))
+
+
+def test_a_pair_elects_the_successor_of_its_lost_replica() -> None:
+    """The survivor crashed in the swap, with a shorter log than the successor had."""
+    sound(Settings(29857, "wan-3dc", "all,rollback"))
+
+
+def test_the_status_shows_the_repair_of_a_target_that_votes() -> None:
+    """The map did not list the replica yet, so its node did not report the repair."""
+    sound(Settings(30046, "wan-3dc", "all,rollback,pieces"))
+
+
+def test_no_command_is_refused_for_a_move() -> None:
+    sound(settings(TABLE.seeds()["paxos-refuses-writes-during-a-change"], faults="membership"))
+
+
+@pytest.mark.sampled(10)
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+@pytest.mark.parametrize("role", ROLES)
+@pytest.mark.parametrize("step", Step, ids=lambda step: step.name)
+def test_a_move_ends_whoever_dies_at_any_step(step: Step, role: str, consensus: str) -> None:
+    chosen = Settings(int(step), "lan-5", "none", clients=4, nodes=4, consensus=consensus)
+    coverage = sound(chosen, Kill(step, role)).coverage
+    assert coverage["kills"] == coverage["jobs done: replace"] == 1
+    assert "moves undone" not in coverage
+
+
+def test_replicas_may_lag_behind_a_swap_or_a_split() -> None:
+    assert sound(settings(2, faults="none"), Lagging).coverage["splits"]
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", [1, 4])
+@pytest.mark.parametrize("scenario", [Failing, Stuck])
+def test_the_status_tells_of_a_broken_replica(scenario: Subject, seed: int) -> None:
+    coverage = sound(settings(seed, faults="none"), scenario).coverage
+    assert coverage["unhealthy"] > 10
+    assert coverage["not safe to stop"] > 20
+    assert coverage["healthy"]
+    assert coverage["safe to stop"]
+
+
+@pytest.mark.parametrize("seed", [1, 4])
+def test_orders_of_an_old_term_change_nothing(seed: int) -> None:
+    coverage = sound(settings(seed, faults="none"), OldOrders).coverage
+    assert coverage["moves undone"]
+    assert coverage["old orders repeated"]
+
+
+@pytest.mark.parametrize("seed", [1, 4])
+@pytest.mark.parametrize("step", ["step 4: catch up", "step 6: swap"])
+def test_a_map_without_a_majority_stops_no_command(
+    step: str, seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = Elastic(settings(seed, faults="none", duration_us=12 * SECOND, nodes=4))
+    cluster.clients.think_us = THINK_US[0]
+    receive, site, epochs = Process.receive, cluster.site, {}
+
+    def deaf(process: Process, frame: Frame) -> None:
+        if site.truth.coverage[step] and not site.is_healed:
+            frame.messages = [each for each in frame.messages if each[0] != MAP_GROUP]
+            epochs[site.clock.now_us] = site.truth.map.epoch
+        receive(process, frame)
+
+    monkeypatch.setattr(Process, "receive", deaf)
+    cluster.run()
+    since_us, until_us = min(epochs) + 3 * SECOND, max(epochs)
+    assert len({epoch for at_us, epoch in epochs.items() if at_us > since_us}) == 1
+    calls = [call for call in cluster.clients.calls if since_us < call.invoked_us < until_us]
+    assert len(calls) > 50
+    assert all(call.is_ok and call.returned_us < call.invoked_us + SECOND for call in calls)
+
+
+@pytest.mark.parametrize("name", MUTANTS)
+def test_a_mistake_is_found(name: str) -> None:
+    assert not TABLE.check(name)
+
+
+@pytest.mark.parametrize(("lie", "number"), [("lost", 15), ("twice", 15), ("no", 15), ("old", 13)])
+def test_a_false_history_is_found(lie: str, number: int) -> None:
+    cluster = Elastic(settings(1, faults="none", duration_us=SECOND, nodes=3))
+    cluster.run()
+    values, calls = ending.values(cluster.site), cluster.clients.calls
+    write = next(call for call in calls if call.word and call.is_ok)
+    if lie == "lost":
+        del values[write.key]
+    elif lie == "twice":
+        values[write.key] += write.word
+    elif lie == "no":
+        write.reply = BUSY
+    else:
+        next(call for call in reversed(calls) if call.key == write.key).reply = None
+    with pytest.raises(InvariantViolation, match=f"invariant {number} "):
+        cluster.clients.check(values)
+
+
+def test_the_command_replays_a_run_in_another_process() -> None:
+    chosen = settings(3)
+    command = [sys.executable, "-m", *chosen.command.split(), "--machine", "cluster"]
+    said = subprocess.check_output(
+        command, encoding="utf-8", env=os.environ | {"PYTHONHASHSEED": "7"}
+    )
+    assert f"digest {sound(chosen).digest}" in said

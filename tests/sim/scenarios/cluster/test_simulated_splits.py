@@ -1,0 +1,62 @@
+"""Splits under all faults, and with crashes aimed at a child's first log."""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Any
+
+import pytest
+from sim.scenarios.cluster.cluster_mutants import settings
+from support.scale import seeds
+
+from ringleader.runtime.membership.planner import requests
+from ringleader.sim.runner import run
+from ringleader.sim.scenarios.cluster.process import Process
+from ringleader.sim.scenarios.cluster.scenario import Elastic
+
+SEEDS = seeds(range(2), soak=10)
+
+
+class Splitting(Elastic):
+    def run(self) -> None:
+        self.clock.after(self.settings.end_us // 20, self._split)
+        super().run()
+        assert self.checker.coverage["splits"]
+
+    def _split(self, _: None) -> None:
+        if not (self.site.is_healed and self.checker.coverage["splits"]):
+            map = self.checker.map
+            if map.epoch and not map.policy.shards and len(map.shards) < 12:
+                self.operator.ask(requests.Split(len(map.shards) + 4))
+            self.clock.after(self.settings.end_us // 20, self._split)
+
+
+@pytest.mark.sampled(1)
+@pytest.mark.parametrize("seed", SEEDS)
+def test_splits_hold(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    random, bear = Random(seed), Process.bear
+
+    def aimed(process: Process, group: int) -> Any:
+        born, node = bear(process, group), process.computer
+        finish = born.finish
+
+        def crash(within_us: int) -> None:
+            def now(_: None) -> None:
+                if node.up and not node.site.is_healed:
+                    node.crash(random.choice((1, 8)) * node.site.election_us // 2)
+
+            if random.random() < 0.15:
+                node.site.is_calm = False
+                node.site.clock.after(random.randrange(within_us), now)
+
+        def finishing(*args: Any) -> None:
+            crash(random.choice((2_000, 20_000, 100_000)))
+            finish(*args)
+
+        crash(400_000)
+        born.finish = finishing  # type: ignore[assignment]
+        return born
+
+    monkeypatch.setattr(Process, "bear", aimed)
+    failure = run(settings(seed, faults="all,pieces"), scenario=Splitting).failure
+    assert failure is None, failure.text
