@@ -281,7 +281,7 @@ RESTORE_SKEW_S_MAX: Final = 60
 SHARD_KEEP_ENTRIES: Final = 1024
 SHARD_KEEP_BYTES: Final = 2**21
 #: Period in which a shard looks for expired keys, and a node announces the shards that it leads.
-ATTEND_PERIOD_S: Final = 0.1
+POLL_PERIOD_S: Final = 0.1
 CLAIM_PERIOD_S: Final = 0.25
 #: A group rests after this many election timeouts without a write. At each heartbeat, a node looks
 #: at no more than REST_VISITS_MAX groups for that.

@@ -25,7 +25,7 @@ from ringleader.runtime.config.slots import slot_of
 from ringleader.services.store.machine import halves
 from ringleader.services.store.machine.snapshots import State
 from ringleader.services.store.machine.store import Store
-from ringleader.services.store.split_log import Newborn
+from ringleader.services.store.split_log import SplitLog
 from ringleader.storage.directory import Directory
 from ringleader.storage.wal import Wal
 
@@ -85,7 +85,7 @@ def test_a_child_without_its_first_snapshot_is_no_empty_shard(restored: Path) ->
         wal = Wal(disk, config(3).identity().of_log("a", 0))
         wal.load()
         stopped: Any = SimpleNamespace(soon=lambda call: None)
-        Newborn(Store(), wal.group(3), stopped, "raft").finish(State(), ["a#1"], pytest.fail)
+        SplitLog(Store(), wal.group(3), stopped, "raft").finish(State(), ["a#1"], pytest.fail)
         while not wal.group(3).idle:
             disk.wait()
     assert within(range(*places[3].slots))

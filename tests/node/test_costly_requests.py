@@ -78,7 +78,7 @@ class Paced:
         self.shard = self.group.lead("a")
         self.group["a"].ask("MSET", *PAIRS)
         self.group.settle()
-        self.shard.attend()
+        self.shard.poll()
 
     def has_time(self) -> bool:
         return not self.is_busy

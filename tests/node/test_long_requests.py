@@ -284,7 +284,7 @@ def test_shards_expire_one_after_the_other() -> None:
     Client(group, "a").ask(*(["SET", at, "v", "EX", 100] for at in range(12_000)))
     node.time.wall += 200_000
     for _ in range(2):
-        node.router.expiry.attend(node.shards)
+        node.router.expiry.poll(node.shards)
     assert [shard.core.log.last - shard.core.commit for shard in node.shards] == [1, 0]
     group.settle()
     assert [shard.machine.count for name in NAMES for shard in group[name].shards] == [0] * 6

@@ -30,7 +30,7 @@ from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
 from ringleader.runtime.groups.rejoin import DONE, JOIN, LEAVE, WAIT
 from ringleader.runtime.peers.codec import Request, Response
-from ringleader.runtime.refetch_wait import Standby
+from ringleader.runtime.refetch_wait import RefetchWaiter
 from ringleader.storage import layout
 from ringleader.storage.directory import Directory, failure
 
@@ -89,7 +89,7 @@ class Life:
                 for shard in node.shards:
                     voters = {str(name) for name in shard.core.membership.voters}
                     self.shards[shard.number] = (voters, shard.core.term)
-                self.asks = [(each.number, each.wish) for each in node.part._rejoining]
+                self.asks = [(each.number, each.wish) for each in node.admission._rejoining]
                 then(node)
             finally:
                 node.disk.close()
@@ -338,12 +338,12 @@ def test_how_many_others_a_refetch_needs(nodes: int, needed: int) -> None:
 
 def test_a_log_is_kept_until_every_shard_has_a_leader(used: Path, tmp_path: Path) -> None:
     async def begins(directory: Path) -> list[bool]:
-        standby = Standby(config(), "n1", directory)
-        standby.peers.is_whole = lambda peer_name: True  # type: ignore[method-assign]
+        waiter = RefetchWaiter(config(), "n1", directory)
+        waiter.peers.is_whole = lambda peer_name: True  # type: ignore[method-assign]
         found = []
         for claims in ([], [(0, TERM)], [(0, TERM), (1, TERM)]):
-            standby._on_data("n2", encode_claims(claims))
-            found.append(standby.waiting is None)
+            waiter._on_data("n2", encode_claims(claims))
+            found.append(waiter.waiting is None)
         return found
 
     assert asyncio.run(begins(used)) == [False, False, True]
@@ -352,22 +352,22 @@ def test_a_log_is_kept_until_every_shard_has_a_leader(used: Path, tmp_path: Path
 
 def test_a_log_is_kept_while_the_other_stops_or_has_failed(tmp_path: Path) -> None:
     async def look() -> None:
-        standby = Standby(config(2), "n1", tmp_path / "n1")
-        standby.has_log, peers = True, standby.peers
+        waiter = RefetchWaiter(config(2), "n1", tmp_path / "n1")
+        waiter.has_log, peers = True, waiter.peers
         peers.is_whole = lambda peer_name: True  # type: ignore[method-assign]
-        assert standby.waiting is None
+        assert waiter.waiting is None
         peers._peer("n2").is_draining = True
-        assert "n2" in str(standby.waiting)
+        assert "n2" in str(waiter.waiting)
         peers._peer("n2").is_draining = False
         peers.abouts = lambda: {"n2": About(no_room=True)}  # type: ignore[method-assign]
-        assert "full or failed: n2" in str(standby.waiting)
+        assert "full or failed: n2" in str(waiter.waiting)
 
     asyncio.run(look())
 
 
 def test_no_way_back_is_promised_once_the_log_is_gone(used: Path) -> None:
     async def waiting() -> str:
-        return str(Standby(config(), "n1", used).waiting)
+        return str(RefetchWaiter(config(), "n1", used).waiting)
 
     assert "To go back" in asyncio.run(waiting())
     Life(used, refetch=True).run(lambda node: None)
@@ -376,7 +376,7 @@ def test_no_way_back_is_promised_once_the_log_is_gone(used: Path) -> None:
 
 def test_shards_that_are_back_stay_back(used: Path) -> None:
     def joined(node: Node) -> None:
-        node.part._on_joined(0)
+        node.admission._on_joined(0)
 
     Life(used, refetch=True).run(joined)
     later = Life(used).run()

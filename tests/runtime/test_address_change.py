@@ -35,7 +35,7 @@ from ringleader.runtime.membership.admin_server import Door
 from ringleader.runtime.membership.map import bootstrap, map_file, relocation
 from ringleader.runtime.membership.map import cluster_map as maps
 from ringleader.runtime.membership.map.effective import at_start, effective, last_map
-from ringleader.runtime.membership.map.interfaces import Kept
+from ringleader.runtime.membership.map.interfaces import AgentState
 from ringleader.runtime.membership.planner import decide, goal
 from ringleader.runtime.membership.planner.requests import SetNode
 from ringleader.runtime.peers import admin
@@ -79,7 +79,7 @@ class Grown:
         joined = maps.Node("n2", host="127.0.0.1", peer_port=n2.getsockname()[1], disk="ab" * 16)
         self.map = replace(bootstrap.draft(self.config, {"n1": disk}, KEY), epoch=1)
         self.map = self.map.with_nodes(joined)
-        map_file.write(directory, Kept(self.map))
+        map_file.write(directory, AgentState(self.map))
         node_file.copy(directory, self.config, "n1")
         admin.write_key(directory, KEY, [n2.getsockname()], Tls())
         (directory / "log").mkdir()
@@ -243,7 +243,7 @@ def test_readdress_counts_until_the_map_has_another_value(grown: Grown) -> None:
     assert hosts() == ["localhost", "127.0.0.2"]
     assert last_map(grown.directory) == grown.map
     later = grown.map.with_nodes(replace(grown.map.nodes["n2"], host="127.0.0.3"))
-    map_file.write(grown.directory, Kept(later))
+    map_file.write(grown.directory, AgentState(later))
     assert hosts() == ["localhost", "127.0.0.3"]
 
 
@@ -316,7 +316,7 @@ def test_an_address_that_was_set_while_a_node_was_down_takes_one_start(
     start = Node.start
 
     async def start_and_hear(node: Node) -> None:
-        node.steward.agent.adopt(later)
+        node.agent_host.agent.adopt(later)
         await start(node)
         served.append(node.own.port)
         if node.own.port == new:

@@ -34,16 +34,16 @@ async def life(config: ClusterConfig, directory: Path) -> AsyncIterator[Node]:
     try:
         yield node
     finally:
-        await node.steward.close()
+        await node.agent_host.close()
         node.disk.close()
 
 
 async def settle(node: Node) -> None:
     for _ in range(4):
-        node.part.step()
-        node.steward.tick()
+        node.admission.step()
+        node.agent_host.tick()
         await asyncio.sleep(0)
-        while node.steward.agent.replicas._is_saving:
+        while node.agent_host.agent.replicas._is_saving:
             await asyncio.sleep(0.01)
 
 
@@ -56,17 +56,17 @@ def test_an_only_replica_begins_empty_only_by_a_map_with_the_new_disk(tmp_path: 
 
     async def test() -> None:
         async with life(config, tmp_path) as node:  # it ends before it has saved the map
-            node.steward.agent.adopt(map_of(config, b"o" * 16, 1))
-            node.part.step()
+            node.agent_host.agent.adopt(map_of(config, b"o" * 16, 1))
+            node.admission.step()
             assert node.waiting is None
         async with life(config, tmp_path) as node:
             await settle(node)
             assert not node.groups.running
-            node.steward.agent.adopt(map_of(config, b"o" * 16, 1))
+            node.agent_host.agent.adopt(map_of(config, b"o" * 16, 1))
             await settle(node)
             assert not node.groups.running
         async with life(config, tmp_path) as node:
-            node.steward.agent.adopt(map_of(config, node.part.disks.id, 2))
+            node.agent_host.agent.adopt(map_of(config, node.admission.disks.id, 2))
             await settle(node)
             assert list(node.groups.running) == [it.number for it in config.layout.of("n1")]
             assert identity.PART not in identity.read(tmp_path)
@@ -80,7 +80,7 @@ def test_a_stray_node_stops_no_cluster_that_others_have_confirmed(tmp_path: Path
         identity.note(tmp_path / name, {identity.PART: None})
         async with life(config, tmp_path / name) as node:
             if has_map:
-                node.steward.agent.adopt(map_of(config, node.part.disks.id, 1))
+                node.agent_host.agent.adopt(map_of(config, node.admission.disks.id, 1))
             node.peers.on_earlier("n9 saw another disk", False)
             return identity.EARLIER in identity.read(tmp_path / name)
 

@@ -60,7 +60,7 @@ MSGPACK: dict[str, Any] = {
 #: The outermost types that are encoded as JSON.
 JSON: dict[str, Any] = {
     "map file": map_file._File,
-    "map file content": interfaces.Kept,
+    "map file content": interfaces.AgentState,
     "addresses file": addresses.Record,
     "admin key file": admin._File,
     "backup manifest": backup_file.Manifest,

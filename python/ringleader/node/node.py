@@ -28,10 +28,10 @@ from ringleader import __version__
 from ringleader.consensus.message import Message
 from ringleader.errors import FormatError, LogDamagedError, RingleaderError, StorageError
 from ringleader.limits import (
-    ATTEND_PERIOD_S,
     CELL_GROUP,
     CLAIM_PERIOD_S,
     DISK_SILENT_S,
+    POLL_PERIOD_S,
     ROUND_TRIP_PERIOD_S,
     SHARD_GATHER_S,
 )
@@ -40,8 +40,8 @@ from ringleader.node.backup.source import Source
 from ringleader.node.console import locks as console_locks
 from ringleader.node.console.site import Console
 from ringleader.runtime import agent_host
-from ringleader.runtime.admission import Part
-from ringleader.runtime.agent_host import Steward
+from ringleader.runtime.admission import Admission
+from ringleader.runtime.agent_host import AgentHost
 from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.base.pacer import LoopPacer
 from ringleader.runtime.base.scheduler import Work
@@ -65,12 +65,12 @@ from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.monitor.scrub import Scrubber
 from ringleader.runtime.monitor.state import NodeState, ReplicaStates
 from ringleader.runtime.net import tls
-from ringleader.runtime.observer import Observer
+from ringleader.runtime.observer import NodeObserver
 from ringleader.runtime.peers.auth import Credentials
 from ringleader.runtime.peers.codec import Request
 from ringleader.runtime.peers.peer import Responder
 from ringleader.runtime.peers.peers import Peers
-from ringleader.runtime.registry import Groups
+from ringleader.runtime.registry import ReplicaRegistry
 from ringleader.runtime.start import listen
 from ringleader.services.locks.hosting import service as host
 from ringleader.services.store.machine import commands
@@ -114,17 +114,19 @@ class Node:
         is_new: bool = False,
         on_step: Callable[[str], None] = lambda step: None,
     ) -> None:
-        self.part = part = Part(config, name, directory, logger, refetch=refetch, is_new=is_new)
+        self.admission = admission = Admission(
+            config, name, directory, logger, refetch=refetch, is_new=is_new
+        )
         #: The settings as they were last read.  Their certificates and passwords are in use.
         self.loaded = config
         #: The settings in force: those given, with the newest cluster map.
-        self.config = config = part.config
+        self.config = config = admission.config
         self.own = config.node(name)
         self.name = name
         self.dc = self.own.dc
         self.directory = directory
         self.logger = logger
-        alone = part.lonely() is not None
+        alone = admission.lonely() is not None
         self.clock = NodeClock(config.tick_ms / 1000, nodes=len(config.nodes), leads_alone=alone)
         self.ready = False
         self.failed: str | None = None
@@ -134,8 +136,8 @@ class Node:
         self.sync_seconds = 0.0
         self.loop = asyncio.get_running_loop()
         #: Decides which formats may be written and sent: `level.in_force`.
-        self.level = part.level
-        charter, incarnation = part.charter, part.refetch.incarnation
+        self.level = admission.level
+        lock_membership, incarnation = admission.lock_membership, admission.refetch.incarnation
         self.metrics = Metrics(self.status)
         self.metrics.know({node.name: node.dc for node in config.nodes})
         self.health = HealthServer(
@@ -153,7 +155,7 @@ class Node:
             on_call=self._schedule_turn,
             work=Work(self.loop.call_soon, self._schedule_turn),
             level=self.level,
-            disks=part.disks,
+            disks=admission.disks,
             credentials=Credentials.of(config, directory, refetches=bool(incarnation)),
             queue_bytes_max=config.limits.peer_queue_bytes_max,
             server_ssl=self.contexts.peers,
@@ -161,10 +163,12 @@ class Node:
             verify_names=config.tls.peers,
         )
         self.peers.calls_back = True
-        self.peers.charter = charter
+        self.peers.lock_membership = lock_membership
         self.peers.clock = self.clock
         self.peers.on_slower = self._bear_bulk
-        self.locks = host.Host(config, charter, self.peers, logger, self._schedule_turn)
+        self.locks = host.LockService(
+            config, lock_membership, self.peers, logger, self._schedule_turn
+        )
         self.router = Router(
             name,
             [shard.replicas for shard in config.layout.shards],
@@ -176,7 +180,7 @@ class Node:
             self.peers.work,
             self.level,
         )
-        self.observer = Observer(config, logger, self.router, self.peers)
+        self.observer = NodeObserver(config, logger, self.router, self.peers)
         self._dirty: list[Shard] = []
         #: Shards to flush after `SHARD_GATHER_S`.
         self._late: set[Shard] = set()
@@ -205,13 +209,13 @@ class Node:
                 named = str(directory) in str(error)
                 said = str(error) if named else f"{directory / 'log'}: {error}"
                 if isinstance(error, LogDamagedError):
-                    raise LogDamagedError(f"{said}.  {part.cure()}") from error
+                    raise LogDamagedError(f"{said}.  {admission.cure()}") from error
                 if named:
                     raise
                 raise StorageError(said) from error
             # Before this node votes or acknowledges anything.
             identity.note_log(directory, incarnation)
-            self.groups = Groups(
+            self.groups = ReplicaRegistry(
                 config,
                 self.wal,
                 self.clock,
@@ -226,22 +230,24 @@ class Node:
             self.clock.drivers.append(repairs)
             self.shards = self.groups.shards
             self.scrubber = Scrubber(self.disk, self.wal.identity.tag)
-            self.backups = Source(self.groups.serving, self.locks, part.disks.restored)
+            self.backups = Source(self.groups.serving, self.locks, admission.disks.restored)
             self.server = self._server()
-            self.steward = Steward(part, self.groups, self._use, self._schedule_turn, self._state)
+            self.agent_host = AgentHost(
+                admission, self.groups, self._use, self._schedule_turn, self._state
+            )
             self.door = Door(
                 self.peers,
-                self.steward.agent,
+                self.agent_host.agent,
                 self.contexts.dial,
                 lambda: standalone.settings(self.loaded, directory),
-                self.steward.enter,
+                self.agent_host.enter,
             )
             self.valve = Valve(self.peers, self.metrics.write_counts)
             self.console = Console(self)
             self.health.console = self.console.route
             on_step("loading the data into memory")
-            part.start(self.groups, self._on_storage_failure)
-            self.steward.start()
+            admission.start(self.groups, self._on_storage_failure)
+            self.agent_host.start()
         except BaseException:
             self.disk.close()
             raise
@@ -284,7 +290,7 @@ class Node:
         """Hand a cluster map to all parts of the node."""
         self.config = self.groups.config = config
         self.dc = config.node(self.name).dc
-        self.part.use(map, config)
+        self.admission.use(map, config)
         ids = {name: node.disk_id for name, node in map.nodes.items()}
         self.peers.use(
             config, epoch=map.epoch, disks=ids, removed=map.removed, admin_key=map.head.admin_key
@@ -292,7 +298,7 @@ class Node:
         self.peers.auth.credentials.set_key(map.head.key)
         shards, table = config.layout.shards, config.layout.shard_of_slot
         self.router.use([it.replicas for it in shards], table, [it.generation for it in shards])
-        self.clock.use(map.nodes, leads_alone=self.part.lonely() is not None)
+        self.clock.use(map.nodes, leads_alone=self.admission.lonely() is not None)
         cell = map.groups.get(CELL_GROUP)
         coming = cell.move.target.node if cell and cell.move and cell.move.target else ""
         founded = map.head.cell_founders
@@ -302,13 +308,13 @@ class Node:
         self.metrics.know({node.name: node.dc for node in config.nodes})
         self.server.service.redirects.use(config)
         self.valve.use(map)
-        if self.part.is_enrolled:
+        if self.admission.is_enrolled:
             self.door.use(map, config)
 
     @property
     def waiting(self) -> str | None:
-        """As `Part.waiting`."""
-        return self.part.waiting
+        """As `Admission.waiting`."""
+        return self.admission.waiting
 
     async def start(self) -> None:
         """Listen, connect to peers, and join the shards."""
@@ -321,11 +327,11 @@ class Node:
         self.observer.start(self.disk.path)
         self.scrubber.start()
         self._every(self.config.tick_ms / 1000, self._tick)
-        self._every(ATTEND_PERIOD_S, self._attend)
-        self._every(host.PERIOD_S, self.locks.attend)
+        self._every(POLL_PERIOD_S, self._poll)
+        self._every(host.PERIOD_S, self.locks.poll)
         self._every(CLAIM_PERIOD_S, self._claim)
-        self._every(rejoin.PERIOD_S, self.part.step)
-        self._every(agent.PERIOD_S, self.steward.tick)
+        self._every(rejoin.PERIOD_S, self.admission.step)
+        self._every(agent.PERIOD_S, self.agent_host.tick)
         self._every(agent.REPORT_PERIOD_S, self._inspect)
         self._every(ROUND_TRIP_PERIOD_S, self._follow_round_trips)
         self._begin_at_newest_level()
@@ -344,7 +350,7 @@ class Node:
     async def stop(self) -> None:
         """Hand over leadership, answer pending commands, and close everything."""
         self.ready = False
-        self.router.is_removed = self.steward.removed.is_set()
+        self.router.is_removed = self.agent_host.removed.is_set()
         self.peers.drain()
         self.locks.stop()
         await self.server.drain()
@@ -352,9 +358,9 @@ class Node:
         await self.server.stop()
         # Turns go on until no more requests can arrive, so that every accepted one is answered.
         await self.peers.stop()
-        self._stopping = self.part.is_over = True
+        self._stopping = self.admission.is_over = True
         self.door.close()
-        await self.steward.close()
+        await self.agent_host.close()
         for timer in self._timers:
             timer.cancel()
         self.observer.stop()
@@ -447,29 +453,29 @@ class Node:
 
     # --- periodic work --------------------------------------------------------------------------
 
-    def _attend(self) -> None:
+    def _poll(self) -> None:
         jumped_ms = self.clock.follow()
         if jumped_ms:
             self.logger.warning("the system's clock has jumped", ms=round(jumped_ms))
         self._watch_disk()
-        self.backups.attend()
-        self.valve.attend()
-        self.server.service.redirects.attend()
+        self.backups.poll()
+        self.valve.poll()
+        self.server.service.redirects.poll()
         self.router.work.add(sweeping())
-        self.router.expiry.attend(self.shards)
-        attended, sizes = self.groups.attended(), self.groups.sizes
-        for shard in attended.values():
+        self.router.expiry.poll(self.shards)
+        changed, sizes = self.groups.changed(), self.groups.sizes
+        for shard in changed.values():
             if shard.number == CELL_GROUP or shard.rests:
                 continue
-            shard.attend(expires=False)
+            shard.poll(expires=False)
             shard.end_waits(self.router.patience_s)
             shard.count_reads()
             shard.bound_log()
             if shard.failed is not None:
                 self.router.lose(shard)
         self.router.is_full = 0 < self.config.limits.memory_bytes_max <= self._data_bytes()
-        self.observer.attend(
-            attended, sizes.values(), is_ready=self.ready, hangs=bool(self.disk_warning)
+        self.observer.poll(
+            changed, sizes.values(), is_ready=self.ready, hangs=bool(self.disk_warning)
         )
 
     def _data_bytes(self) -> int:
@@ -488,10 +494,10 @@ class Node:
         self._schedule_turn()
 
     def _replica_states(self) -> ReplicaStates:
-        return self.steward.agent.replica_states(self.groups.drivers())
+        return self.agent_host.agent.replica_states(self.groups.drivers())
 
     def _lagging(self) -> list[int]:
-        return verdict.lagging(self.name, self.steward.agent.census.states().values())
+        return verdict.lagging(self.name, self.agent_host.agent.census.states().values())
 
     @property
     def disk_silent_s(self) -> float:
@@ -531,7 +537,7 @@ class Node:
                 self.groups.resting.receive(peer, data)
             self._schedule_turn()
         elif data.startswith(agent_host.MARK):
-            self.steward.receive(peer, data)
+            self.agent_host.receive(peer, data)
         elif data.startswith(console_locks.MARK):
             self.console.locks.receive(peer, data)
         else:
@@ -543,8 +549,8 @@ class Node:
             self._claim()
             self._begin_at_newest_level()
             self._learn_age()
-            with contextlib.suppress(OSError, RingleaderError):  # `Part.step` tries again
-                self.locks.charter.hear(self.peers.abouts())
+            with contextlib.suppress(OSError, RingleaderError):  # `Admission.step` tries again
+                self.locks.lock_membership.hear(self.peers.abouts())
 
     def _learn_age(self) -> None:
         """Remember that the cluster is older than this directory: one day, nobody else may know."""
@@ -651,8 +657,8 @@ class Node:
 
     def ask_coordinator(self, request: bytes, respond: Callable[[bytes], None]) -> None:
         """As `Agent.admin`."""
-        self.steward.enter()
-        self.steward.agent.admin(request, respond)
+        self.agent_host.enter()
+        self.agent_host.agent.admin(request, respond)
 
     def own_status(self) -> NodeStatus:
         """`status` without the shards."""
@@ -663,7 +669,7 @@ class Node:
         return node_state(self._status_with(ReplicaStates()))
 
     def _status_with(self, replicas: ReplicaStates) -> NodeStatus:
-        service, map = self.server.service, self.steward.agent.map
+        service, map = self.server.service, self.agent_host.agent.map
         return self.observer.status() | NodeStatus(
             name=self.name,
             dc=self.dc,
@@ -675,7 +681,7 @@ class Node:
             knows=level.NEWEST,
             host=self.own.host,
             port=self.own.port,
-            started=self.part.started_s,
+            started=self.admission.started_s,
             ready=self.ready,
             failed=self.failed,
             waiting=self.waiting,

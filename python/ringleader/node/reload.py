@@ -40,7 +40,7 @@ class Reloader:
     def _copy(self, config: ClusterConfig) -> None:
         """Keep the settings for `ringleader cluster`, and for a start without the cluster file."""
         try:
-            self._node.steward.use_tls(config.tls)
+            self._node.agent_host.use_tls(config.tls)
             if not config.is_local:
                 node_file.copy(self._node.directory, config, self._node.name)
         except OSError as error:
@@ -70,7 +70,7 @@ class Reloader:
         logs.set_level(config.log_level)
         for words in certificate.advice:
             logger.warning("advice on the cluster file", advice=words)
-        node.steward.advise(config)
+        node.agent_host.advise(config)
         others = _other_changes(self._first, config)
         if node.config.epoch:
             others = [name for name in others if name not in _MAPPED]

@@ -140,7 +140,7 @@ async def _run_node(
         moving,
         asyncio.create_task(stop.wait(), name="stop"),
         asyncio.create_task(_stop_when_removed(node, stop), name="removal"),
-        asyncio.create_task(node.part.fenced.wait(), name="fence"),
+        asyncio.create_task(node.admission.fenced.wait(), name="fence"),
     ]
     for task in ends:
         task.add_done_callback(lambda _: end.set())
@@ -160,7 +160,7 @@ async def _run_node(
         )
         return 1
     logger.info("stopped")
-    if node.part.fenced.is_set():
+    if node.admission.fenced.is_set():
         raise IdentityError(f"{node.directory}: {node.waiting}")
     if node.failed is not None:
         return 1
@@ -185,7 +185,7 @@ async def _start(node: Node) -> bool:
 
 
 async def _stop_when_removed(node: Node, stop: asyncio.Event) -> None:
-    await node.steward.removed.wait()
+    await node.agent_host.removed.wait()
     node.logger.warning("this node was removed from the cluster: its machine may go")
     stop.set()
 

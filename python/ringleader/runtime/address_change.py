@@ -26,7 +26,7 @@ from ringleader.runtime.membership.map.effective import ADDRESS, at_start, last_
 from ringleader.runtime.monitor.health import HealthServer
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.metrics import Metrics
-from ringleader.runtime.refetch_wait import Standby
+from ringleader.runtime.refetch_wait import RefetchWaiter
 from ringleader.runtime.start import listen
 from ringleader.storage.directory import locked
 
@@ -38,7 +38,7 @@ _IF_A_COPY: Final = (
 )
 
 
-class _Waiting(Standby):
+class _Waiting(RefetchWaiter):
     """A node that only listens, for the reason `why`."""
 
     why = ""
@@ -162,7 +162,7 @@ async def until_missed_change(node: Node) -> bool:
     It never returns if the node catches up with the cluster map and keeps its address.  A later
     change waits for the operator's restart.
     """
-    census = node.steward.agent.census
+    census = node.agent_host.agent.census
     while not await has_saved_new_address(node):
         report = census.reports.get(census.coordinator() or "")
         is_current = report is not None and report.epoch <= node.config.epoch
@@ -178,7 +178,9 @@ async def has_saved_new_address(node: Node) -> bool:
         if not _has_new_address(node):
             break
         with contextlib.suppress(OSError, RingleaderError):
-            saved = await asyncio.to_thread(at_start, node.part.written, node.name, node.directory)
+            saved = await asyncio.to_thread(
+                at_start, node.admission.written, node.name, node.directory
+            )
             if _address(saved.node(node.name)) != _address(node.own):
                 return True
         await asyncio.sleep(agent.PERIOD_S)

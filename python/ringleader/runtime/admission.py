@@ -1,6 +1,6 @@
 """Whether a node may take part in its groups: its directory may be new, lost, or fetched anew.
 
-Until the node has enrolled in a cluster map (`steward`), this also begins the replicas that the
+Until the node has enrolled in a cluster map (`agent_host`), this also begins the replicas that the
 cluster file gives it, and fetches them.
 """
 
@@ -26,17 +26,17 @@ from ringleader.runtime.groups.replica import Shard
 from ringleader.runtime.membership.map import map_file
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Map, title
 from ringleader.runtime.membership.map.effective import at_start, last_map
-from ringleader.runtime.membership.map.interfaces import Kept
+from ringleader.runtime.membership.map.interfaces import AgentState
 from ringleader.runtime.monitor.logs import Logger
-from ringleader.runtime.registry import Groups
-from ringleader.services.locks.hosting.membership import Charter
+from ringleader.runtime.registry import ReplicaRegistry
+from ringleader.services.locks.hosting.membership import LockMembership
 from ringleader.storage import durable
 
 #: A new node logs that it waits for its peers only after this time.
 WAITS_QUIETLY_S = 3.0
 
 
-class Part:
+class Admission:
     """Opens the small files of a directory.  Arguments and errors are those of `Node`.
 
     Attributes:
@@ -67,17 +67,17 @@ class Part:
         config.check_identity(directory, name)
         self.specs = {spec.number: spec for spec in config.groups_of(name)}
         self.cell = None if written.is_local else written.cell
-        self.charter = Charter.of(written, directory)
+        self.lock_membership = LockMembership.of(written, directory)
         for words in durable.tighten(durable.everything(directory, directory / "log")):
             logger.warning("permissions of the data directory", advice=words)
         self.level = identity.level(directory)
         self.refetch = Refetch(directory, anew=refetch)
         if refetch:
-            self._begin_anew(has_cell=self.charter.is_founded)
-        self.charter.incarnation = self.refetch.incarnation
+            self._begin_anew(has_cell=self.lock_membership.is_founded)
+        self.lock_membership.incarnation = self.refetch.incarnation
         if self.refetch.moves_log and MAP_GROUP in self.refetch.shards:
             map_file.write(
-                directory, Kept(last_map(directory, refetch=True))
+                directory, AgentState(last_map(directory, refetch=True))
             )  # the lives end first
         if (aside := self.refetch.put_log_aside()) is not None:
             logger.warning("moved the old log aside", kept=str(aside))
@@ -89,7 +89,7 @@ class Part:
             name,
             [spec.replicas for spec in config.layout.of(name)],
             self.refetch,
-            cell=self.charter.replicas,
+            cell=self.lock_membership.replicas,
             remembers=self.level.made_at > level.FIRST,
             is_new=is_new,
             on_word=self._on_word,
@@ -108,7 +108,7 @@ class Part:
         self._said: set[str] = set()
         self._rejoining: list[Returning] = []
 
-    def start(self, groups: Groups, on_failure: Callable[[StorageError], None]) -> None:
+    def start(self, groups: ReplicaRegistry, on_failure: Callable[[StorageError], None]) -> None:
         """Begin the replicas that may begin."""
         self._groups, self._peers, self._on_failure = groups, groups.peers, on_failure
         self._peers.on_earlier = self._on_earlier
@@ -145,7 +145,7 @@ class Part:
         return self._was_lost or self.disks.part == disks.LOST or bool(self.disks.accusers)
 
     def _begin_anew(self, *, has_cell: bool) -> None:
-        """Fetch all groups from their other replicas.  For a later cell, `Charter` decides."""
+        """Fetch all groups from their other replicas.  For a later cell, `LockMembership` decides."""
         if (lonely := self.lonely()) is not None:
             raise SettingError(
                 f"{self.name} cannot fetch {lonely}: it has no other replicas; restore the "
@@ -199,7 +199,7 @@ class Part:
             self._was_lost = self.disks.part == disks.LOST
             self._earlier = ""
             if self._was_lost and self.config.epoch:
-                self.disks.is_resuming = True  # the map says what it holds: see `Steward._resume`
+                self.disks.is_resuming = True  # see `AgentHost._resume`
             elif self.join():
                 self._take_part(self.specs.values())
             else:
@@ -288,7 +288,7 @@ class Part:
             return
         logged = set(self._groups.wal.groups)
         for spec in specs:
-            if spec.number == CELL_GROUP and not self.charter.is_founded:
+            if spec.number == CELL_GROUP and not self.lock_membership.is_founded:
                 continue
             if spec.number not in self.refetch.shards:
                 self._groups.begin(spec.number, spec.replicas)
@@ -307,8 +307,8 @@ class Part:
 
     def wanted_cell(self) -> tuple[str, ...] | None:
         """For a map without a lock service: `Describe.cell`."""
-        if self.charter.is_founded:
-            return self.cell.replicas if self.cell else tuple(self.charter.replicas)
+        if self.lock_membership.is_founded:
+            return self.cell.replicas if self.cell else tuple(self.lock_membership.replicas)
         if self.written.locks is None or not self._has_outgrown_file:
             return None
         return () if all(it and not it.has_cell for it in self._peers.abouts().values()) else None

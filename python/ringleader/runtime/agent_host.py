@@ -19,20 +19,20 @@ from typing import Final
 from ringleader import __version__
 from ringleader.errors import FormatError, RingleaderError
 from ringleader.limits import CELL_GROUP
-from ringleader.runtime.admission import Part
+from ringleader.runtime.admission import Admission
 from ringleader.runtime.config.cluster import ClusterConfig, Tls
 from ringleader.runtime.datadir import addresses, disks, identity, level, prior_cluster
 from ringleader.runtime.membership.agent import Agent
 from ringleader.runtime.membership.map import bootstrap, map_file, relocation
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Group, Map, Replica
 from ringleader.runtime.membership.map.effective import ADDRESS, effective, is_outgrown, overruled
-from ringleader.runtime.membership.map.interfaces import Held, Kept
+from ringleader.runtime.membership.map.interfaces import AgentState, LocalReplica
 from ringleader.runtime.membership.moves import messages
 from ringleader.runtime.membership.planner import admin_key
 from ringleader.runtime.membership.planner.requests import Describe, Reply, SetNode
 from ringleader.runtime.monitor.state import NodeState
 from ringleader.runtime.peers import admin
-from ringleader.runtime.registry import Groups
+from ringleader.runtime.registry import ReplicaRegistry
 from ringleader.services.store.machine.snapshots import State
 from ringleader.services.store.machine.store import Store
 
@@ -42,8 +42,8 @@ MARK: Final = b"m"
 AGAIN_S: Final = 0.5
 
 
-class Steward:
-    """The `elastic.host.Host` of a node.
+class AgentHost:
+    """The `elastic.host.AgentEnvironment` of a node.
 
     Args:
         on_map: is called with each map that has this node, and the settings that follow from it.
@@ -55,15 +55,16 @@ class Steward:
 
     def __init__(
         self,
-        part: Part,
-        groups: Groups,
+        part: Admission,
+        groups: ReplicaRegistry,
         on_map: Callable[[Map, ClusterConfig], None],
         wake: Callable[[], None],
         node_state: Callable[[], NodeState],
     ) -> None:
         self.name = part.name
         self.now_s, self.wall_ms = groups.clock.now_s, groups.clock.wall_ms
-        self.begin, self.bear, self.drop = groups.run, groups.bear, groups.drop
+        self.start_replica, self.drop_replica = groups.run, groups.drop
+        self.prepare_split = groups.prepare_split
         self.is_up = groups.is_up
         self.removed = asyncio.Event()
         self._part = part
@@ -94,7 +95,7 @@ class Steward:
         self._key_lock = threading.Lock()
         self.agent = Agent(
             self,
-            found or Kept(),
+            found or AgentState(),
             boot=self._boot,
             election_s=election_s,
             version=__version__,
@@ -177,11 +178,13 @@ class Steward:
         if not (is_lost or part.disks.part == disks.MEMBER) or not is_heard or part.fenced.is_set():
             return False
         part.step()  # the cell need not wait for the map
-        held = {number: Held(0, part.specs[number].replicas) for number in self._groups.running}
+        held = {
+            number: LocalReplica(0, part.specs[number].replicas) for number in self._groups.running
+        }
         if not part.has_lost and self.name in self._founders:
-            held[MAP_GROUP] = Held(0, self._founders)
+            held[MAP_GROUP] = LocalReplica(0, self._founders)
         try:
-            map_file.write(part.directory, Kept(map, held))
+            map_file.write(part.directory, AgentState(map, held))
         except OSError as error:
             part.say("cannot save the cluster map", self.name, str(error))
             return False
@@ -213,7 +216,7 @@ class Steward:
         def bear() -> None:
             state = State(generation=group.generation, slots=group.slots)
             keep = partial(replicas.keep, number, only.life, self._wake)
-            self.bear(number).finish(state, [only.member], keep)
+            self.prepare_split(number).finish(state, [only.member], keep)
 
         if group.generation:  # an empty log would begin with the slots from before the split
             replicas.reserve(number, bear)
@@ -227,7 +230,7 @@ class Steward:
             seen = {name: id for name, id in own.seen.items() if id != disks.UNKNOWN}
             key = self.make_key()
             ids = seen | {self.name: own.id}
-            self.agent.found(bootstrap.draft(self._part.written, ids, key, self.level_in_force()))
+            self.agent.found(bootstrap.draft(self._part.written, ids, key, self.active_level()))
         if len(self._founders) == 2 and MAP_GROUP not in self.agent.replicas.held:
             # If one of two founders lost its disk this early, the other founds the map alone.
             for name in set(self._founders) - {self.name}:
@@ -282,14 +285,14 @@ class Steward:
 
     def _join_cell(self, map: Map) -> None:
         """Begin this node's replica of a new cell.  One that it may have had before is lost."""
-        charter, founders = self._part.charter, map.head.cell_founders
-        if not charter.is_founded and charter.replicas == sorted(founders):
+        lock_membership, founders = self._part.lock_membership, map.head.cell_founders
+        if not lock_membership.is_founded and lock_membership.replicas == sorted(founders):
             with contextlib.suppress(OSError, RingleaderError):  # the map is a record, too
-                charter.found()
+                lock_membership.found()
                 self._peers.announce()
-                self.log("the lock service begins", nodes=",".join(charter.replicas))
+                self.log("the lock service begins", nodes=",".join(lock_membership.replicas))
         is_founder = Replica(self.name) in map.groups[CELL_GROUP].replicas
-        may_have_voted = charter.may_have_voted or self._part.has_lost
+        may_have_voted = lock_membership.may_have_voted or self._part.has_lost
         if is_founder and self._part.is_enrolled and not may_have_voted:
             self.agent.replicas.hold(CELL_GROUP, 0, founders)
 
@@ -309,10 +312,10 @@ class Steward:
     def make_key(self) -> bytes:
         return secrets.token_bytes(admin_key.KEY_BYTES)
 
-    def level_in_force(self) -> int:
+    def active_level(self) -> int:
         return self._peers.level.in_force
 
-    def use(self, map: Map) -> None:
+    def use_map(self, map: Map) -> None:
         if not map.has(self.name, self._disk):
             return  # it stops as soon as that is saved
         part = self._part
@@ -323,7 +326,7 @@ class Steward:
             self.advise(part.written)
         if CELL_GROUP in map.groups and CELL_GROUP not in self.agent.replicas.held:
             self._join_cell(map)
-        cell = part.cell if part.charter.is_founded else None
+        cell = part.cell if part.lock_membership.is_founded else None
         readdressed = relocation.overridden(map, self._overrides)
         self._on_map(map, effective(part.written, readdressed, self._born, cell))
 
@@ -342,13 +345,13 @@ class Steward:
     def log(self, event: str, **fields: object) -> None:
         self._part.logger.info(event, **fields)
 
-    def save(self, kept: Kept, done: Callable[[], None]) -> None:
+    def save(self, kept: AgentState, done: Callable[[], None]) -> None:
         if self._part.is_enrolled:
             self._saving = self._peers.loop.create_task(self._save(kept, done))
         else:
             self._saved(kept, done)
 
-    async def _save(self, state: Kept, done: Callable[[], None]) -> None:
+    async def _save(self, state: AgentState, done: Callable[[], None]) -> None:
         while not self._is_closed:
             try:
                 await asyncio.to_thread(self._write, state)
@@ -359,14 +362,14 @@ class Steward:
                 self._peers.loop.call_soon(self._saved, state, done)
                 return
 
-    def _saved(self, state: Kept, done: Callable[[], None]) -> None:
+    def _saved(self, state: AgentState, done: Callable[[], None]) -> None:
         if not self._is_closed:
             self.enter()
             done()
             if state.map and not state.map.has(self.name, self._disk):
                 self.removed.set()
 
-    def _write(self, state: Kept) -> None:
+    def _write(self, state: AgentState) -> None:
         self._leave_mark(state.map)
         map_file.write(self._part.directory, state)
         if state.map and self._overrides:

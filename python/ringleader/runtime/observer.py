@@ -32,7 +32,7 @@ _EVENTS = {
 }
 
 
-class Observer:
+class NodeObserver:
     """See the module docstring."""
 
     def __init__(self, config: ClusterConfig, logger: Logger, router: Router, peers: Peers) -> None:
@@ -67,7 +67,7 @@ class Observer:
         self.space.stop()
         self.turns.stop()
 
-    def attend(
+    def poll(
         self, groups: Mapping[int, Shard], sizes: Iterable[int], *, is_ready: bool, hangs: bool
     ) -> None:
         """Log what has changed, and keep disks from filling up.  Called several times a second,

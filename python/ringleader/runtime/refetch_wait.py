@@ -39,7 +39,7 @@ from ringleader.runtime.peers.codec import Request
 from ringleader.runtime.peers.peer import Peer, Responder
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.start import listen
-from ringleader.services.locks.hosting.membership import Charter
+from ringleader.services.locks.hosting.membership import LockMembership
 from ringleader.storage.directory import locked
 
 
@@ -52,7 +52,7 @@ class _Onlooker(Peers):
         )
 
 
-class Standby:
+class RefetchWaiter:
     """A node that only listens to its peers.  Arguments and errors are those of `Node`."""
 
     def __init__(self, written: ClusterConfig, name: str, directory: Path) -> None:
@@ -60,9 +60,9 @@ class Standby:
         self.own = config.node(name)
         self.started_s = time.time()
         config.check_identity(directory, name)
-        self.charter = Charter.of(written, directory)
+        self.lock_membership = LockMembership.of(written, directory)
         map = last_map(directory, refetch=True)
-        has_cell = map or self.charter.is_founded
+        has_cell = map or self.lock_membership.is_founded
         self.groups = config.groups_of(name) if has_cell else config.layout.of(name)
         #: It gives out the new lives.
         self._map_group = [spec_of(map.groups[MAP_GROUP])] if map else []
@@ -86,7 +86,7 @@ class Standby:
         )
         self.peers.auth.credentials.set_key(map.head.key if map else b"")
         self.peers.calls_back = True
-        self.peers.charter = self.charter
+        self.peers.lock_membership = self.lock_membership
         self.peers.restored = identity.restored(directory)
 
     def _on_requests(self, peer: str, requests: Sequence[Request], respond: Responder) -> None:
@@ -159,7 +159,7 @@ class Standby:
             waiting=waiting,
             consensus=self.config.consensus,
             shards=[],
-            locks=locks if own.name in self.charter.replicas else None,
+            locks=locks if own.name in self.lock_membership.replicas else None,
             peers={peer["name"]: peer for peer in self.peers.status()},
         )
 
@@ -171,22 +171,22 @@ async def wait(
     groups = at_start(config, name, directory, refetch=True).groups_of(name)
     if any(len(group.replicas) < 2 for group in groups):
         return True  # `Node` refuses, and says why
-    standby = Standby(config, name, directory)
-    health = HealthServer(standby.status, Metrics(standby.status).page)
+    waiter = RefetchWaiter(config, name, directory)
+    health = HealthServer(waiter.status, Metrics(waiter.status).page)
     async with contextlib.AsyncExitStack() as stack:
-        if standby.has_log:
+        if waiter.has_log:
             stack.enter_context(locked(directory / "log"))
         stack.push_async_callback(health.stop)
-        stack.push_async_callback(standby.peers.stop)
-        own = standby.own
-        await listen(own, "peer_port", standby.peers.start())
+        stack.push_async_callback(waiter.peers.stop)
+        own = waiter.own
+        await listen(own, "peer_port", waiter.peers.start())
         await listen(own, "http_port", health.start(own.listen, own.http_port))
         said, quiet_until_s = "", time.monotonic() + WAITS_QUIETLY_S
-        while not stop.is_set() and (why := standby.waiting):
+        while not stop.is_set() and (why := waiter.waiting):
             if why != said and time.monotonic() > quiet_until_s:
                 logger.warning("this node takes part in no shard", who=name, why=why)
                 said = why
             await asyncio.sleep(rejoin.PERIOD_S)
-    if not stop.is_set() and (mark := standby.peers.restored):
+    if not stop.is_set() and (mark := waiter.peers.restored):
         identity.note(directory, {identity.RESTORED: mark.hex()})
     return not stop.is_set()

@@ -29,21 +29,21 @@ from ringleader.runtime.membership.inspector import snapshot_file
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
 from ringleader.runtime.peers.peers import Peers
 from ringleader.services.locks.hosting.group import CellMachine, ignore
-from ringleader.services.locks.hosting.service import Host
+from ringleader.services.locks.hosting.service import LockService
 from ringleader.services.store.machine.store import Store
-from ringleader.services.store.split_log import Newborn, hurry
+from ringleader.services.store.split_log import SplitLog, skip_lease_wait
 from ringleader.storage.snapshot import SnapshotFile
 from ringleader.storage.wal import Wal
 
 
-class Groups:
-    """Begins and drops replicas, all in one log.  `part` and `steward` say which.
+class ReplicaRegistry:
+    """Begins and drops replicas, all in one log.  `part` and `agent_host` say which.
 
     Attributes:
         running: all of them, by number.
         serving: those that clients use: all but the map's.
         shards: those of shards, in order.
-        sizes: the bytes of each serving one, as of `attended`.
+        sizes: the bytes of each serving one, as of `changed`.
     """
 
     def __init__(
@@ -53,7 +53,7 @@ class Groups:
         clock: NodeClock,
         peers: Peers,
         router: Router,
-        locks: Host,
+        locks: LockService,
         pacer: Pacer,
         meter: Meter,
         on_dirty: Callable[[Shard], None],
@@ -70,7 +70,7 @@ class Groups:
         self._pacer = pacer
         self._meter = meter
         self._on_dirty = on_dirty
-        self._born: dict[int, Newborn] = {}
+        self._born: dict[int, SplitLog] = {}
         self.sizes: dict[int, int] = {}
         self._awake: set[int] = set()
         self.resting = Resting(
@@ -136,7 +136,7 @@ class Groups:
             insort(self.shards, shard, key=attrgetter("number"))
             self.router.add(shard)
         if born:
-            hurry(driver)
+            skip_lease_wait(driver)
         return shard
 
     def _store(self) -> Store:
@@ -146,17 +146,17 @@ class Groups:
     def run(
         self, group: int, life: int, founders: Sequence[str], machine: StateMachine | None
     ) -> Driver:
-        """As `elastic.host.Host.begin`."""
+        """As `elastic.host.LockService.begin`."""
         return self.begin(group, founders, life, machine).driver
 
-    def bear(self, group: int) -> Newborn:
-        """As in `elastic.host.Host`."""
+    def prepare_split(self, group: int) -> SplitLog:
+        """As in `elastic.host.LockService`."""
         storage, consensus = self.wal.group(group), self.config.consensus
-        born = self._born[group] = Newborn(self._store(), storage, self._pacer, consensus)
+        born = self._born[group] = SplitLog(self._store(), storage, self._pacer, consensus)
         return born
 
     def drop(self, group: int, done: Callable[[], None]) -> None:
-        """As in `elastic.host.Host`.  Commands that wait here go to the other replicas."""
+        """As in `elastic.host.LockService`.  Commands that wait here go to the other replicas."""
         self.serving.pop(group, None)
         self.sizes.pop(group, None)
         self._born.pop(group, None)
@@ -181,7 +181,7 @@ class Groups:
         files = ((number, snapshot_file(shard.driver)) for number, shard in self.running.items())
         return {number: file for number, file in files if file is not None}
 
-    def attended(self) -> dict[int, Shard]:
+    def changed(self) -> dict[int, Shard]:
         """The serving replicas that may have changed since the last call: the others rest."""
         serving, before = self.serving, self._awake
         self._awake = {number for number, shard in serving.items() if not shard.rests}

@@ -82,7 +82,7 @@ def test_a_leader_that_is_cut_off_serves_readonly(group: Group, ticks: int, repl
 
 def test_keys_expire(group: Group) -> None:
     group.tick(210)
-    Expiry(Work()).attend(group["a"].shards)
+    Expiry(Work()).poll(group["a"].shards)
     group.tick(10)
     assert not any(node.shards[0].machine.expires for node in group.nodes.values())
 

@@ -700,15 +700,15 @@ def test_keys_expire_without_anybody_asking(group: NodeGroup) -> None:
     node = group["a"]
     node.ask("SET", "k", "v", "PX", "50")
     group.settle()
-    node.shards[0].attend()
+    node.shards[0].poll()
     group.settle()
     assert b"k" in node.shards[0].machine.data
     node.time.wall += 60
-    group["b"].shards[0].attend()
+    group["b"].shards[0].poll()
     group.settle()
     assert b"k" in node.shards[0].machine.data, "only the leader decides"
     for _ in range(2):
-        node.shards[0].attend()
+        node.shards[0].poll()
     group.settle()
     assert all(b"k" not in other.shards[0].machine.data for other in group.nodes.values())
 
@@ -727,11 +727,11 @@ def test_time_goes_on_after_a_leader_whose_clock_was_ahead(group: NodeGroup) -> 
     group.tick(60)
     [left] = leader.ask("PTTL", "lock")
     assert 350 <= left <= 450
-    leader.shards[0].attend()
+    leader.shards[0].poll()
     group.settle()
     assert leader.ask("GET", "lock") == [b"x"]
     group.tick(60)
-    leader.shards[0].attend()
+    leader.shards[0].poll()
     group.settle()
     for node in group.nodes.values():
         assert b"lock" not in node.shards[0].machine.data
@@ -763,7 +763,7 @@ def test_stale_reads_are_local_and_within_their_bound(group: NodeGroup) -> None:
     group.tick(15)
     assert late == []
     group.tick(10)
-    group["b"].shards[0].attend()
+    group["b"].shards[0].poll()
     assert code(late) == "STALE"
     group.cuts = set()
     group.tick(30)
@@ -810,7 +810,7 @@ def test_stale_reads_are_answered_by_a_leader_without_a_lease(group: NodeGroup) 
     group["a"].ask("SET", "k", "v")
     group.settle()
     group.tick(10)
-    group["a"].shards[0].attend()
+    group["a"].shards[0].poll()
     group.cut("a")
     group.tick(13)
     assert group["a"].shards[0].leads
@@ -820,7 +820,7 @@ def test_stale_reads_are_answered_by_a_leader_without_a_lease(group: NodeGroup) 
     origin.lag_max_s = 0.1
     read = group["a"].ask("GET", "k", origin=origin)
     group.tick(15)
-    group["a"].shards[0].attend()
+    group["a"].shards[0].poll()
     assert code(read) == "STALE"
 
 
@@ -870,7 +870,7 @@ def test_stale_reads_that_were_given_back_are_answered(group: NodeGroup) -> None
     node.ask("SET", "k", "v")
     group.settle()
     group.tick(10)
-    node.shards[0].attend()
+    node.shards[0].poll()
     group.cut("a")
     origin = Origin(5.0)
     origin.readonly = True

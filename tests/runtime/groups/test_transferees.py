@@ -11,7 +11,7 @@ from ringleader.consensus.membership import Membership
 from ringleader.consensus.paxos.progress import Progress as PaxosProgress
 from ringleader.consensus.raft.progress import Progress as RaftProgress
 from ringleader.runtime.groups.replica import Shard
-from ringleader.runtime.registry import Groups
+from ringleader.runtime.registry import ReplicaRegistry
 from ringleader.services.store.machine.store import Store
 
 
@@ -24,14 +24,14 @@ def heir_of(progress: dict[str, Any], commit: int = 10, **peers: str) -> str | N
     clock: Any = None
     ignore: Any = None
     shard = Shard(0, driver, Store(), clock, on_dirty=ignore, on_refused=ignore, on_unknown=ignore)
-    groups: Any = Groups.__new__(Groups)
+    groups: Any = ReplicaRegistry.__new__(ReplicaRegistry)
     groups.spec = lambda number: SimpleNamespace(replicas=("a", "b", "c", "d"))
     groups.peers = SimpleNamespace(
         connected=lambda name: peers.get(name) != "gone",
         silent=lambda name: peers.get(name) == "silent",
         draining=lambda name: peers.get(name) == "draining",
     )
-    return Groups._heir(groups, shard)
+    return ReplicaRegistry._heir(groups, shard)
 
 
 def heir(held: dict[str, int], **peers: str) -> str | None:

@@ -19,7 +19,7 @@ def run(group: NodeGroup, seconds: float) -> None:
         group.tick()
         for node in group.nodes.values():
             for shard in node.shards:
-                shard.attend()
+                shard.poll()
                 shard.end_waits(node.router.patience_s)
 
 

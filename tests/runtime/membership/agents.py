@@ -24,7 +24,7 @@ from ringleader.runtime.membership.map.cluster_map import (
     Policy,
     Replica,
 )
-from ringleader.runtime.membership.map.interfaces import Held, Kept
+from ringleader.runtime.membership.map.interfaces import AgentState, LocalReplica
 from ringleader.runtime.membership.moves import messages
 from ringleader.runtime.membership.moves.leader import leads
 from ringleader.runtime.membership.planner import requests
@@ -55,7 +55,7 @@ class Tape:
         self.data = bytes(source.read(0, source.total_bytes))
 
 
-class Host:
+class AgentEnvironment:
     def __init__(self, world, name, kept):
         self.world, self.name, self.kept = world, name, kept
         self.disks = {}
@@ -79,7 +79,7 @@ class Host:
         self.agent._send(node, message)
 
     def wipe(self):
-        self.kept, self.disks = Kept(self.kept.map), {}
+        self.kept, self.disks = AgentState(self.kept.map), {}
         self.start()
 
     def now_s(self):
@@ -88,7 +88,7 @@ class Host:
     def make_key(self):
         return f"{self.name} {self.world.ticks}".encode()
 
-    def level_in_force(self):
+    def active_level(self):
         return self.world.level
 
     def wall_ms(self):
@@ -104,7 +104,7 @@ class Host:
         self.kept = kept
         done()
 
-    def begin(self, group, life, founders, machine):
+    def start_replica(self, group, life, founders, machine):
         disk = self.disks.setdefault(group, MemoryStorage())
         found = disk.load()
         if self.world.consensus == "raft":
@@ -122,7 +122,7 @@ class Host:
         self.drivers[group] = Driver(core, disk, transport, machine or Tape(), forward=False)
         return self.drivers[group]
 
-    def drop(self, group, done):
+    def drop_replica(self, group, done):
         self.drivers.pop(group, None)
         self.disks.pop(group, None)
         done()
@@ -133,7 +133,7 @@ class Host:
     def memory(self, group):
         return 2 * self.size(group)
 
-    def use(self, map):
+    def use_map(self, map):
         pass
 
     def log(self, event, **fields):
@@ -156,8 +156,8 @@ class World:
         draft = Map(Head("test"), policy=Policy(len(names))).with_nodes(*map(Node, names))
         draft = draft.with_groups(*groups, Group(MAP_GROUP, replicas))
         for name in names:
-            kept = Kept(None, dict.fromkeys(draft.groups, Held(0, tuple(names))))
-            Host(self, name, kept).start().agent.found(draft)
+            kept = AgentState(None, dict.fromkeys(draft.groups, LocalReplica(0, tuple(names))))
+            AgentEnvironment(self, name, kept).start().agent.found(draft)
         self.run(4)
         for number in range(shards):
             self.leader(number).drivers[number].propose([DATA], lambda outcome: None)
@@ -219,7 +219,7 @@ class World:
         key = name.encode() * 32
         self.wish(requests.Replace(replaces, name, key) if replaces else requests.Add(name, key))
         plan = self.wish(requests.Join(name, key, disk_of(name), name, 1, 2, 3, knows=self.level))
-        Host(self, name, Kept(self.map)).start()
+        AgentEnvironment(self, name, AgentState(self.map)).start()
         return plan.job
 
     def is_settled(self):

@@ -23,7 +23,7 @@ from ringleader.runtime.datadir.about import About
 from ringleader.runtime.membership.map import bootstrap, map_file
 from ringleader.runtime.membership.map.cluster_map import Map
 from ringleader.runtime.membership.map.effective import at_start, effective, overruled
-from ringleader.runtime.membership.map.interfaces import Held, Kept
+from ringleader.runtime.membership.map.interfaces import AgentState, LocalReplica
 from ringleader.runtime.membership.planner import decide, goal
 from ringleader.runtime.membership.planner.requests import (
     Add,
@@ -35,7 +35,7 @@ from ringleader.runtime.membership.planner.requests import (
 )
 
 STORED = Path(__file__).parents[2] / "vectors" / "map-1.json"
-HELD = {0: Held(0, ("n1", "n2", "n3")), 1: Held(7, is_out=True)}
+HELD = {0: LocalReplica(0, ("n1", "n2", "n3")), 1: LocalReplica(7, is_out=True)}
 
 
 def file(count: int = 3, port: int = 7000, **more: Any) -> ClusterConfig:
@@ -115,7 +115,7 @@ def test_there_is_one_cell() -> None:
 def test_a_cell_that_has_begun_counts_before_the_map_has_it(tmp_path: Path) -> None:
     config = file(locks={})
     config.check_identity(tmp_path, "n1")
-    map_file.write(tmp_path, Kept(founded(config)))
+    map_file.write(tmp_path, AgentState(founded(config)))
     assert at_start(config, "n1", tmp_path).cell is None
     identity.note(tmp_path, {identity.CELL: ["n1", "n2", "n3"]})
     assert at_start(config, "n1", tmp_path).cell == config.cell
@@ -128,7 +128,7 @@ def test_a_removed_node_stays_out_when_its_name_is_used_again(tmp_path: Path) ->
         founded(file(), *joins, Describe("n4", old.hex(), 4))
     map = founded(file(), *joins)
     config.check_identity(tmp_path / "n4", "n4")
-    map_file.write(tmp_path / "n4", Kept(map))
+    map_file.write(tmp_path / "n4", AgentState(map))
     with pytest.raises(IdentityError, match="n4 was removed"):
         at_start(config, "n4", tmp_path / "n4")
     peer = Part(config, "n1", tmp_path / "n1", Mock(), refetch=False, is_new=False)
@@ -141,7 +141,7 @@ def test_a_removed_node_stays_out_when_its_name_is_used_again(tmp_path: Path) ->
 
 def test_the_stored_file_opens(tmp_path: Path) -> None:
     shutil.copy(STORED, tmp_path / map_file.FILE_NAME)
-    assert map_file.read(tmp_path) == Kept(founded(file()), HELD)
+    assert map_file.read(tmp_path) == AgentState(founded(file()), HELD)
 
 
 def test_the_stored_file_of_level_5_opens(tmp_path: Path) -> None:
@@ -168,7 +168,7 @@ def test_a_node_does_not_start_without_its_lives_or_its_place(tmp_path: Path) ->
     with pytest.raises(IdentityError, match=r"map\.json: missing"):
         at_start(config, "n4", tmp_path)
     assert at_start(config, "n4", tmp_path, refetch=True) is config
-    map_file.write(tmp_path, Kept(founded(file())))
+    map_file.write(tmp_path, AgentState(founded(file())))
     with pytest.raises(IdentityError, match="n4 was removed"):
         at_start(config, "n4", tmp_path, refetch=True)
     with pytest.raises(IdentityError, match=r"shards was 6.*`split`$"):

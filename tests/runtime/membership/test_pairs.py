@@ -9,7 +9,7 @@ from runtime.membership.agents import World
 
 from ringleader.consensus.survivor import written_off
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Move, Replica, Step
-from ringleader.runtime.membership.map.interfaces import Kept
+from ringleader.runtime.membership.map.interfaces import AgentState
 from ringleader.runtime.membership.moves import coordinator
 from ringleader.runtime.membership.planner import requests
 from ringleader.runtime.membership.report import BEYOND_REPAIR
@@ -143,7 +143,7 @@ def test_a_node_that_was_given_up_never_goes_on_alone(consensus):
     # b returns with its old map, and meets only a, which has lost its disk.
     for name in "cde":
         del world.up[name]
-    a.kept, a.disks = Kept(), {}
+    a.kept, a.disks = AgentState(), {}
     a.start()
     b.start()
     world.run(5)
@@ -164,6 +164,6 @@ def test_the_only_copy_is_not_given_up(consensus):
 
 def test_a_founder_that_got_the_map_before_it_listed_its_replicas_is_not_written_off(consensus):
     world = World(consensus, "ab", shards=1)
-    world.up["b"].agent.replicas.saved = Kept(world.map)  # the list is still being written
+    world.up["b"].agent.replicas.saved = AgentState(world.map)  # the list is still being written
     world.run(2)
     assert not written_off(world.up["a"].drivers[0].core.config)

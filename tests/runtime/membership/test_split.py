@@ -11,7 +11,7 @@ from ringleader.runtime.membership import split
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
 from ringleader.runtime.membership.planner import requests
 from ringleader.services.store.machine.store import Store
-from ringleader.services.store.split_log import Newborn
+from ringleader.services.store.split_log import SplitLog
 from ringleader.storage.memory import MemoryDisk
 from ringleader.storage.record import LogIdentity
 from ringleader.storage.wal import Wal
@@ -19,7 +19,7 @@ from ringleader.storage.wal import Wal
 KEYS = [b"%d" % number for number in range(60)]
 
 
-class Host(agents.Host):
+class AgentEnvironment(agents.AgentEnvironment):
     """While `is_slow`, the first snapshot of a child lacks its end.
 
     While `is_busy`, no slice of work runs.
@@ -36,28 +36,28 @@ class Host(agents.Host):
         wal.load()
         return wal.group(group)
 
-    def begin(self, group, life, founders, machine):
+    def start_replica(self, group, life, founders, machine):
         self.disks[group] = self._open(group)
-        return super().begin(group, life, founders, machine or Store())
+        return super().start_replica(group, life, founders, machine or Store())
 
     def start(self):
         self.calls = []
         return super().start()
 
-    def bear(self, group):
+    def prepare_split(self, group):
         def read(cut, give):
             piece = cut.read()
-            if piece or not (self.is_slow and newborn.store.generation):
+            if piece or not (self.is_slow and split_log.store.generation):
                 self.calls.append(partial(give, [piece] if piece else []))
 
         assert group not in self.files
         pacer = SimpleNamespace(read=read, soon=self.calls.append)
-        newborn = Newborn(Store(), self._open(group), pacer, self.world.consensus)
-        return newborn
+        split_log = SplitLog(Store(), self._open(group), pacer, self.world.consensus)
+        return split_log
 
-    def drop(self, group, done):
+    def drop_replica(self, group, done):
         self.files.pop(group, None)
-        super().drop(group, done)
+        super().drop_replica(group, done)
 
 
 class World(agents.World):
@@ -70,7 +70,7 @@ class World(agents.World):
 
 @pytest.fixture(params=["raft", "paxos"])
 def make(request, monkeypatch):
-    monkeypatch.setattr(agents, "Host", Host)
+    monkeypatch.setattr(agents, "AgentEnvironment", AgentEnvironment)
     monkeypatch.setattr(agents, "DATA", Store().encode(1, [[b"SET", key, key] for key in KEYS]))
     return lambda names="abc": World(request.param, names, shards=1)
 

@@ -12,7 +12,7 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.datadir.about import About
-from ringleader.services.locks.hosting.membership import Charter
+from ringleader.services.locks.hosting.membership import LockMembership
 
 
 def table(count: int = 3, **more: Any) -> dict[str, Any]:
@@ -104,31 +104,31 @@ def directory(tmp_path: Path) -> Path:
     return tmp_path / "a"
 
 
-def started(directory: Path, names: str = "abc", *, refetches: int = 0) -> Charter:
-    charter = Charter(directory, names)
-    charter.incarnation = refetches
-    return charter
+def started(directory: Path, names: str = "abc", *, refetches: int = 0) -> LockMembership:
+    lock_membership = LockMembership(directory, names)
+    lock_membership.incarnation = refetches
+    return lock_membership
 
 
 def test_all_nodes_have_to_agree(directory: Path) -> None:
-    charter = started(directory)
+    lock_membership = started(directory)
     same = About(cell=started(directory, "cba").id)
     other = About(cell=started(directory, "abd").id, has_cell=True)
-    assert charter.doubts(2, {"b": same, "c": None, "d": About(), "e": other}) == [
+    assert lock_membership.doubts(2, {"b": same, "c": None, "d": About(), "e": other}) == [
         "c is not connected",
         "the cluster file of d has no [locks]",
         "the cluster file of e puts the cell on other nodes",
     ]
-    assert "upgrade --finish" in charter.doubts(1, {"b": same, "c": same})[0]
-    assert charter.doubts(2, {"b": same, "c": same}) == []
+    assert "upgrade --finish" in lock_membership.doubts(1, {"b": same, "c": same})[0]
+    assert lock_membership.doubts(2, {"b": same, "c": same}) == []
 
 
 def test_one_founder_proves_that_all_agreed(directory: Path) -> None:
-    charter = started(directory)
-    peers = {"b": About(cell=charter.id, has_cell=True), "c": None}
-    charter.hear(peers)
-    assert charter.doubts(2, peers) == []
-    assert not charter.may_have_voted
+    lock_membership = started(directory)
+    peers = {"b": About(cell=lock_membership.id, has_cell=True), "c": None}
+    lock_membership.hear(peers)
+    assert lock_membership.doubts(2, peers) == []
+    assert not lock_membership.may_have_voted
 
 
 @pytest.mark.parametrize(("names", "words"), [("abd", "puts it on"), ("", r"has no \[locks\]")])
@@ -144,11 +144,11 @@ def test_no_cell_without_its_record(directory: Path, monkeypatch: pytest.MonkeyP
     def full(*_: object) -> None:
         raise OSError("no space")
 
-    charter = started(directory)
+    lock_membership = started(directory)
     monkeypatch.setattr(identity, "note", full)
     with pytest.raises(OSError, match="no space"):
-        charter.found()
-    assert not charter.is_founded
+        lock_membership.found()
+    assert not lock_membership.is_founded
 
 
 def test_a_cell_that_the_file_does_not_name_is_remembered(directory: Path) -> None:
@@ -157,29 +157,29 @@ def test_a_cell_that_the_file_does_not_name_is_remembered(directory: Path) -> No
 
 
 def test_after_a_refetch_only_all_peers_prove_that_there_was_no_cell(directory: Path) -> None:
-    charter = started(directory, "", refetches=1)
-    charter.hear({"b": About(), "c": None})
+    lock_membership = started(directory, "", refetches=1)
+    lock_membership.hear({"b": About(), "c": None})
     assert started(directory, refetches=1).may_have_voted
-    charter.hear({"b": None, "c": About()})
+    lock_membership.hear({"b": None, "c": About()})
     assert not started(directory, refetches=1).may_have_voted
     assert started(directory, refetches=2).may_have_voted, "it may be an old backup"
 
 
 @pytest.mark.parametrize("is_older", [False, True])
 def test_a_cell_that_may_be_new_is_not_fetched_in_haste(directory: Path, is_older: bool) -> None:
-    charter = started(directory, refetches=1)
-    charter.hear({"b": About(cell=charter.id), "c": None})
-    peers = {"b": About(cell=charter.id, has_cell=True), "c": None}
-    charter.hear(peers)
-    assert charter.doubts(2, peers) == ["c is not connected"]
-    peers["c"] = About(cell=charter.id, has_cell=is_older)
-    charter.hear(peers)
-    assert charter.doubts(2, peers) == []
-    assert charter.may_have_voted == is_older
+    lock_membership = started(directory, refetches=1)
+    lock_membership.hear({"b": About(cell=lock_membership.id), "c": None})
+    peers = {"b": About(cell=lock_membership.id, has_cell=True), "c": None}
+    lock_membership.hear(peers)
+    assert lock_membership.doubts(2, peers) == ["c is not connected"]
+    peers["c"] = About(cell=lock_membership.id, has_cell=is_older)
+    lock_membership.hear(peers)
+    assert lock_membership.doubts(2, peers) == []
+    assert lock_membership.may_have_voted == is_older
 
 
 def test_the_only_replica_does_not_begin_again(directory: Path) -> None:
-    charter = started(directory, "a", refetches=1)
-    peers = {"b": About(cell=charter.id, has_cell=True)}
-    charter.hear(peers)
-    assert "from a backup" in charter.doubts(2, peers)[0]
+    lock_membership = started(directory, "a", refetches=1)
+    peers = {"b": About(cell=lock_membership.id, has_cell=True)}
+    lock_membership.hear(peers)
+    assert "from a backup" in lock_membership.doubts(2, peers)[0]

@@ -10,7 +10,7 @@ from services.locks.lone import Lone, restored
 
 from ringleader.locks import jute
 from ringleader.locks.jute import Code, Event, Op
-from ringleader.services.locks.hosting.port import Port
+from ringleader.services.locks.hosting.port import LockListener
 
 
 def names(prefix: object, count: int) -> list[str]:
@@ -73,7 +73,7 @@ def test_above_the_limit_the_client_with_most_watches_is_closed() -> None:
     few, many = lone.connect(), lone.connect()
     few.do(f.get("/", True))
     many.do(f.set_watches(0, [], names("a", 300), []))
-    port = Port(SimpleNamespace(limits=SimpleNamespace(clients_bytes_max=2**17)), 10)
+    port = LockListener(SimpleNamespace(limits=SimpleNamespace(clients_bytes_max=2**17)), 10)
     port.cell = lone.cell
     for _ in range(2):
         port.bound_memory()

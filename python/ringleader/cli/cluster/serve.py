@@ -93,7 +93,7 @@ def serve(
     from ringleader.runtime.datadir import identity
     from ringleader.runtime.membership.map.effective import at_start, last_map, overruled
     from ringleader.runtime.monitor import certificates
-    from ringleader.services.locks.hosting.membership import Charter
+    from ringleader.services.locks.hosting.membership import LockMembership
 
     config, name, data = _node(file, name, directory)
     if check:
@@ -104,7 +104,7 @@ def serve(
             raise ClusterFileError("\n".join(faults))
         if (data / identity.FILE_NAME).exists():
             config.check_identity(data, name)
-            Charter.of(written, data)
+            LockMembership.of(written, data)
         last = last_map(data)
         in_vain = overruled(written, last) if last else ()
         for words in (*found.advice, *config.warnings(), *in_vain):

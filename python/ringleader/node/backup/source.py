@@ -26,7 +26,7 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.groups.replica import Shard
 from ringleader.runtime.groups.routing import PENDING, Origin, Waiting
 from ringleader.services.locks.cell import Cell
-from ringleader.services.locks.hosting.service import Host
+from ringleader.services.locks.hosting.service import LockService
 from ringleader.services.locks.tree import CONFIG
 
 
@@ -66,7 +66,7 @@ class _Transfer:
 class Source:
     """The transfers of a node.  `restored` is that of `disks.Disks`."""
 
-    def __init__(self, groups: Mapping[int, Shard], locks: Host, restored: bytes) -> None:
+    def __init__(self, groups: Mapping[int, Shard], locks: LockService, restored: bytes) -> None:
         self._groups = groups
         self._locks = locks
         self._restored = restored
@@ -82,7 +82,7 @@ class Source:
 
     def begin(self, origin: Origin, group: int, password: bytes, waiter: Waiting) -> Reply:
         """Cut a group for this client.  Raises `CommandError` to refuse."""
-        self.attend()
+        self.poll()
         if origin in self._transfers:
             raise CommandError("ERR this connection has not read its last backup to the end")
         if len(self._transfers) >= BACKUPS_MAX:
@@ -118,7 +118,10 @@ class Source:
             self._end(origin, ReplyError(f"TRYAGAIN the snapshot failed: {error!r}"))
             return
         transfer.until_s = self._loop.time() + BACKUP_IDLE_S
-        cluster, has_cell = self._config.identity().cluster_id, int(self._locks.charter.is_founded)
+        cluster, has_cell = (
+            self._config.identity().cluster_id,
+            int(self._locks.lock_membership.is_founded),
+        )
         index = shard.status().applied
         self._locks.logger.info("serving a backup", of=name_of(shard.number), index=index)
         generation = 0 if shard.number == CELL_GROUP else machine.generation
@@ -147,7 +150,7 @@ class Source:
             self._end(origin, b"")
         self._locks.wake()
 
-    def attend(self) -> None:
+    def poll(self) -> None:
         """End the transfers that nobody reads, since a cut holds memory, and waits for a leader."""
         now_s = self._loop.time()
         for origin, transfer in list(self._transfers.items()):

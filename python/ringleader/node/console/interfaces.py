@@ -19,7 +19,7 @@ class Host(Protocol):
 
     name: str
     config: ClusterConfig
-    locks: service.Host
+    locks: service.LockService
     metrics: Metrics
     peers: Peers
     router: Router

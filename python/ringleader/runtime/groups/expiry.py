@@ -18,7 +18,7 @@ class Expiry:
         self._work = work
         self._is_running = False
 
-    def attend(self, shards: Sequence[Shard]) -> None:
+    def poll(self, shards: Sequence[Shard]) -> None:
         """Begin, if keys are due.  Called several times a second."""
         if not self._is_running and any(shard.has_due for shard in shards):
             self._is_running = True

@@ -716,7 +716,7 @@ class Shard:
                 self._stale.append(item)
 
     def end_waits(self, patience_s: float) -> None:
-        """Rule 7.  Called with `attend`.  The driver's own timeout does not cover the queue."""
+        """Rule 7.  Called with `poll`.  The driver's own timeout does not cover the queue."""
         now_s = self.clock.now_s()
         old_s = now_s - patience_s
         self._arrivals.note(self.sequence, now_s, self.settled)
@@ -778,7 +778,7 @@ class Shard:
         """Propose an empty batch, which removes some due keys."""
         self.driver.propose((self.machine.encode(self.time_ms(), []),), done)
 
-    def attend(self, expires: bool = True) -> None:
+    def poll(self, expires: bool = True) -> None:
         """Expire due keys, even without writes, and refuse stale reads that have waited too long.
         Called several times a second.  A node leaves the former to its `Expiry`."""
         if self.driver.restoring:

@@ -1,4 +1,4 @@
-"""A node's part in changing the cluster.  It has no clock, sockets or files: see `host.Host`.
+"""A node's part in changing the cluster.  It has no clock, sockets or files of its own.
 
 follow        keeps the newest map
 replicas      begins and drops this node's replicas
@@ -25,7 +25,7 @@ from ringleader.runtime.membership.admin_relay import Desk
 from ringleader.runtime.membership.inspector import Inspector
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Map, Replica, title
 from ringleader.runtime.membership.map.editor import map_of
-from ringleader.runtime.membership.map.interfaces import Host, Kept
+from ringleader.runtime.membership.map.interfaces import AgentEnvironment, AgentState
 from ringleader.runtime.membership.moves import messages
 from ringleader.runtime.membership.moves.coordinator import Coordinator
 from ringleader.runtime.membership.moves.gossip import Follower
@@ -57,8 +57,8 @@ class Agent:
 
     def __init__(
         self,
-        host: Host,
-        kept: Kept,
+        host: AgentEnvironment,
+        kept: AgentState,
         *,
         boot: int,
         election_s: float,
@@ -227,7 +227,7 @@ class Agent:
 
     def _use(self, map: Map) -> None:
         self.census.use(map)
-        self.host.use(map)
+        self.host.use_map(map)
         self.replicas.use(map)
         self.splitter.use(map)
         self._note_news()

@@ -1,7 +1,7 @@
 """One shard becomes two, on the same nodes.  One split runs at a time.
 
 1. The coordinator marks the shard as the next.  While it serves on, each replica divides its keys
-   and writes the upper half to disk (`newborn`).  That only shortens the pause: it decides nothing.
+   and writes the upper half to disk.  That only shortens the pause: it decides nothing.
 2. The coordinator gives the upper half of the slots to a child, in one change of the map.  Here the
    pause begins.  From now on, serving needs no coordinator.
 3. The parent's leader sees that, and proposes the split.  The upper half becomes the *seed* in the
@@ -34,7 +34,7 @@ from ringleader.runtime.membership.moves.messages import Report
 from ringleader.runtime.membership.planner import jobs
 from ringleader.services.store.machine import halves
 from ringleader.services.store.machine.store import Store
-from ringleader.services.store.split_log import Newborn
+from ringleader.services.store.split_log import SplitLog
 
 #: A replica that has waited this long for the others frees what it has prepared.
 PREPARED_S: Final = 60.0
@@ -141,11 +141,11 @@ def _born(child: Group, reports: Mapping[str, Report]) -> list[bool | None]:
 
 @dataclass(slots=True)
 class _Draft:
-    """A child's log that has no seed yet.  `newborn` comes once its room is on record."""
+    """A child's log that has no seed yet.  `split_log` comes once its room is on record."""
 
     parent: int
     child: int
-    newborn: Newborn | None = None
+    split_log: SplitLog | None = None
     until_s: float = float("inf")
 
 
@@ -262,9 +262,9 @@ class Splitter:
         store, is_ready = self._store(shard.number), not self._is_able(shard.number)
         if store and store.generation == shard.generation and (self._draft or not self.prepared):
             draft = self._drafted(shard.number, child)
-            if draft and draft.newborn:
-                draft.newborn.follow(store, _middle(shard))
-                if draft.newborn.is_ready:
+            if draft and draft.split_log:
+                draft.split_log.follow(store, _middle(shard))
+                if draft.split_log.is_ready:
                     is_ready = True
                     draft.until_s = min(draft.until_s, self._host.now_s() + PREPARED_S)
         if is_ready and not self.prepared:
@@ -276,7 +276,7 @@ class Splitter:
 
         def begin(draft: _Draft) -> None:
             if draft is self._draft:
-                draft.newborn = self._host.bear(child)
+                draft.split_log = self._host.prepare_split(child)
                 self._bear()
 
         if self._draft is None and child not in self._replicas.held:
@@ -289,8 +289,8 @@ class Splitter:
         assert draft is not None
         if store := self._store(draft.parent):
             store.division = None
-        if draft.newborn:
-            draft.newborn.abandon()
+        if draft.split_log:
+            draft.split_log.abandon()
         self._replicas.discard(draft.child)
 
     def _bear(self) -> None:
@@ -300,10 +300,10 @@ class Splitter:
         store, own = self._store(parent.number), child.on(self._host.name)
         if own and store and store.seed and store.generation == child.generation:
             draft = self._drafted(parent.number, child.number)
-            if draft and draft.newborn:
+            if draft and draft.split_log:
                 self._draft = None  # it goes on whatever the map says next
                 keep = partial(self._replicas.keep, child.number, own.life, self._on_born)
-                draft.newborn.finish(store.seed, [each.member for each in child.replicas], keep)
+                draft.split_log.finish(store.seed, [each.member for each in child.replicas], keep)
 
     def _on_born(self) -> None:
         self._report()

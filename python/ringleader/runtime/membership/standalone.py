@@ -19,7 +19,7 @@ from ringleader.runtime.membership import joining
 from ringleader.runtime.membership.map import map_file
 from ringleader.runtime.membership.map.cluster_map import Map
 from ringleader.runtime.membership.map.effective import at_start, last_map
-from ringleader.runtime.membership.map.interfaces import Kept
+from ringleader.runtime.membership.map.interfaces import AgentState
 from ringleader.runtime.membership.map.relocation import overridden
 from ringleader.runtime.peers.seal import label
 from ringleader.storage import durable
@@ -84,7 +84,7 @@ def settle(
             durable.replace(directory / file, content)
     config = node_file.parsed(tomllib.loads(found.toml), directory / node_file.FILE_NAME, fields)
     node_file.write(directory, replace(config, tls=tls), bind)
-    map_file.write(directory, Kept(map))
+    map_file.write(directory, AgentState(map))
     identity.inherit(directory, fields | {identity.MAPPED: True, identity.JOINED: label(key).hex()})
     (directory / joining.FILE_NAME).unlink()
 

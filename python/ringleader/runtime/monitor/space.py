@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterable
 from pathlib import Path
 
-from ringleader.limits import ATTEND_PERIOD_S, SNAPSHOTS_SAVED_MAX, WAL_FILE_BYTES, WAL_SEGMENTS_MAX
+from ringleader.limits import POLL_PERIOD_S, SNAPSHOTS_SAVED_MAX, WAL_FILE_BYTES, WAL_SEGMENTS_MAX
 from ringleader.runtime.monitor.logs import Logger
 
 #: With less than this part of the disk free, a node warns.
@@ -80,7 +80,7 @@ class Space:
     def _measure(self, directory: Path) -> None:
         while not self._stopped.is_set():
             self.measure(directory)
-            self._stopped.wait(ATTEND_PERIOD_S)
+            self._stopped.wait(POLL_PERIOD_S)
 
     def measure(self, directory: Path) -> None:
         """Read the free space, and probe the disk if that is due.  This can block."""

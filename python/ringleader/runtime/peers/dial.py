@@ -58,7 +58,7 @@ from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.peer import Peer, PeerNode
 from ringleader.runtime.peers.rpc import Office, Visit
 from ringleader.runtime.peers.seal import label
-from ringleader.services.locks.hosting.membership import Charter
+from ringleader.services.locks.hosting.membership import LockMembership
 
 CODECS = {"raft": RAFT, "paxos": PAXOS}
 
@@ -134,7 +134,7 @@ class Connections(ABC):
         #: See `About.restored`.
         self.restored: bytes | None = disks.restored if disks is not None else b""
         #: The node sets them before `start`.
-        self.charter: Charter | None = None
+        self.lock_membership: LockMembership | None = None
         self.clock: NodeClock | None = None
         self.incarnation = wall_ms() if incarnation is None else incarnation
         #: For `About`.  Call `announce` after a change.
@@ -484,8 +484,8 @@ class Connections(ABC):
         more = {} if disks is None else disks.about(peer.name)
         more |= {"no_room": self.no_room, "second_port": self._own.second_port}
         more["map"] = self._map_label
-        if self.charter is not None:
-            more |= {"cell": self.charter.id, "has_cell": self.charter.is_founded}
+        if self.lock_membership is not None:
+            more |= {"cell": self.lock_membership.id, "has_cell": self.lock_membership.is_founded}
         if self.clock is not None:
             more["ahead_ms"] = self.clock.tell()
         return About(

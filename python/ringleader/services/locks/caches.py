@@ -107,7 +107,7 @@ class Caches:
                 del self.waiting[release]
                 release()
 
-    def attend(self) -> None:
+    def poll(self) -> None:
         """Forget sessions that have ended."""
         for session in self._dropped.keys() - self.machine.sessions.keys():
             if self._dropped[session] <= self.machine.tree.zxid:

@@ -44,7 +44,7 @@ class Cell(Observer):
         #: Nodes that said that they have no clients: nobody there waits for a commit.
         self.unused: set[str] = set()
         self._leadership: object = None
-        self._attend_s = 0.0
+        self._poll_due_s = 0.0
         machine.observer = self
 
     def _word(self, word: bytes) -> bytes:
@@ -106,9 +106,9 @@ class Cell(Observer):
         self.courier.settle()
         if self.floor.busy:
             self._serve(now_s + CELL_TURN_S)
-        if now_s >= self._attend_s:
-            self._attend_s = now_s + CELL_NEWS_S
-            self._attend(now_s)
+        if now_s >= self._poll_due_s:
+            self._poll_due_s = now_s + CELL_NEWS_S
+            self._poll(now_s)
         self.group.admit()
         self.courier.send()
         self.courier.settle()  # a leader has answered itself
@@ -134,7 +134,7 @@ class Cell(Observer):
         if floor.busy or floor.dirty or self.watches.leaving:
             self.group.wake()
 
-    def _attend(self, now_s: float) -> None:
+    def _poll(self, now_s: float) -> None:
         floor, is_cut_off = self.floor, self.courier.is_cut_off
         misplaced = CONNECTING if is_cut_off else READ_ONLY
         due = [s for s in floor.speakers if now_s > s.pings.until_s or s.state == misplaced]
@@ -153,9 +153,9 @@ class Cell(Observer):
         for each in late[:CELL_PIECE_ITEMS]:
             each.answer_pings(overtakes=True)
         self._free_sessions(now_s)
-        self.courier.attend(has_clients=bool(floor.speakers))
-        self.tracker.attend()
-        self.caches.attend()
+        self.courier.poll(has_clients=bool(floor.speakers))
+        self.tracker.poll()
+        self.caches.poll()
 
     def _free_sessions(self, now_s: float) -> None:
         """When sessions get scarce, end those that have not shown the password, oldest first."""

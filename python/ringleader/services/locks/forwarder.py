@@ -143,7 +143,7 @@ class Courier:
         if self._wants_round:
             self._begin_round(self._urgent)
 
-    def attend(self, *, has_clients: bool) -> None:
+    def poll(self, *, has_clients: bool) -> None:
         """Send the news, and commands that may have been lost.  Called every `CELL_NEWS_S`."""
         now_s, election_s = self.group.now_s(), self.settings.election_s
         self._has_clients = has_clients

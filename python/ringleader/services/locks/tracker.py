@@ -86,7 +86,7 @@ class Tracker:
                 self._proposed_s[c.encode(checkpoint)] = now_s, now_s
                 self.group.propose([checkpoint])
 
-    def attend(self) -> None:
+    def poll(self) -> None:
         """Propose what is due.  Called every `CELL_NEWS_S`."""
         self._find_delays(now_s := self.group.now_s())
         if self._is_in_office():

@@ -28,8 +28,8 @@ _Job = Generator[None, None, Cut]
 _LAYERS_AWAITED: Final = 8
 
 
-class Newborn:
-    """For `Host.bear`.  After `finish`, make the replica of `store` and `recovered`; `hurry` it.
+class SplitLog:
+    """After `finish`, make the replica of `store` and `recovered`; `skip_lease_wait` it.
 
     Args:
         store, storage: empty ones.  Unless `finish` gets done, that log must be dropped.
@@ -140,7 +140,7 @@ class Newborn:
         self._done()
 
 
-def hurry(driver: Driver) -> None:
+def skip_lease_wait(driver: Driver) -> None:
     """After a start, a replica waits for the leases that it has granted.  This one has none."""
     core: Any = driver.core
     core.deadline += core.config.election_ticks

@@ -83,7 +83,7 @@ def test_no_read_sees_half_an_entry(consensus: str, monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(node_group, "Driver", partial(node_group.Driver, pacer=pacer))
     group = node_group.NodeGroup(consensus=consensus)
     shard = group.lead("a")
-    shard.attend()
+    shard.poll()
     pacer.has_time = lambda: False
     written = group["a"].ask("MSET", *PAIRS)
     group.settle()

@@ -59,7 +59,7 @@ def test_what_is_not_redirected() -> None:
     for client.leader in ("eu-1", "eu-3", ""):
         assert client.line("SET b 1") == b"OK"
     client.leader, client.now_s = "eu-2", MOVED_SECONDS + 1
-    client.service.redirects.attend()
+    client.service.redirects.poll()
     assert client.line("SET b 1") == b"OK"
 
 

@@ -147,7 +147,7 @@ MUTANTS = {
     "paxos-refuses-writes-during-a-change": Mutant(
         "7", Shard.is_pressed.fget, "core.terms_stay or", "True or", "membership"),
     "log-not-dropped": Mutant(
-        "12", Replicas._drop, "self.host.drop(number, dropped)", "dropped()", "none"),
+        "12", Replicas._drop, "self.host.drop_replica(number, dropped)", "dropped()", "none"),
     "removal-waits-for-a-hung-disk": Mutant(
         "12", reconcile._forgotten, "cleared and is_deleting", "cleared", "none", HungDisk()),
     "idle-leader-with-a-hung-disk-stays": Mutant(

@@ -34,10 +34,10 @@ class Splitting(Elastic):
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_splits_hold(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    random, bear = Random(seed), Process.bear
+    random, prepare_split = Random(seed), Process.prepare_split
 
     def aimed(process: Process, group: int) -> Any:
-        born, node = bear(process, group), process.computer
+        born, node = prepare_split(process, group), process.computer
         finish = born.finish
 
         def crash(within_us: int) -> None:
@@ -57,6 +57,6 @@ def test_splits_hold(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
         born.finish = finishing  # type: ignore[assignment]
         return born
 
-    monkeypatch.setattr(Process, "bear", aimed)
+    monkeypatch.setattr(Process, "prepare_split", aimed)
     failure = run(settings(seed, faults="all,pieces"), scenario=Splitting).failure
     assert failure is None, failure.text

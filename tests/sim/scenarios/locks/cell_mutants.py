@@ -231,7 +231,7 @@ MUTANTS = {
     "let-go-at-whole-timeout": Mutant(
         "S5", Pings.confirm, " * _SILENT - 2 * CELL_NEWS_S", ""),
     "silent-clients-stay": Mutant(
-        "S5", Cell._attend, 'each.close("no confirmed news")', "pass"),
+        "S5", Cell._poll, 'each.close("no confirmed news")', "pass"),
     "replies-first": Mutant(
         "S6", Cell.on_write, "if self.watches.by_path:",
         "writer = writer and writer.on_write(code, body, hold)\n        if self.watches.by_path:"),
@@ -244,7 +244,7 @@ MUTANTS = {
         "S7", Speaker._start, "request.round > self._synced", "self._synced < 0"),
     "sync-does-nothing": Mutant(HISTORY, reads.needs_sync, "op == Op.SYNC or ", "", "network"),
     "write-waits-for-ever": Mutant(
-        "S8", Courier.attend, "> self.settings.patience_s", "> 1e9", "none", hang_the_disk),
+        "S8", Courier.poll, "> self.settings.patience_s", "> 1e9", "none", hang_the_disk),
     "C1-restore-forgets-caches": Mutant("cache", Machine._load, "in session.caches", "in ()"),
     "C2-one-path-only": Mutant("cache", Speaker.invalidate, "in changes", "in changes[:1]"),
     "C2-old-confirmation-counts": Mutant("cache", Caches.is_over, ">= hold.zxid", "> 0"),
@@ -274,7 +274,7 @@ MUTANTS = {
     "open-before-the-bounds": Mutant(MIRROR, Cell.receive, "if self.machine.term:", "if True:"),
     # With all faults, a run ends with a new leader, which gets everything again.
     "never-sent-again": Mutant(
-        LIVENESS, Courier.attend, "self._outbox += parcel.commands", "pass", "network"),
+        LIVENESS, Courier.poll, "self._outbox += parcel.commands", "pass", "network"),
     "due-znodes-stay": Mutant(LIVENESS, Tracker._reaps, "list(tree.timed)", "[]"),
 }
 # fmt: on

@@ -9,10 +9,10 @@ import msgspec
 
 from ringleader.consensus.driver import Driver, StateMachine
 from ringleader.runtime.membership.map.cluster_map import Map
-from ringleader.services.store.split_log import Newborn
+from ringleader.services.store.split_log import SplitLog
 
 
-class Held(msgspec.Struct, frozen=True):
+class LocalReplica(msgspec.Struct, frozen=True):
     """A replica on this node's disk.
 
     life        the life to which the group's log belongs.
@@ -28,7 +28,7 @@ class Held(msgspec.Struct, frozen=True):
     children: tuple[int, ...] = ()
 
 
-class Kept(msgspec.Struct, frozen=True):
+class AgentState(msgspec.Struct, frozen=True):
     """An agent's durable state: the newest map that it knows, and its replicas by group.
 
     `held` describes the logs.  Whoever discards the logs must empty it first.  The agent then
@@ -36,10 +36,10 @@ class Kept(msgspec.Struct, frozen=True):
     """
 
     map: Map | None = None
-    held: dict[int, Held] = {}
+    held: dict[int, LocalReplica] = {}
 
 
-class Host(Protocol):
+class AgentEnvironment(Protocol):
     """No method blocks.  `done` is called at once or later, and never after a failure.
 
     The agent relies on leases: the host reports all elapsed ticks to the drivers before each call.
@@ -48,7 +48,7 @@ class Host(Protocol):
     @property
     def name(self) -> str: ...
 
-    def level_in_force(self) -> int:
+    def active_level(self) -> int:
         """The feature level that is in force on this node.  The map's level follows it."""
 
     def make_key(self) -> bytes:
@@ -66,13 +66,13 @@ class Host(Protocol):
     def is_up(self, node: str) -> bool:
         """Whether another node is connected, answers, and is not stopping."""
 
-    def save(self, kept: Kept, done: Callable[[], None]) -> None:
+    def save(self, kept: AgentState, done: Callable[[], None]) -> None:
         """Replace the durable state atomically.  No second call comes before `done`."""
 
-    def use(self, map: Map) -> None:
+    def use_map(self, map: Map) -> None:
         """Route and connect by this map.  It is committed, but may not be saved here yet."""
 
-    def begin(
+    def start_replica(
         self, group: int, life: int, founders: Sequence[str], machine: StateMachine | None
     ) -> Driver:
         """Run a replica from its log, which may be empty, or return the one that runs already.
@@ -81,10 +81,10 @@ class Host(Protocol):
         priorities.  `machine` is given only for the map group.
         """
 
-    def bear(self, group: int) -> Newborn:
+    def prepare_split(self, group: int) -> SplitLog:
         """Begin the first log of a shard that is split off.  `begin` or `drop` follows."""
 
-    def drop(self, group: int, done: Callable[[], None]) -> None:
+    def drop_replica(self, group: int, done: Callable[[], None]) -> None:
         """Stop the replica if it runs, and durably delete its log and snapshots, if any."""
 
     def size(self, group: int) -> int:

@@ -10,7 +10,7 @@ import msgspec
 
 from ringleader.errors import FormatError, IdentityError
 from ringleader.runtime.membership.map.cluster_map import check
-from ringleader.runtime.membership.map.interfaces import Kept
+from ringleader.runtime.membership.map.interfaces import AgentState
 from ringleader.storage import durable
 
 FILE_NAME: Final = "map.json"
@@ -26,14 +26,14 @@ class _File(msgspec.Struct):
     kept: msgspec.Raw
 
 
-def write(directory: Path, kept: Kept) -> None:
+def write(directory: Path, kept: AgentState) -> None:
     """Replace the file atomically and durably.  Raises OSError."""
     text = msgspec.json.encode(kept)
     file = _File(1, hashlib.sha256(text).hexdigest(), msgspec.Raw(text))
     durable.replace(directory / FILE_NAME, msgspec.json.encode(file) + b"\n")
 
 
-def read(directory: Path) -> Kept | None:
+def read(directory: Path) -> AgentState | None:
     """What the file holds; None if there is none.
 
     Raises:
@@ -47,7 +47,7 @@ def read(directory: Path) -> Kept | None:
         file = msgspec.json.decode(path.read_bytes(), type=_File)
         if file.check != hashlib.sha256(file.kept).hexdigest():
             raise FormatError("the checksum is wrong")
-        kept = msgspec.json.decode(file.kept, type=Kept)
+        kept = msgspec.json.decode(file.kept, type=AgentState)
         if kept.map:
             check(kept.map)
     except (msgspec.DecodeError, FormatError, ValueError, RecursionError) as error:

@@ -21,7 +21,7 @@ from ringleader.consensus.paxos.ballot import number_of
 from ringleader.runtime.membership import split
 from ringleader.runtime.membership.map.cluster_map import Group, Map, Move, Replica, Step, title
 from ringleader.runtime.membership.map.editor import Editor, map_of
-from ringleader.runtime.membership.map.interfaces import Host
+from ringleader.runtime.membership.map.interfaces import AgentEnvironment
 from ringleader.runtime.membership.moves.leader import confirm
 from ringleader.runtime.membership.moves.liveness import Census
 from ringleader.runtime.membership.moves.local_replicas import placed
@@ -48,7 +48,7 @@ class Coordinator:
 
     def __init__(
         self,
-        host: Host,
+        host: AgentEnvironment,
         driver: Driver,
         census: Census,
         send: Send,
@@ -140,7 +140,7 @@ class Coordinator:
         if not old.epoch:
             return draft or old
         map, reports, now_s = old, self._census.up(), self.host.now_s()
-        if (level := self.host.level_in_force()) > old.head.level:
+        if (level := self.host.active_level()) > old.head.level:
             map = replace(map, head=replace(map.head, level=level))
         self.progress.use(old, now_s)
         for group, move in old.moves():

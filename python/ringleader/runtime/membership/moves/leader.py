@@ -26,7 +26,7 @@ from ringleader.consensus.survivor import written_off
 from ringleader.errors import MembershipError, ProposalRefused
 from ringleader.runtime.datadir.replica_ids import member, node_of
 from ringleader.runtime.membership.map.cluster_map import Map, Move, Replica, Step, title
-from ringleader.runtime.membership.map.interfaces import Host
+from ringleader.runtime.membership.map.interfaces import AgentEnvironment
 from ringleader.runtime.membership.moves.local_replicas import placed
 from ringleader.runtime.membership.moves.messages import Ask, Order, Out, Seen, Send
 from ringleader.runtime.membership.moves.steps import Next, View, next_step
@@ -86,7 +86,7 @@ class Member:
     """
 
     def __init__(
-        self, host: Host, drivers: dict[int, Driver], send: Send, election_s: float
+        self, host: AgentEnvironment, drivers: dict[int, Driver], send: Send, election_s: float
     ) -> None:
         self.host = host
         self.disk_hangs = False

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ringleader.runtime.membership.map.cluster_map import Map
-from ringleader.runtime.membership.map.interfaces import Host
+from ringleader.runtime.membership.map.interfaces import AgentEnvironment
 from ringleader.runtime.membership.moves.messages import Report
 from ringleader.runtime.membership.planner.capacity import Capacity
 from ringleader.runtime.monitor.state import MISSING, Fault, NodeState, ReplicaStates
@@ -19,7 +19,7 @@ class Census:
         sizes: of each group, in bytes, as its last leader said.
     """
 
-    def __init__(self, host: Host, silent_s: float) -> None:
+    def __init__(self, host: AgentEnvironment, silent_s: float) -> None:
         self.host = host
         self.reports: dict[str, Report] = {}
         self.sizes: dict[int, int] = {}

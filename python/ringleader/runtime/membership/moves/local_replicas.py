@@ -6,7 +6,7 @@
 3. A replica is dropped only when the map has no place for it, and its group's leader has confirmed
    with a quorum that it is no member.  That is recorded first, so a crash cannot bring it back.
 4. A life that was reported as lost never begins, because its group may have written it off.  Only
-   a group's single replica begins again, empty: see `steward`.
+   a group's single replica begins again, empty: see `agent_host`.
 5. A shard that was split off may begin empty, without that word, beside the replica that it came
    from.  Only this disk can have run it.  So to miss a split is to lag, not to lose a replica.
 """
@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from ringleader.consensus.driver import Driver
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Group, Map, Replica, Step
-from ringleader.runtime.membership.map.interfaces import Held, Host, Kept
+from ringleader.runtime.membership.map.interfaces import AgentEnvironment, AgentState, LocalReplica
 from ringleader.runtime.membership.map.machine import Machine
 from ringleader.runtime.membership.moves.messages import Ask, Lost, Make, Out, Send
 
@@ -40,7 +40,12 @@ class Replicas:
     """
 
     def __init__(
-        self, host: Host, kept: Kept, boot: int, send: Send, on_change: Callable[[], None]
+        self,
+        host: AgentEnvironment,
+        kept: AgentState,
+        boot: int,
+        send: Send,
+        on_change: Callable[[], None],
     ) -> None:
         self.host = host
         self.saved = kept
@@ -78,13 +83,13 @@ class Replicas:
     ) -> None:
         """Record a replica, then run it.  If this node has one of that group, it stays as it is."""
         if number not in self.held:
-            self.held[number] = Held(life, tuple(founders))
+            self.held[number] = LocalReplica(life, tuple(founders))
             self._save(partial(self._begin, number))
         self._save(done)
 
     def reserve(self, number: int, done: Callable[[], None]) -> None:
         """Make room for a log that is not held.  A crash before `keep` leaves nothing of it."""
-        self.held[number] = Held(0, is_out=True)
+        self.held[number] = LocalReplica(0, is_out=True)
         self._save(done)
 
     def keep(self, number: int, life: int, done: Callable[[], None]) -> None:
@@ -178,7 +183,7 @@ class Replicas:
             if number not in self.held and groups[number].parent is None:
                 for each in groups[number].replicas:
                     if each.node == self.host.name:
-                        self.held[number] = Held(each.life)
+                        self.held[number] = LocalReplica(each.life)
                         self._after_save.append(partial(self._begin, number))
 
     def _is_unplaced(self, number: int) -> bool:
@@ -191,7 +196,7 @@ class Replicas:
     def _begin(self, number: int) -> None:
         held = self.held[number]
         machine = Machine() if number == MAP_GROUP else None
-        self.drivers[number] = self.host.begin(number, held.life, held.founders, machine)
+        self.drivers[number] = self.host.start_replica(number, held.life, held.founders, machine)
         self._on_change()
 
     def _drop(self, number: int) -> None:
@@ -201,7 +206,7 @@ class Replicas:
             self._save(self._on_change)
 
         self.drivers.pop(number, None)
-        self.host.drop(number, dropped)
+        self.host.drop_replica(number, dropped)
 
     def _save(self, then: Callable[[], None]) -> None:
         self._after_save.append(then)
@@ -210,7 +215,7 @@ class Replicas:
     def _write(self) -> None:
         if self._is_saving or not self._after_save:
             return
-        kept = Kept(self._map, dict(self.held))
+        kept = AgentState(self._map, dict(self.held))
         waiting, self._after_save = self._after_save, []
 
         def done() -> None:

@@ -32,7 +32,7 @@ class Valve:
         self.pace.use(map)
         self._schedule()
 
-    def attend(self) -> None:
+    def poll(self) -> None:
         """Call it several times a second."""
         if (now_s := self._loop.time()) >= self._observed_s + _OBSERVE_PERIOD_S:
             self._observed_s = now_s

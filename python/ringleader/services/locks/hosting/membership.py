@@ -25,7 +25,7 @@ from ringleader.runtime.datadir.about import About
 _FRESH = "cell_fresh"
 
 
-class Charter:
+class LockMembership:
     """One node's record of the cell.
 
     Args:
@@ -56,7 +56,7 @@ class Charter:
             )
 
     @classmethod
-    def of(cls, config: ClusterConfig, directory: Path) -> Charter:
+    def of(cls, config: ClusterConfig, directory: Path) -> LockMembership:
         """For the settings as they were given.  Only a cluster file can contradict the record."""
         if config.is_local:
             return cls(directory, identity.read(directory).get(identity.CELL, ()))

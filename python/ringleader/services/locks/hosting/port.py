@@ -38,7 +38,7 @@ def subject_of(certificate: Any) -> str:
     return ",".join("+".join(attribute(*pair) for pair in part) for part in parts)
 
 
-class Port:
+class LockListener:
     """Listens, and hands connections to `cell`.  While that is None, it closes them.
 
     `refused` counts the connections that never reached the cell, by reason.
@@ -124,7 +124,7 @@ class Port:
 class _Connection(asyncio.Protocol):
     __slots__ = ("port", "speaker")
 
-    def __init__(self, port: Port) -> None:
+    def __init__(self, port: LockListener) -> None:
         self.port = port
         self.speaker: Speaker | None = None
 

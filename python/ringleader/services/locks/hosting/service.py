@@ -34,12 +34,12 @@ from ringleader.services.locks.cell import Cell
 from ringleader.services.locks.commands import Bounds
 from ringleader.services.locks.group import Settings
 from ringleader.services.locks.hosting.group import CellGroup
-from ringleader.services.locks.hosting.membership import Charter
-from ringleader.services.locks.hosting.port import Port
+from ringleader.services.locks.hosting.membership import LockMembership
+from ringleader.services.locks.hosting.port import LockListener
 
 #: Begins the node data of the cell.  No msgpack value does, so older releases drop it.
 MARK: Final = b"\xc1"
-#: `attend` is called this often.
+#: `poll` is called this often.
 PERIOD_S: Final = 1.0
 
 
@@ -59,7 +59,7 @@ def _listed(nodes: Sequence[NodeConfig]) -> bytes:
     ).encode()
 
 
-class Host:
+class LockService:
     """See the module docstring.  Without a `[locks]` table, it does nothing.
 
     `shard` and `cell` are None while this node runs no replica.
@@ -68,19 +68,19 @@ class Host:
     def __init__(
         self,
         config: ClusterConfig,
-        charter: Charter,
+        lock_membership: LockMembership,
         peers: Peers,
         logger: Logger,
         wake: Callable[[], None],
     ) -> None:
         self.config = self._secrets = config
         self.locks = config.locks or Locks()
-        self.charter = charter
+        self.lock_membership = lock_membership
         self.peers = peers
         self.logger = logger
         self.wake = wake
-        self.is_replica = peers.name in charter.replicas
-        self.port = Port(config, self.locks.clients_max)
+        self.is_replica = peers.name in lock_membership.replicas
+        self.port = LockListener(config, self.locks.clients_max)
         self.shard: Shard | None = None
         self.cell: Cell | None = None
         self._group: CellGroup | None = None
@@ -92,7 +92,7 @@ class Host:
         self._context: ssl.SSLContext | None = None
         self._is_started = False
         self._opening: asyncio.Task[None] | None = None
-        #: The commit index at the last two calls of `attend`.  Followers with the older are synced.
+        #: The commit index at the last two calls of `poll`.  Followers with the older are synced.
         self._commits = 0, 0
         #: Why the port is not open.
         self._deaf: str | None = None
@@ -108,7 +108,10 @@ class Host:
         self.port.clients_max = self.locks.clients_max
         self._coming, self._has_moved = coming, has_moved
         if config.epoch and config.cell:
-            self.charter.replicas, self.charter.is_founded = sorted(config.cell.replicas), True
+            self.lock_membership.replicas, self.lock_membership.is_founded = (
+                sorted(config.cell.replicas),
+                True,
+            )
             self.is_replica = self.peers.name in config.cell.replicas
         self._follow()
 
@@ -116,7 +119,7 @@ class Host:
         """Tell the replica where the cell is, and let clients in once it has the data."""
         if self.shard is None or self.cell is None or self.shard.failed is not None:
             return
-        names = tuple(sorted({*self.charter.replicas, self._coming} - {""}))
+        names = tuple(sorted({*self.lock_membership.replicas, self._coming} - {""}))
         nodes = [self.config.node(name) for name in names if self._has_moved]
         self.cell.move(names, _listed(nodes), self.config.epoch)
         # The cell's own log comes first: the map may stand still in the middle of a move.
@@ -130,7 +133,7 @@ class Host:
         try:
             await self.port.start(self._own.listen, self._own.locks_port, self._context)
             self._deaf = None
-        except OSError as error:  # `attend` tries again
+        except OSError as error:  # `poll` tries again
             why = f"cannot listen at locks_port {self._own.locks_port}: {error.strerror}"
             if why != self._deaf:
                 self.logger.error("the lock service takes no clients here", why=why)
@@ -142,30 +145,30 @@ class Host:
     @property
     def waiting(self) -> str | None:
         """Why the cell is not founded yet."""
-        if self.charter.is_founded or not self.charter.replicas:
+        if self.lock_membership.is_founded or not self.lock_membership.replicas:
             return None
-        doubts = self.charter.doubts(self.peers.level.in_force, self.peers.abouts())
+        doubts = self.lock_membership.doubts(self.peers.level.in_force, self.peers.abouts())
         return "; ".join(doubts) or None
 
     def found(self, refetch: Refetch) -> bool:
-        """Found the cell, if that has just become possible.  Raises as `Charter.found`."""
-        if self.charter.is_founded:
+        """Found the cell, if that has just become possible.  Raises as `LockMembership.found`."""
+        if self.lock_membership.is_founded:
             return False
-        self.charter.hear(self.peers.abouts())
-        if not self.charter.replicas or self.waiting:
+        self.lock_membership.hear(self.peers.abouts())
+        if not self.lock_membership.replicas or self.waiting:
             return False
-        if self.charter.may_have_voted and self.is_replica:
+        if self.lock_membership.may_have_voted and self.is_replica:
             refetch.add(CELL_GROUP)
-        self.charter.found()
+        self.lock_membership.found()
         self.peers.announce()
-        self.logger.info("the lock service begins", nodes=",".join(self.charter.replicas))
+        self.logger.info("the lock service begins", nodes=",".join(self.lock_membership.replicas))
         return True
 
     def begin(self, shard: Shard) -> None:
         locks = self.locks
         settings = Settings(
             name=self.peers.name,
-            replicas=tuple(self.charter.replicas),
+            replicas=tuple(self.lock_membership.replicas),
             bounds=Bounds(*(getattr(locks, name) for name in Bounds.__struct_fields__)),
             election_s=self.config.election_ms / 1000,
             patience_s=self.config.limits.patience_ms / 1000,
@@ -188,7 +191,11 @@ class Host:
         values = {"max_file_descriptor_count": resource.getrlimit(resource.RLIMIT_NOFILE)[0]}
         with suppress(OSError):
             values["open_file_descriptor_count"] = len(os.listdir("/dev/fd")) - 1
-        if (shard := self.shard) is not None and shard.leads and len(self.charter.replicas) > 1:
+        if (
+            (shard := self.shard) is not None
+            and shard.leads
+            and len(self.lock_membership.replicas) > 1
+        ):
             held = [at for name, at in shard.held().items() if self.peers.connected(name)]
             values["learners"] = values["followers"] = len(held)
             values["synced_followers"] = sum(at >= self._commits[0] for at in held)
@@ -235,13 +242,13 @@ class Host:
     def receive(self, peer: str, data: bytes) -> None:
         """Node data that begins with `MARK`."""
         # A new replica may lead before this node's map names it.
-        if self._group is not None and (self.config.epoch or peer in self.charter.replicas):
+        if self._group is not None and (self.config.epoch or peer in self.lock_membership.replicas):
             try:
                 self._group.receive(peer, memoryview(data)[len(MARK) :])
             except FormatError:
                 self._group.cell.floor.refused["invalid message of a peer"] += 1
 
-    def attend(self) -> None:
+    def poll(self) -> None:
         if (waiting := self.waiting) and waiting != self._said:
             self.logger.warning("the lock service cannot begin yet", why=waiting)
         self._said = waiting

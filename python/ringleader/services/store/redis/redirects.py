@@ -89,7 +89,7 @@ class Redirects:
         self._mode = config.moved
         self._settle()
 
-    def attend(self) -> None:
+    def poll(self) -> None:
         """Forget old moves, so that commands no longer pay for the check."""
         now_s = self._clock_s()
         if min(self._until_s.values(), default=now_s) < now_s:

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from ringleader.errors import InvariantViolation, StorageError
 from ringleader.runtime.membership.map.cluster_map import EMPTY
-from ringleader.runtime.membership.map.interfaces import Kept
+from ringleader.runtime.membership.map.interfaces import AgentState
 from ringleader.sim.clock import Clock, NodeClock, Ticker
 from ringleader.sim.disk import SimDisk
 from ringleader.sim.family import family
@@ -100,7 +100,7 @@ class Computer:
     fuse            steps of turns until it crashes; -1: never.
     """
 
-    def __init__(self, site: Site, name: str, dc: str, kept: Kept) -> None:
+    def __init__(self, site: Site, name: str, dc: str, kept: AgentState) -> None:
         self.site = site
         self.id = name
         self.kept = self.keeping = kept
@@ -187,7 +187,7 @@ class Computer:
         self.disk.wipe()
         self.disk_id += "'"
         self.wiped_epoch = self.site.truth.map.epoch
-        self.kept = self.keeping = Kept(self.random.choice((self.kept.map, None)))
+        self.kept = self.keeping = AgentState(self.random.choice((self.kept.map, None)))
 
     def revive(self) -> None:
         """Start a node that was thought to be gone for good."""

@@ -22,7 +22,7 @@ from ringleader.runtime.membership.map.cluster_map import (
     Policy,
     Replica,
 )
-from ringleader.runtime.membership.map.interfaces import Held, Kept
+from ringleader.runtime.membership.map.interfaces import AgentState, LocalReplica
 from ringleader.runtime.membership.moves.local_replicas import placed
 from ringleader.runtime.membership.planner import goal, requests
 from ringleader.runtime.membership.planner.requests import Reply, Request, Wish
@@ -71,8 +71,8 @@ class Operator:
         head = Head("simulated", b"simulated", site.family.name, NEWEST)
         site.draft = Map(head, policy=Policy(replicas)).with_nodes(*nodes).with_groups(*groups)
         for node in nodes:
-            held = {it.number: Held(0, it.nodes) for it in groups if node.name in it.nodes}
-            Computer(site, node.name, node.dc, Kept(None, held))
+            held = {it.number: LocalReplica(0, it.nodes) for it in groups if node.name in it.nodes}
+            Computer(site, node.name, node.dc, AgentState(None, held))
         for computer in site.nodes.values():
             site.clock.after(self.random.randrange(site.election_us // 4), computer.start, 0)
 
@@ -116,7 +116,7 @@ class Operator:
         def start() -> None:
             map = self.site.truth.map
             if name in map.nodes:
-                computer = Computer(self.site, name, map.nodes[name].dc, Kept(map))
+                computer = Computer(self.site, name, map.nodes[name].dc, AgentState(map))
                 self.site.clock.after(0, computer.start, 0)
 
         self.ask(requests.Join(name, _SECRET, _disk_of(name), knows=NEWEST), start)

@@ -21,13 +21,13 @@ from ringleader.runtime.groups.replica import Shard
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.membership.agent import PERIOD_S, Agent
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Map, Step
-from ringleader.runtime.membership.map.interfaces import Kept
+from ringleader.runtime.membership.map.interfaces import AgentState
 from ringleader.runtime.membership.moves import messages
 from ringleader.runtime.membership.moves.throttle import Pace
 from ringleader.runtime.monitor.state import NodeState
 from ringleader.services.store.machine import commands
 from ringleader.services.store.machine.store import Store
-from ringleader.services.store.split_log import Newborn, hurry
+from ringleader.services.store.split_log import SplitLog, skip_lease_wait
 from ringleader.sim.paced import SimPacer
 from ringleader.sim.scenarios.cluster.computer import TICK_US, Computer
 from ringleader.sim.scenarios.cluster.truth import Truth
@@ -100,7 +100,7 @@ def _table(slots: tuple[range, ...]) -> list[int]:
 
 
 class Process:
-    """The `elastic.host.Host` of an agent, and the clock of its shards.
+    """The `elastic.host.AgentEnvironment` of an agent, and the clock of its shards.
 
     Raises:
         StorageError: the log is damaged.
@@ -130,7 +130,7 @@ class Process:
         self.router = Router(self.name, nodes, table, commands, self.wire, self, PATIENCE_S)
         self.drivers: dict[int, Any] = {}
         self.shards: dict[int, Shard] = {}
-        self._born: dict[int, Newborn] = {}
+        self._born: dict[int, SplitLog] = {}
         self._dirty: dict[Shard, None] = {}
         self._late: set[Shard] = set()
         self._ticks = 0
@@ -148,7 +148,7 @@ class Process:
         self._reported_us = self.truth.reported_us[boot] = []
         self.agent = Agent(
             self,
-            msgspec.json.decode(msgspec.json.encode(computer.kept), type=Kept),
+            msgspec.json.decode(msgspec.json.encode(computer.kept), type=AgentState),
             boot=boot,
             node_state=self._state,
             election_s=site.election_us / 1e6,
@@ -180,7 +180,7 @@ class Process:
                 if shard.rests:
                     self.truth.coverage["replicas seen at rest"] += 1
                 else:
-                    shard.attend()
+                    shard.poll()
                 shard.end_waits(PATIENCE_S)
                 if shard.failed is not None:
                     self.router.lose(shard)
@@ -276,7 +276,7 @@ class Process:
     def make_key(self) -> bytes:
         return f"{self.name} {self.computer.clock.now_us}".encode()
 
-    def level_in_force(self) -> int:
+    def active_level(self) -> int:
         return NEWEST
 
     def wall_ms(self) -> int:
@@ -303,7 +303,7 @@ class Process:
     def is_up(self, node: str) -> bool:
         return not self.wire.silent(node)
 
-    def save(self, kept: Kept, done: Callable[[], None]) -> None:
+    def save(self, kept: AgentState, done: Callable[[], None]) -> None:
         def synced(error: StorageError | None) -> None:
             if error is not None:
                 self._fail(error)
@@ -314,7 +314,7 @@ class Process:
         self.computer.keeping = kept
         self.computer.disk.sync_names(synced)
 
-    def use(self, map: Map) -> None:
+    def use_map(self, map: Map) -> None:
         self.truth.used(self.name, map)
         if map.epoch < self.map.epoch:
             self.truth.violate(3, f"{self.name} goes back to epoch {map.epoch}")
@@ -326,7 +326,7 @@ class Process:
             self.truth.coverage["nodes that learn of their removal"] += 1
             self._is_ending = self.computer.lost = True
 
-    def begin(
+    def start_replica(
         self, group: int, life: int, founders: Sequence[str], machine: StateMachine | None
     ) -> Driver:
         if group in self.drivers:
@@ -365,12 +365,12 @@ class Process:
             self.router.add(self.shards[group])
             self.resting.add(self.shards[group])
         if born:
-            hurry(driver)
+            skip_lease_wait(driver)
         return driver
 
-    def bear(self, group: int) -> Newborn:
+    def prepare_split(self, group: int) -> SplitLog:
         storage, consensus = self.wal.group(group), self.site.family.name
-        born = self._born[group] = Newborn(self._store(), storage, self.pacer, consensus)
+        born = self._born[group] = SplitLog(self._store(), storage, self.pacer, consensus)
         return born
 
     def _store(self) -> Store:
@@ -388,7 +388,7 @@ class Process:
         machine.execute = watched
         return machine
 
-    def drop(self, group: int, done: Callable[[], None]) -> None:
+    def drop_replica(self, group: int, done: Callable[[], None]) -> None:
         self._born.pop(group, None)
         if shard := self.shards.pop(group, None):
             self.resting.remove(group)

@@ -452,7 +452,7 @@ class ShardWorkload(Workload):
         self.batch_count = 0
         #: When all faults were healed, or None. From then on, due keys must expire.
         self.quiet_us: int | None = None
-        #: Time between calls of `Shard.attend`.
+        #: Time between calls of `Shard.poll`.
         self.period_us = self.random.choice((2, 10, 25)) * cluster.profile.tick_us
         self.pause_us = max(1, 2 * cluster.profile.tick_us)
         #: (true time, index): all entries up to the index were acknowledged by then.

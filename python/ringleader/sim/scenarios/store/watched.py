@@ -386,7 +386,7 @@ class WatchedShard(Shard):
 
     def look(self, _: None) -> None:
         """Do a node's periodic work, and check that waits end and due keys expire."""
-        self.attend()
+        self.poll()
         if self.lives:
             self.end_waits(self.patience_s)
         if not self.lives:
