@@ -33,8 +33,8 @@ ENCODED_BY_ATTRIBUTE = [
     cluster_map.Policy,
     report.Status,
     report.MoveStatus,
-    requests.Plan,
-    requests.Planned,
+    requests.ChangePlan,
+    requests.PlannedMove,
 ]
 
 

@@ -10,7 +10,7 @@ import hiredis
 import numpy as np
 import pytest
 
-from ringleader.cli.cluster.load import Load, Plan
+from ringleader.cli.cluster.load import BenchPlan, LoadGenerator
 from ringleader.cli.cluster.pipelines import key_of, pipelines
 from ringleader.hashing import redis_slot
 
@@ -46,7 +46,9 @@ def test_a_server_gets_about_as_many_keys_as_requests():
     async def main():
         server = await asyncio.get_running_loop().create_server(Server, "127.0.0.1", 0)
         nodes = [server.sockets[0].getsockname()]
-        load = Load(Plan(nodes, clients=4, mix={"set": 1}, keys=10**6, requests=5000, seconds=0))
+        load = LoadGenerator(
+            BenchPlan(nodes, clients=4, mix={"set": 1}, keys=10**6, requests=5000, seconds=0)
+        )
         await load.ready()
         await load.run(lambda said: None)
         server.close()

@@ -23,7 +23,7 @@ from hypothesis import strategies as st
 from support.ports import free_ports
 
 from ringleader.cli.cluster.histogram import Histogram, upper_us
-from ringleader.cli.cluster.load import Load, Plan, owners_of
+from ringleader.cli.cluster.load import BenchPlan, LoadGenerator, owners_of
 from ringleader.cli.cluster.resp import RespError
 from ringleader.cli.cluster.status import locks_lines, state_of
 from ringleader.cli.tables import console
@@ -143,7 +143,7 @@ def test_what_up_refuses_leaves_nothing(refused: Refused, args: list[str], words
 
 @pytest.mark.parametrize("on_sigint", [signal.default_int_handler, signal.SIG_IGN])  # as after `&`
 def test_sigterm_breaks_into_no_task_of_up(on_sigint: Any) -> None:
-    from ringleader.cli.cluster.up import _terminated
+    from ringleader.cli.cluster.up import _signals_interrupt
 
     went_on = []
 
@@ -154,7 +154,7 @@ def test_sigterm_breaks_into_no_task_of_up(on_sigint: Any) -> None:
 
     before = signal.signal(signal.SIGINT, on_sigint)
     try:
-        with _terminated(), pytest.raises(KeyboardInterrupt):
+        with _signals_interrupt(), pytest.raises(KeyboardInterrupt):
             asyncio.run(task())
     finally:
         signal.signal(signal.SIGINT, before)
@@ -507,12 +507,12 @@ def test_the_status_of_the_lock_service(tmp_path: Path) -> None:
 def test_reads_are_timed_in_each_datacenter(
     cluster: tuple[local.LocalCluster, Path],
 ) -> None:
-    from ringleader.cli.cluster.up import Probes, _view
+    from ringleader.cli.cluster.up import ReadProbes, _view
 
     running, _ = cluster
 
     async def use() -> None:
-        probes = Probes(running.config)
+        probes = ReadProbes(running.config)
         await probes.run()
         assert all(stale and strong for stale, strong in probes.times.values())
         running.signal("us-1", signal.SIGKILL)
@@ -648,7 +648,9 @@ def test_a_stall_is_seen_by_every_command_that_was_due(tmp_path: Path) -> None:
         loop = asyncio.get_running_loop()
         server = await loop.create_server(Stalling, "127.0.0.1", 0)
         address = server.sockets[0].getsockname()
-        load = Load(Plan(nodes=[address], mix={"set": 1}, requests=100, rate=rate, seconds=0))
+        load = LoadGenerator(
+            BenchPlan(nodes=[address], mix={"set": 1}, requests=100, rate=rate, seconds=0)
+        )
         await load.ready()
         result = await load.run(lambda said: None)
         server.close()
@@ -675,7 +677,7 @@ def test_a_bench_that_may_do_nothing_fails_at_once(asked: dict[str, Any]) -> Non
 
     async def main() -> None:
         server = await asyncio.get_running_loop().create_server(Strict, "127.0.0.1", 0)
-        load = Load(Plan(nodes=[server.sockets[0].getsockname()], **asked))
+        load = LoadGenerator(BenchPlan(nodes=[server.sockets[0].getsockname()], **asked))
         with pytest.raises(RespError, match="WRONGPASS" if "password" in asked else "NOAUTH"):
             await load.ready()
         server.close()
@@ -697,7 +699,9 @@ def test_commands_that_are_refused_are_not_done() -> None:
     async def main() -> None:
         server = await asyncio.get_running_loop().create_server(Half, "127.0.0.1", 0)
         address = server.sockets[0].getsockname()
-        load = Load(Plan(nodes=[address], mix={"set": 1}, pipeline=2, requests=100, seconds=0))
+        load = LoadGenerator(
+            BenchPlan(nodes=[address], mix={"set": 1}, pipeline=2, requests=100, seconds=0)
+        )
         await load.ready()
         result = await load.run(lambda said: None)
         server.close()
@@ -713,10 +717,10 @@ def test_who_owns_what_is_asked_of_who_answers(
     running, _ = cluster
     node = running.config.nodes[1]
     nodes = [("127.0.0.1", base_port + 50), (node.host, node.port)]
-    owners = asyncio.run(owners_of(Plan(nodes=nodes)))
+    owners = asyncio.run(owners_of(BenchPlan(nodes=nodes)))
     assert owners == [[(node.host, node.port)]] * 16384
     with pytest.raises(OSError, match="no node returned the slot map"):
-        asyncio.run(owners_of(Plan(nodes=nodes[:1])))
+        asyncio.run(owners_of(BenchPlan(nodes=nodes[:1])))
 
 
 @given(st.lists(st.tuples(st.integers(0, 2**37), st.integers(1, 5)), min_size=1, max_size=40))

@@ -8,7 +8,7 @@ from runtime.membership.agents import World
 
 from ringleader.cli.cluster import admin_client
 from ringleader.cli.cluster.screens import job_lines
-from ringleader.cli.cluster.settings import wish_of
+from ringleader.cli.cluster.settings import parse_request
 from ringleader.errors import UnreachableError
 from ringleader.node import local
 from ringleader.runtime.config.cluster import Tls
@@ -162,7 +162,7 @@ def test_a_job_that_stands_still_has_no_time_left():
 
 
 @pytest.mark.parametrize(
-    ("words", "wish"),
+    ("words", "admin_request"),
     [
         ("eu-1 weight=2 peer_port 7", SetNode("eu-1", weight=2, peer_port=7)),
         ("rate zone=b", SetNode("rate", zone="b")),
@@ -171,8 +171,8 @@ def test_a_job_that_stands_still_has_no_time_left():
         ("rate=1Gbit/s repair-after never", SetPolicy(rate=125_000_000, repair_after_s=0)),
     ],
 )
-def test_settings(words, wish):
-    assert wish_of(words.split()) == wish
+def test_settings(words, admin_request):
+    assert parse_request(words.split()) == admin_request
 
 
 @pytest.mark.parametrize(

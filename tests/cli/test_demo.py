@@ -15,7 +15,7 @@ from click.testing import Result
 from ringleader import HashRing
 from ringleader.cli.cluster import demo, demo_cluster
 from ringleader.cli.cluster.demo import file_paths
-from ringleader.cli.cluster.demo_clients import Timeline, Write
+from ringleader.cli.cluster.demo_clients import TimedWrite, Timeline
 from ringleader.node import local
 
 Run = Callable[..., Result]
@@ -93,7 +93,7 @@ def test_a_lost_write_is_the_verdict_and_the_exit_code(
 ) -> None:
     """One key is missing and one is wrong at the first check.  Their return does not excuse it."""
     kept, gone, unknown = (
-        Write("us", key, 0.0, 0.1, failure)
+        TimedWrite("us", key, 0.0, 0.1, failure)
         for key, failure in (("kept", ""), ("gone", ""), ("unknown", "UNCERTAIN"))
     )
     stored = {b"a": b"1", b"b": b"wrong", b"kept": kept.value}
@@ -102,7 +102,9 @@ def test_a_lost_write_is_the_verdict_and_the_exit_code(
         return [stored.get(key) for _, key in commands]
 
     def check_twice(out, paths, nodes_per_dc):
-        outcome = demo_cluster.Outcome({b"a": b"1", b"b": b"2"}, Timeline([kept, gone, unknown]))
+        outcome = demo_cluster.DemoOutcome(
+            {b"a": b"1", b"b": b"2"}, Timeline([kept, gone, unknown])
+        )
         demo_cluster._check(out, ("", 0), outcome, "first")
         stored.update({b"b": b"2", b"gone": gone.value})
         demo_cluster._check(out, ("", 0), outcome, "again")
@@ -124,11 +126,11 @@ def test_a_picture_that_cannot_be_written_is_refused_at_the_start(refused: Refus
 
 def test_pauses_are_those_of_writes_begun_after_the_loss() -> None:
     writes = [
-        Write("us", "key", 0.9, 1.5, ""),  # under way when it happened
-        Write("us", "key", 1.1, 1.9, ""),
-        Write("ap", "key", 1.2, 1.7, "UNCERTAIN"),
-        Write("eu", "key", 1.0, 1.1, ""),
-        Write("ap", "key", 1.3, 2.5, ""),
+        TimedWrite("us", "key", 0.9, 1.5, ""),  # under way when it happened
+        TimedWrite("us", "key", 1.1, 1.9, ""),
+        TimedWrite("ap", "key", 1.2, 1.7, "UNCERTAIN"),
+        TimedWrite("eu", "key", 1.0, 1.1, ""),
+        TimedWrite("ap", "key", 1.3, 2.5, ""),
     ]
     slots = [0] * 16384
     slots[writes[0].slot] = 3

@@ -11,7 +11,7 @@ from cluster.processes import wait_until
 from support.ports import free_ports
 
 from ringleader.cli.cluster import up
-from ringleader.cli.cluster.first_start import Start
+from ringleader.cli.cluster.first_start import StartAttempt
 from ringleader.node import local, logtail
 
 
@@ -65,14 +65,14 @@ def test_the_data_of_a_cluster_that_lost_its_file_stays(tmp_path):
     (tmp_path / "data/eu-1").mkdir(parents=True)
     (tmp_path / "data/eu-1/log").touch()
     before = set(tmp_path.rglob("*"))
-    with Start(tmp_path).prepared(local.Options()):
+    with StartAttempt(tmp_path).prepared(local.Options()):
         pass
     assert set(tmp_path.rglob("*")) == before
 
 
 def test_a_mount_point_stays_and_what_the_nodes_made_is_removed(tmp_path):
     (tmp_path / "data/eu-1/lost+found").mkdir(parents=True)
-    before, start = set(tmp_path.rglob("*")), Start(tmp_path)
+    before, start = set(tmp_path.rglob("*")), StartAttempt(tmp_path)
     with start.prepared(local.Options()) as config:
         for name in ("eu-1", "us-1"):
             (config.directory(name) / "log").mkdir(parents=True)
@@ -83,7 +83,7 @@ def test_a_mount_point_stays_and_what_the_nodes_made_is_removed(tmp_path):
 def test_a_cluster_stays_if_a_node_changed_earlier_files(tmp_path):
     (tmp_path / "data/eu-1").mkdir(parents=True)
     (tmp_path / "data/eu-1/log").touch()
-    start = Start(tmp_path)
+    start = StartAttempt(tmp_path)
     with start.prepared(local.Options()):
         (tmp_path / "data/eu-1/log").write_bytes(b"more")
     assert start.is_kept
@@ -91,7 +91,7 @@ def test_a_cluster_stays_if_a_node_changed_earlier_files(tmp_path):
 
 
 def test_a_cluster_that_another_up_runs_stays(tmp_path):
-    with Start(tmp_path).prepared(local.Options()):
+    with StartAttempt(tmp_path).prepared(local.Options()):
         other = local.locked(tmp_path)
     other.close()
     assert (tmp_path / "cluster.toml").exists()
@@ -109,7 +109,10 @@ def test_a_real_cluster_stays_only_if_a_client_wrote(command, port, tmp_path):
 
     folder, options = tmp_path / "c", local.Options(dcs=["eu"], shards=1, base_port=port)
     (folder / "data/eu-1").mkdir(parents=True)  # as a mount point is
-    with Start(folder).prepared(options) as config, local.LocalCluster(config, folder) as cluster:
+    with (
+        StartAttempt(folder).prepared(options) as config,
+        local.LocalCluster(config, folder) as cluster,
+    ):
         cluster.start()
         wait_until(is_answered, "the node answers")
     is_written = command.startswith("SET")

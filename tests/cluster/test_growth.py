@@ -26,7 +26,7 @@ from ringleader.limits import CELL_GROUP
 from ringleader.runtime.membership.agent import REPORT_PERIOD_S
 from ringleader.runtime.membership.map import map_file
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Map, Step, title
-from ringleader.runtime.membership.planner.reconcile import DEBT_PATIENCE_MS
+from ringleader.runtime.membership.planner.reconcile import DOWN_TIMEOUT_MS
 
 #: Each of the four shards gets 2 MB.  At `RATE`, a copy lasts long enough to be hit.
 VALUES = {f"key-{n}": b"%05d" % n * 8000 for n in range(200)}
@@ -131,7 +131,7 @@ class Hunt:
 
         wait_until(is_back, f"{node.name} is back")
         away_s = time.monotonic() - began_s + 2 * REPORT_PERIOD_S  # from report to report
-        if away_s > DEBT_PATIENCE_MS / 1000 and node.name not in staying:
+        if away_s > DOWN_TIMEOUT_MS / 1000 and node.name not in staying:
             time.sleep(2 * REPORT_PERIOD_S)
             if node.name not in self._map(witness).nodes:
                 self.overdue.add(node.name)

@@ -62,16 +62,20 @@ class Growing(Cluster):
         wait_until((self.nodes[self.door].directory / "admin.key").exists, "it has a map")
         self.rest()
 
-    def _ask(self, wish: Any, kind: Any) -> Any:
-        request = msgspec.msgpack.encode(requests.Request(wish))
-        reply = admin.ask(self.nodes[self.door].directory, request)
+    def _ask(self, request: Any, kind: Any) -> Any:
+        data = msgspec.msgpack.encode(requests.AdminEnvelope(request))
+        reply = admin.ask(self.nodes[self.door].directory, data)
         return msgspec.msgpack.decode(reply, type=kind)
 
     def seen(self) -> Status:
         return self._ask(None, Status)
 
-    def grant(self, wish: requests.Wish) -> None:
-        wait_until(lambda: self._ask(wish, requests.Reply).outcome == "done", repr(wish), step=0.3)
+    def grant(self, request: requests.AdminRequest) -> None:
+        wait_until(
+            lambda: self._ask(request, requests.AdminReply).outcome == "done",
+            repr(request),
+            step=0.3,
+        )
 
     def rest(self) -> None:
         def rests() -> bool:
@@ -140,7 +144,7 @@ def test_a_bad_join_changes_nothing(one: Growing, tmp_path: Path) -> None:
     assert made not in first.log.read_text("utf-8")
 
 
-def test_a_bad_wish_changes_nothing(one: Growing, tmp_path: Path) -> None:
+def test_a_bad_admin_request_changes_nothing(one: Growing, tmp_path: Path) -> None:
     first, epoch = one.nodes["eu-1"], one.seen().epoch
     refused(run("cluster", "add", "eu-1", "--dir", first.directory), "already")
     refused(run("cluster", "remove", "eu-1", "--dir", first.directory), "replica")

@@ -85,7 +85,7 @@ def parse(words, *, is_whole):
         if is_whole and command.name == "readdress":
             readdress._parsed(given["words"])
         elif is_whole and "words" in given:
-            settings.wish_of(given["words"])
+            settings.parse_request(given["words"])
 
 
 @pytest.mark.parametrize("page", PAGES)

@@ -34,8 +34,8 @@ VECTORS = Path(__file__).parents[1] / "vectors" / "wire.json"
 #: The outermost types that are encoded as MessagePack. The keys are those of the vectors.
 MSGPACK: dict[str, Any] = {
     "agent message": messages.Message,
-    "admin request": requests.Request,
-    "admin reply": requests.Reply,
+    "admin request": requests.AdminEnvelope,
+    "admin reply": requests.AdminReply,
     "cluster status": report.Status,
     "cluster map": cluster_map.Map,
     "map change": changes.Change,

@@ -29,7 +29,7 @@ from ringleader.runtime.membership.map.effective import ADDRESS, effective, is_o
 from ringleader.runtime.membership.map.interfaces import AgentState, LocalReplica
 from ringleader.runtime.membership.moves import messages
 from ringleader.runtime.membership.planner import admin_key
-from ringleader.runtime.membership.planner.requests import Describe, Reply, SetNode
+from ringleader.runtime.membership.planner.requests import AdminReply, Describe, SetNode
 from ringleader.runtime.monitor.state import NodeState
 from ringleader.runtime.peers import admin
 from ringleader.runtime.registry import ReplicaRegistry
@@ -251,12 +251,12 @@ class AgentHost:
         if (differs or absent) and self.now_s() >= self._describe_due_s:
             self._describe_due_s = self.now_s() + AGAIN_S
             for each in absent:
-                self.agent.wish(each, self._described)
+                self.agent.submit(each, self._described)
             count = part.written.locks.replicas if part.written.locks else 0
-            wish = Describe(self.name, disk, level.NEWEST, edits, cell, count)
-            self.agent.wish(wish, self._described)
+            request = Describe(self.name, disk, level.NEWEST, edits, cell, count)
+            self.agent.submit(request, self._described)
             if moved:
-                self.agent.wish(SetNode(self.name, **moved), self._described)
+                self.agent.submit(SetNode(self.name, **moved), self._described)
 
     def _absent_at_former_addresses(self, map: Map) -> list[Describe]:
         """Describe the nodes that have moved with all others, but are not there to say so.
@@ -279,7 +279,7 @@ class AgentHost:
                 wishes.append(Describe(name, node.disk, node.knows, edits))
         return wishes
 
-    def _described(self, reply: Reply) -> None:
+    def _described(self, reply: AdminReply) -> None:
         if reply.outcome == "refused":
             self._part.say("the cluster map refuses this node's settings", self.name, reply.reason)
 
@@ -389,7 +389,7 @@ class AgentHost:
             self._write_key(self.agent.map)
 
     def _write_key(self, map: Map | None) -> None:
-        if map is not None and admin_key.is_whole(map):
+        if map is not None and admin_key.has_secrets(map):
             config = self._groups.config
             nodes = sorted(config.nodes, key=lambda node: node.name != self.name)
             addresses = [(node.host, node.peer_port) for node in nodes if node.name in map.nodes]

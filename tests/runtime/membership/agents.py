@@ -203,22 +203,22 @@ class World:
             self.run(PERIOD_S)
         raise AssertionError([*self.up.values()][-1].agent.status())
 
-    def ask(self, wish=None):
+    def ask(self, request=None):
         answers = []
         host = next(host for name, host in self.up.items() if name in self.map.nodes)
-        host.agent.admin(msgspec.msgpack.encode(requests.Request(wish)), answers.append)
+        host.agent.admin(msgspec.msgpack.encode(requests.AdminEnvelope(request)), answers.append)
         self.until(lambda: answers)
-        return msgspec.msgpack.decode(answers[0], type=requests.Reply if wish else Status)
+        return msgspec.msgpack.decode(answers[0], type=requests.AdminReply if request else Status)
 
-    def wish(self, wish):
-        reply = self.ask(wish)
+    def submit(self, request):
+        reply = self.ask(request)
         assert reply.outcome == "done", reply
         return reply.plan
 
     def join(self, name, replaces=""):
         key = name.encode() * 32
-        self.wish(requests.Replace(replaces, name, key) if replaces else requests.Add(name, key))
-        plan = self.wish(requests.Join(name, key, disk_of(name), name, 1, 2, 3, knows=self.level))
+        self.submit(requests.Replace(replaces, name, key) if replaces else requests.Add(name, key))
+        plan = self.submit(requests.Join(name, key, disk_of(name), name, 1, 2, 3, knows=self.level))
         AgentEnvironment(self, name, AgentState(self.map)).start()
         return plan.job
 

@@ -22,10 +22,10 @@ from ringleader.runtime.membership.moves.messages import Fetch
 from ringleader.runtime.membership.planner import admin_key
 from ringleader.runtime.membership.planner.requests import (
     Add,
+    AdminEnvelope,
+    AdminReply,
     Pause,
     Remove,
-    Reply,
-    Request,
     RotateKey,
 )
 from ringleader.runtime.peers import admin
@@ -59,15 +59,15 @@ def world_at(level: int) -> World:
 
 def join_and_remove(world: World, name: str) -> None:
     world.join(name)
-    world.wish(Remove(name))
+    world.submit(Remove(name))
     world.until(lambda: name in world.map.removed)
 
 
 def test_a_rotation_may_be_repeated_and_ends_open_invitations() -> None:
     world = world_at(admin_key.LEVEL)
-    world.wish(Add("b", b"secret"))
-    assert "invite b again" in world.wish(RotateKey(SECOND)).notes[0]
-    assert not world.wish(RotateKey(SECOND)).changes
+    world.submit(Add("b", b"secret"))
+    assert "invite b again" in world.submit(RotateKey(SECOND)).notes[0]
+    assert not world.submit(RotateKey(SECOND)).changes
     assert (world.map.head.key, world.map.head.rotations, world.map.invitations) == (SECOND, 1, {})
     assert world.ask(RotateKey(b"short")).outcome == "refused"
 
@@ -104,23 +104,23 @@ def opened(map: maps.Map, name: str = "n1", disk: str = "01") -> tuple[Any, Any]
 
 def test_a_former_key_changes_nothing_through_a_node_whose_map_is_behind() -> None:
     world, answers = world_at(admin_key.LEVEL), []
-    world.wish(RotateKey(SECOND))
+    world.submit(RotateKey(SECOND))
     for map, key in ((BEFORE, FIRST), (AFTER, FIRST), (AFTER, SECOND)):
         peers, agent = opened(map)
-        request = encode(Request(Pause(), rotations=1))
+        request = encode(AdminEnvelope(Pause(), rotations=1))
         peers.offices["admin"].serve(Mock(key=key, names=None), request)
         world.up["a"].agent.admin(agent.admin.call_args[0][0], answers.append)
         world.run(1)
         assert world.map.policy.paused == (key == SECOND)
-    assert [decode(each, type=Reply).outcome for each in answers] == ["later", "later", "done"]
+    assert [decode(each, type=AdminReply).outcome for each in answers] == ["later", "later", "done"]
 
 
 def test_a_former_key_only_gets_the_status_and_only_for_a_while() -> None:
     peers, agent = opened(AFTER)
     assert peers.offices["admin"].keys == [SECOND]
     watch = peers.offices[admin.WATCH]
-    watch.serve(Mock(key=FIRST, names=None), encode(Request(Pause())))
-    assert decode(agent.admin.call_args[0][0], type=Request).wish is None
+    watch.serve(Mock(key=FIRST, names=None), encode(AdminEnvelope(Pause())))
+    assert decode(agent.admin.call_args[0][0], type=AdminEnvelope).request is None
     assert watch.keys == [FIRST, SECOND]
     _, expire, *arguments = peers.loop.call_later.call_args[0]
     expire(*arguments)

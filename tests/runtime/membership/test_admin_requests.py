@@ -27,9 +27,9 @@ from ringleader.runtime.membership.map.cluster_map import (
 from ringleader.runtime.membership.map.machine import Machine
 from ringleader.runtime.membership.planner import goal, jobs
 from ringleader.runtime.membership.planner import requests as ask
-from ringleader.runtime.membership.planner.decide import INVITATION_MS, Refused, decide
-from ringleader.runtime.membership.planner.goal import Facts, finish
-from ringleader.runtime.membership.planner.reconcile import tidy
+from ringleader.runtime.membership.planner.decide import INVITATION_MS, AdminRequestRefused, decide
+from ringleader.runtime.membership.planner.goal import Observations, finish
+from ringleader.runtime.membership.planner.reconcile import reconcile
 
 HOUR = 3_600_000
 
@@ -51,30 +51,32 @@ class Cluster:
         self.run()
 
     map = property(lambda self: self.machine.map)
-    facts = property(lambda self: Facts(self.now, self.down, self.sizes))
+    observed = property(lambda self: Observations(self.now, self.down, self.sizes))
 
     def commit(self, new):
         if new != self.map:
             assert self.machine.execute(maps.encode(difference(self.map, new)))
 
-    def wish(self, wish):
-        decision = finish(decide(self.map, wish, self.facts))
+    def submit(self, request):
+        decision = finish(decide(self.map, request, self.observed))
         self.commit(decision.map)
-        with contextlib.suppress(*[Refused] * isinstance(wish, ask.Remove)):  # of an invitation
-            again = finish(decide(self.map, wish, self.facts))
-            assert (again.map, again.plan.job) == (self.map, decision.plan.job), wish
+        with contextlib.suppress(
+            *[AdminRequestRefused] * isinstance(request, ask.Remove)
+        ):  # of an invitation
+            again = finish(decide(self.map, request, self.observed))
+            assert (again.map, again.plan.job) == (self.map, decision.plan.job), request
         return decision.plan
 
     def join(self, name):
-        return self.wish(ask.Join(name, b"key", disk_of(name), name, 1, 2, 3))
+        return self.submit(ask.Join(name, b"key", disk_of(name), name, 1, 2, 3))
 
     def add(self, name, zone="a", dc="eu"):
-        self.wish(ask.Add(name, b"key", dc, zone))
+        self.submit(ask.Add(name, b"key", dc, zone))
         return self.join(name)
 
     def begin(self):
-        self.commit(finish(tidy(self.map, self.facts)))
-        for number, source, target in goal.next_moves(self.map, self.facts):
+        self.commit(finish(reconcile(self.map, self.observed)))
+        for number, source, target in goal.next_moves(self.map, self.observed):
             assert target not in self.down
             self.commit(self.map.begin(number, source, target, self.now))
         for side in ("source", "target"):
@@ -109,9 +111,9 @@ class Cluster:
 
 def test_the_moves_are_those_of_the_plan():
     cluster = Cluster()
-    plan = cluster.wish(ask.Add("n4", b"key", zone="a"))
+    plan = cluster.submit(ask.Add("n4", b"key", zone="a"))
     assert (plan.bytes, plan.invited, plan.job) == (6000, "n4", 0)
-    assert plan.before == plan.after == ask.Survives(1, 1, 0)
+    assert plan.before == plan.after == ask.FaultTolerance(1, 1, 0)
     job = cluster.join("n4").job
     assert cluster.run() == {"n1": 6, "n2": 12, "n3": 12, "n4": 6}
     assert sorted(cluster.moved) == [(move.group, move.target) for move in plan.moves]
@@ -127,10 +129,12 @@ def test_three_to_six_to_the_other_three_never_crowds_a_zone():
     assert set(cluster.run().values()) == {6}
     assert len(cluster.map.groups[MAP_GROUP].nodes) == 5
     for name in ("n1", "n2", "n3"):
-        cluster.wish(ask.Remove(name))
+        cluster.submit(ask.Remove(name))
     for _ in range(20):
         cluster.step()
-        assert not any(goal.crowding(cluster.map, shard.nodes) for shard in cluster.map.shards)
+        assert not any(
+            goal.shared_zone_pairs(cluster.map, shard.nodes) for shard in cluster.map.shards
+        )
     assert sorted(cluster.map.removed) == ["n1", "n2", "n3"]
     assert not jobs.running(cluster.map)
 
@@ -138,8 +142,8 @@ def test_three_to_six_to_the_other_three_never_crowds_a_zone():
 def test_the_new_node_takes_exactly_the_replicas_of_a_dead_one():
     cluster = Cluster("aabbc")
     held, cluster.down = cluster.held("n2"), {"n2": 9000}
-    cluster.wish(ask.Replace("n2", "n9", b"key"))
-    cluster.wish(ask.Join("n9", b"key", disk_of("new"), "n2", 1, 2, 3))
+    cluster.submit(ask.Replace("n2", "n9", b"key"))
+    cluster.submit(ask.Join("n9", b"key", disk_of("new"), "n2", 1, 2, 3))
     cluster.run()
     assert sorted(cluster.moved) == [(number, "n9") for number in (*held, MAP_GROUP)]
     assert "n2" in cluster.map.removed
@@ -150,22 +154,22 @@ def test_repair_waits_for_its_time_and_for_the_end_of_a_drain():
     cluster = Cluster("aabc")
     cluster.down = {"n1": HOUR // 2 - 1}
     assert cluster.run()["n1"] == 6
-    cluster.wish(ask.Drain("n1", 3600))
+    cluster.submit(ask.Drain("n1", 3600))
     cluster.down = {"n1": HOUR}
     assert cluster.run()["n1"] == 6
     cluster.now += HOUR
     assert cluster.run() == {"n2": 12, "n3": 12, "n4": 12}
     assert [job.title for job in cluster.map.jobs.values()] == ["repair n1"]
-    assert not cluster.wish(ask.Rebalance()).moves
+    assert not cluster.submit(ask.Rebalance()).moves
     cluster.down = {}
-    assert cluster.wish(ask.Rebalance()).bytes == 6000
+    assert cluster.submit(ask.Rebalance()).bytes == 6000
 
 
 def test_a_dead_target_is_given_up_and_the_job_says_so():
     cluster = Cluster()
     job = cluster.add("n4").job
     cluster.begin()
-    cluster.down = {"n4": goal.TARGET_PATIENCE_MS}
+    cluster.down = {"n4": goal.TARGET_TIMEOUT_MS}
     assert cluster.run() == {"n1": 12, "n2": 12, "n3": 12}
     assert "n4 was down" in cluster.map.jobs[job].note
     assert not jobs.running(cluster.map)
@@ -173,20 +177,20 @@ def test_a_dead_target_is_given_up_and_the_job_says_so():
 
 def test_pause_and_cancel():
     cluster = Cluster("aabc")
-    cluster.wish(ask.Pause())
-    job = cluster.wish(ask.SetPolicy(replicas=4)).job
+    cluster.submit(ask.Pause())
+    job = cluster.submit(ask.SetPolicy(replicas=4)).job
     assert cluster.run().total() == 36
-    cluster.wish(ask.Resume())
+    cluster.submit(ask.Resume())
     cluster.begin()
     cluster.step()
-    cluster.wish(ask.Cancel(job))
+    cluster.submit(ask.Cancel(job))
     assert (cluster.run().total(), cluster.map.policy.replicas) == (40, 3)
-    assert cluster.wish(ask.Rebalance()).bytes == 0
+    assert cluster.submit(ask.Rebalance()).bytes == 0
     assert cluster.run().total() == 36
 
 
 @pytest.mark.parametrize(
-    ("wish", "words"),
+    ("admin_request", "words"),
     [
         (ask.Remove("n1"), "needs 3 nodes, but only n2, n3 could hold it: add 1 first"),
         (ask.Remove("n11"), "no node 'n11': the nodes are n1, n2, n3"),
@@ -215,31 +219,31 @@ def test_pause_and_cancel():
         (ask.Split(4097), "4,096"),
     ],
 )
-def test_refused(wish, words):
+def test_refused(admin_request, words):
     cluster = Cluster()
-    cluster.wish(ask.Add("n4", b"key"))
-    with pytest.raises(Refused, match=words):
-        cluster.wish(wish)
+    cluster.submit(ask.Add("n4", b"key"))
+    with pytest.raises(AdminRequestRefused, match=words):
+        cluster.submit(admin_request)
 
 
 def test_a_secret_admits_one_disk_for_an_hour():
     cluster = Cluster()
     cluster.add("n4")
-    with pytest.raises(Refused, match="used by another machine"):
-        cluster.wish(ask.Join("n4", b"key", disk_of("another"), "n4"))
-    cluster.wish(ask.Add("n5", b"key"))
+    with pytest.raises(AdminRequestRefused, match="used by another machine"):
+        cluster.submit(ask.Join("n4", b"key", disk_of("another"), "n4"))
+    cluster.submit(ask.Add("n5", b"key"))
     cluster.now += INVITATION_MS
-    with pytest.raises(Refused, match="has expired"):
+    with pytest.raises(AdminRequestRefused, match="has expired"):
         cluster.join("n5")
 
 
 def test_the_only_replica_is_neither_drained_nor_removed_while_dead():
     cluster = Cluster(replicas=1)
-    with pytest.raises(Refused, match="no other node can lead"):
-        cluster.wish(ask.Drain("n1"))
+    with pytest.raises(AdminRequestRefused, match="no other node can lead"):
+        cluster.submit(ask.Drain("n1"))
     cluster.down = {"n1": HOUR}
-    with pytest.raises(Refused, match="has no majority: first start n1"):
-        cluster.wish(ask.Remove("n1"))
+    with pytest.raises(AdminRequestRefused, match="has no majority: first start n1"):
+        cluster.submit(ask.Remove("n1"))
 
 
 def wander(seed):
@@ -258,8 +262,8 @@ def wander(seed):
             ask.Drain(one),
             ask.Rebalance(),
         ]
-        with contextlib.suppress(Refused):
-            if cluster.wish(rng.choice(wishes)).invited:
+        with contextlib.suppress(AdminRequestRefused):
+            if cluster.submit(rng.choice(wishes)).invited:
                 cluster.join(new)
         if rng.random() < 0.3:
             cluster.down = rng.choice([{}, {other: rng.choice([1, 60_000, HOUR])}])
@@ -271,22 +275,22 @@ def wander(seed):
     assert not jobs.running(cluster.map)
     assert not any(node.leaving for node in cluster.map.nodes.values())
     assert not any(g.goal or g.move or g.debts or g.job for g in cluster.map.groups.values())
-    plan = cluster.wish(ask.Rebalance())
+    plan = cluster.submit(ask.Rebalance())
     cluster.run()
     assert sorted(cluster.moved) == sorted((move.group, move.target) for move in plan.moves)
-    assert not cluster.wish(ask.Rebalance()).changes
+    assert not cluster.submit(ask.Rebalance()).changes
 
 
 @pytest.mark.sampled(13)
 @pytest.mark.parametrize("seed", range(40))
-def test_any_wishes_come_to_an_end(seed):
+def test_any_requests_come_to_an_end(seed):
     wander(seed)
 
 
 def test_a_change_from_an_old_map_is_void():
     cluster = Cluster("aabc")
     late = difference(cluster.map, cluster.map.with_nodes(Node("n9")))
-    cluster.wish(ask.Pause())
+    cluster.submit(ask.Pause())
     assert not cluster.machine.execute(maps.encode(late))
     assert "n9" not in cluster.map.nodes
 
@@ -303,7 +307,7 @@ def test_a_stored_change_still_reads():
 def test_damaged_bytes_give_a_valid_map_or_none():
     cluster, rng = Cluster("aabc", 2), random.Random(0)
     old = cluster.map
-    cluster.wish(ask.Remove("n1"))
+    cluster.submit(ask.Remove("n1"))
     cluster.begin()
     assert maps.decode(maps.encode(cluster.map)) == cluster.map
     for what in [cluster.map, difference(old, cluster.map)] * 1000:
@@ -318,21 +322,21 @@ def test_damaged_bytes_give_a_valid_map_or_none():
         maps.check(msgspec.structs.replace(old, nodes={}))
 
 
-def notes(cluster, wish, **facts):
-    return " ".join(finish(decide(cluster.map, wish, Facts(**facts))).plan.notes)
+def notes(cluster, request, **observed):
+    return " ".join(finish(decide(cluster.map, request, Observations(**observed))).plan.notes)
 
 
 def test_an_address_changes_only_while_it_could_be_corrected():
     move = ask.SetNode("n1", host="typo")
-    for cluster, wish, facts, words in (
+    for cluster, request, observed, words in (
         (Cluster("a", replicas=1), move, {}, "no majority without n1"),
         (Cluster("ab", replicas=1), move, {}, "no majority without n1"),
         (Cluster(), move, {"down": {"n2": 1}}, "no majority without n1"),
         (Cluster(), move, {"misplaced": ["n2"]}, "first restart n2"),
         (Cluster(replicas=1), ask.Remove("n1"), {"misplaced": ["n2"]}, "first restart n2"),
     ):
-        with pytest.raises(Refused, match=words):
-            notes(cluster, wish, **facts)
+        with pytest.raises(AdminRequestRefused, match=words):
+            notes(cluster, request, **observed)
     assert "restart n1" in notes(Cluster(), move, misplaced=["n1"], down={"n2": 1})
 
 
@@ -346,15 +350,15 @@ def test_a_split_warns_of_a_pause_that_commands_may_not_outlast():
 def test_a_plan_counts_the_lock_service():
     cluster = Cluster()
     cluster.commit(cluster.map.with_nodes(replace(cluster.map.nodes["n1"], disk=disk_of("n1"))))
-    cluster.wish(ask.Describe("n1", disk_of("n1"), 4, cell=()))
-    plan = cluster.wish(ask.SetPolicy(cell_replicas=1))
+    cluster.submit(ask.Describe("n1", disk_of("n1"), 4, cell=()))
+    plan = cluster.submit(ask.SetPolicy(cell_replicas=1))
     assert (plan.before.nodes, plan.after.nodes) == (1, 0)
     assert "the lock service will be on n1:" in plan.notes[0]
 
 
 def test_a_pause_makes_no_drain_unsafe():
     cluster = Cluster()
-    cluster.wish(ask.Pause())
+    cluster.submit(ask.Pause())
     cluster.add("n4")
     assert not notes(cluster, ask.Drain("n2"))
 
@@ -362,16 +366,16 @@ def test_a_pause_makes_no_drain_unsafe():
 def test_leaders_can_be_set_again_after_a_cancel():
     cluster = Cluster()
     assert "new datacenter" in notes(cluster, ask.Add("n4", b"key", "us"))
-    cluster.wish(ask.SetPolicy(leaders=("eu",)))
+    cluster.submit(ask.SetPolicy(leaders=("eu",)))
     cluster.add("n4", dc="us")
     cluster.run()
-    cluster.wish(ask.Cancel(cluster.wish(ask.SetPolicy({"us": 1}, ("us",))).job))
-    cluster.wish(ask.SetPolicy(leaders=("us",)))
+    cluster.submit(ask.Cancel(cluster.submit(ask.SetPolicy({"us": 1}, ("us",))).job))
+    cluster.submit(ask.SetPolicy(leaders=("us",)))
     assert {shard.nodes[0] for shard in cluster.map.shards} == {"n4"}
 
 
 def test_a_shard_that_shrinks_drops_its_dead_replica_first_even_if_zones_suffer():
     cluster = Cluster(zones="aab", shards=1)
     map = cluster.map.with_groups(replace(cluster.map.groups[0], goal=("n1",)))
-    assert goal.next_moves(map, Facts(1)) == [(0, "n2", "")]
-    assert goal.next_moves(map, Facts(1, {"n3": HOUR})) == [(0, "n3", "")]
+    assert goal.next_moves(map, Observations(1)) == [(0, "n2", "")]
+    assert goal.next_moves(map, Observations(1, {"n3": HOUR})) == [(0, "n3", "")]

@@ -23,7 +23,7 @@ from ringleader.runtime.membership.map import bootstrap
 from ringleader.runtime.membership.map import cluster_map as maps
 from ringleader.runtime.membership.map.effective import effective
 from ringleader.runtime.membership.planner import decide, goal
-from ringleader.runtime.membership.planner.requests import Add, Wish
+from ringleader.runtime.membership.planner.requests import Add, AdminRequest
 from ringleader.runtime.peers import admin
 
 CONFIG = parse_config(
@@ -32,8 +32,8 @@ CONFIG = parse_config(
 PORTS = {"port": 1, "peer_port": 2, "http_port": 3}
 
 
-def granted(map: maps.Map, wish: Wish) -> maps.Map:
-    return goal.finish(decide.decide(map, wish, goal.Facts(0, {}, {}))).map
+def granted(map: maps.Map, request: AdminRequest) -> maps.Map:
+    return goal.finish(decide.decide(map, request, goal.Observations(0, {}, {}))).map
 
 
 MAP = granted(replace(bootstrap.draft(CONFIG, {}, b"key"), epoch=1), Add("n2", b"secret"))
@@ -61,10 +61,10 @@ def test_a_request_is_refused_or_gives_a_map_that_nodes_can_use(
     peers, agent, found = Mock(connected=lambda name: False), Mock(), []
     peers.name, peers.disks = "n1", None
     agent.adopt = found.append
-    agent.wish = lambda wish, done: found.append(granted(MAP, wish))
+    agent.submit = lambda request, done: found.append(granted(MAP, request))
     Door(peers, agent, None, bytes, Mock()).use(MAP, CONFIG)
     for request in damaged(encode(whole)):
-        with contextlib.suppress(FormatError, decide.Refused):
+        with contextlib.suppress(FormatError, decide.AdminRequestRefused):
             peers.offices[purpose].serve(Mock(key=b"secret", names=None), request)
     assert 0 < len(found) < 600
     for map in found:

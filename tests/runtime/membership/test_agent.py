@@ -29,7 +29,7 @@ def test_all_founders_are_replaced(world):
     world.settle()
     assert len(world.map.groups[MAP_GROUP].replicas) == 5
     for name in "abc":
-        world.wish(requests.Remove(name))
+        world.submit(requests.Remove(name))
     world.settle()
     assert [*world.map.nodes] == [*"def"]
     assert not any(world.up[name].kept.held for name in "abc")
@@ -39,9 +39,9 @@ def test_the_map_follows_the_level_so_that_an_older_release_cannot_join(world):
     world.level += 1
     world.run(1)
     assert world.map.head.level == world.level
-    world.wish(requests.Add("d", b"key"))
+    world.submit(requests.Add("d", b"key"))
     with pytest.raises(AssertionError, match="upgrade d first"):
-        world.wish(requests.Join("d", b"key", disk_of("d"), "d", 1, 2, 3, knows=world.level - 1))
+        world.submit(requests.Join("d", b"key", disk_of("d"), "d", 1, 2, 3, knows=world.level - 1))
 
 
 def test_a_single_replica_moves_grows_and_shrinks(consensus):
@@ -51,7 +51,7 @@ def test_a_single_replica_moves_grows_and_shrinks(consensus):
     world.join("c")
     world.join("d")
     for count in (3, 1):
-        world.wish(requests.SetPolicy(replicas=count))
+        world.submit(requests.SetPolicy(replicas=count))
         world.settle()
         assert {len(shard.replicas) for shard in world.map.shards} == {count}
 
@@ -60,7 +60,7 @@ def test_a_single_replica_moves_grows_and_shrinks(consensus):
 def test_a_cancel_leaves_no_learner_and_no_log(world, step):
     job = world.join("d", replaces=world.leader(0).name)
     world.until(lambda: world.step(0) == step)
-    world.wish(requests.Cancel(job))
+    world.submit(requests.Cancel(job))
     world.settle()
     assert ("d" in world.map.groups[0].nodes) == (step == Step.SWAP)
 
@@ -70,7 +70,7 @@ def test_a_late_order_cannot_revive_a_move_that_was_undone(world):
     world.until(lambda: world.step(0) == Step.CATCH_UP)
     term = world.leader(0).drivers[0].core.term
     order = messages.Order(0, world.map.epoch, term, world.map.groups[0].move)
-    world.wish(requests.Cancel(job))
+    world.submit(requests.Cancel(job))
     for _ in range(2):  # the leader remembers a later epoch; then it has a later term
         world.settle()
         for _ in range(3):
@@ -115,7 +115,7 @@ def test_a_replica_stays_until_its_group_confirms(world):
 
 def test_a_dead_node_is_repaired_and_cleans_up_when_it_returns(world):
     world.join("d")
-    world.wish(requests.SetPolicy(repair_after_s=10))
+    world.submit(requests.SetPolicy(repair_after_s=10))
     world.settle()
     dead = world.up.pop("a")
     world.settle()
@@ -127,13 +127,13 @@ def test_a_dead_node_is_repaired_and_cleans_up_when_it_returns(world):
 def test_a_pause_halts_moves_but_not_a_drain(world):
     world.join("d", replaces="c")
     world.until(lambda: world.step(0) == Step.CATCH_UP)
-    world.wish(requests.Pause())
-    world.wish(requests.Drain(drained := world.leader(0).name))
+    world.submit(requests.Pause())
+    world.submit(requests.Drain(drained := world.leader(0).name))
     world.run(35)
     assert {(move.why, move.is_stuck) for move in world.ask().moves} == {("paused", False)}
     assert "d" not in world.map.groups[0].nodes
     assert all(world.leader(number).name != drained for number in world.map.groups)
-    world.wish(requests.Resume())
+    world.submit(requests.Resume())
     world.settle()
 
 
@@ -163,7 +163,7 @@ def test_a_copy_that_begins_again_and_again_is_put_off_until_the_rate_rises(worl
     world.loses = lambda to, group, message: False
     world.run(10)
     assert [move.why[:7] for move in world.ask().moves] == ["put off"]
-    world.wish(requests.SetPolicy(rate=10**8))
+    world.submit(requests.SetPolicy(rate=10**8))
     world.settle()
 
 
@@ -173,7 +173,7 @@ def test_a_bug_in_planning_does_not_stop_the_map_group(world, monkeypatch):
         with pytest.raises(ZeroDivisionError):
             world.ask(requests.Pause())
     assert not any(host.drivers[MAP_GROUP].failed for host in world.up.values())
-    world.wish(requests.Pause())
+    world.submit(requests.Pause())
 
 
 def test_the_bytes_of_a_message_stay():
@@ -186,7 +186,7 @@ def test_without_a_coordinator_there_is_a_status_and_no_change(world):
     del world.up["a"], world.up["b"]
     assert [node.state for node in world.ask().nodes] == ["down", "down", "up"]
     reply = world.ask(requests.Pause())
-    assert reply == requests.Reply("later", "no coordinator has answered (down: a, b)")
+    assert reply == requests.AdminReply("later", "no coordinator has answered (down: a, b)")
 
 
 def test_damaged_bytes_raise_nothing_but_format_errors():
@@ -201,4 +201,4 @@ def test_damaged_bytes_raise_nothing_but_format_errors():
             agent.receive("d", data[:at] + random.randbytes(1) + data[at + 1 :])
     answers = []
     agent.admin(b"\xc1", answers.append)
-    assert msgspec.msgpack.decode(answers[0], type=requests.Reply).outcome == "refused"
+    assert msgspec.msgpack.decode(answers[0], type=requests.AdminReply).outcome == "refused"

@@ -27,11 +27,11 @@ from ringleader.runtime.membership.map.interfaces import AgentState, LocalReplic
 from ringleader.runtime.membership.planner import decide, goal
 from ringleader.runtime.membership.planner.requests import (
     Add,
+    AdminRequest,
     Describe,
     Join,
     SetNode,
     SetPolicy,
-    Wish,
 )
 
 STORED = Path(__file__).parents[2] / "vectors" / "map-1.json"
@@ -48,10 +48,10 @@ def file(count: int = 3, port: int = 7000, **more: Any) -> ClusterConfig:
     )
 
 
-def founded(config: ClusterConfig, *then: Wish) -> Map:
+def founded(config: ClusterConfig, *then: AdminRequest) -> Map:
     map = replace(bootstrap.draft(config, {"n1": bytes(range(16))}, b"key"), epoch=1)
-    for wish in then:
-        map = goal.finish(decide.decide(map, wish, goal.Facts(0, {}, {}))).map
+    for request in then:
+        map = goal.finish(decide.decide(map, request, goal.Observations(0, {}, {}))).map
     return map
 
 
@@ -124,7 +124,7 @@ def test_a_cell_that_has_begun_counts_before_the_map_has_it(tmp_path: Path) -> N
 def test_a_removed_node_stays_out_when_its_name_is_used_again(tmp_path: Path) -> None:
     config, new, old = file(4), b"n" * 16, b"o" * 16
     joins = Add("n4", b"secret"), Join("n4", b"secret", new.hex(), "127.0.0.9", 1, 2, 3)
-    with pytest.raises(decide.Refused, match="another machine"):
+    with pytest.raises(decide.AdminRequestRefused, match="another machine"):
         founded(file(), *joins, Describe("n4", old.hex(), 4))
     map = founded(file(), *joins)
     config.check_identity(tmp_path / "n4", "n4")

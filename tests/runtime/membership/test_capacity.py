@@ -6,8 +6,8 @@ from runtime.membership.test_admin_requests import HOUR, Cluster
 
 from ringleader.runtime.membership.planner import requests as ask
 from ringleader.runtime.membership.planner.capacity import Capacity
-from ringleader.runtime.membership.planner.decide import Refused
-from ringleader.runtime.membership.planner.goal import Facts
+from ringleader.runtime.membership.planner.decide import AdminRequestRefused
+from ringleader.runtime.membership.planner.goal import Observations
 from ringleader.runtime.monitor.state import NodeState
 
 MB = 10**6
@@ -27,10 +27,10 @@ class Reporting(Cluster):
         self.states = dict.fromkeys(self.map.nodes, state)
 
     @property
-    def facts(self):
+    def observed(self):
         stored = {name: MB * len(self.held(name)) for name in self.map.nodes}
         capacity = Capacity(self.states, stored, self.sizes, dict.fromkeys(self.sizes, 2 * MB))
-        return Facts(self.now, self.down, self.sizes, capacity=capacity)
+        return Observations(self.now, self.down, self.sizes, capacity=capacity)
 
 
 @pytest.mark.parametrize(
@@ -46,29 +46,31 @@ class Reporting(Cluster):
 def test_a_plan_without_room_is_refused_with_the_figures(request_, state, words):
     cluster = Reporting()
     cluster.states["n2"], before = state, cluster.map
-    with pytest.raises(Refused, match=words):
-        cluster.wish(request_)
+    with pytest.raises(AdminRequestRefused, match=words):
+        cluster.submit(request_)
     assert cluster.map == before
     cluster.states["n2"] = ROOMY
-    assert not [note for note in cluster.wish(request_).notes if "MB" in note]
+    assert not [note for note in cluster.submit(request_).notes if "MB" in note]
 
 
 def test_a_replacement_by_a_member_without_room_is_refused():
     cluster = Reporting("abc")
-    cluster.wish(ask.Add("n4", b"key", zone="a", weight=0))
+    cluster.submit(ask.Add("n4", b"key", zone="a", weight=0))
     cluster.join("n4")
     cluster.states["n4"] = SMALL_MEMORY
-    with pytest.raises(Refused, match=r"n4 would hold 24\.0 MB"):
-        cluster.wish(ask.Replace("n1", "n4"))
+    with pytest.raises(AdminRequestRefused, match=r"n4 would hold 24\.0 MB"):
+        cluster.submit(ask.Replace("n1", "n4"))
 
 
 def test_a_split_needs_room_for_one_more_shard():
     cluster = Reporting()
     cluster.states["n3"] = SMALL_DISK
-    with pytest.raises(Refused, match=r"no room to split: the disk of n3 .* needs 2\.0 MB"):
-        cluster.wish(ask.Split(24))
+    with pytest.raises(
+        AdminRequestRefused, match=r"no room to split: the disk of n3 .* needs 2\.0 MB"
+    ):
+        cluster.submit(ask.Split(24))
     cluster.states["n3"] = NodeState(disk_free_bytes=16 * MB, disk_size_bytes=40 * MB)
-    assert cluster.wish(ask.Split(24)).job
+    assert cluster.submit(ask.Split(24)).job
 
 
 def test_a_plan_that_leaves_little_room_warns():
@@ -76,7 +78,7 @@ def test_a_plan_that_leaves_little_room_warns():
     cluster.states["n1"] = NodeState(memory_bytes_max=25 * MB)
     cluster.states["n2"] = NodeState(disk_free_bytes=20 * MB, disk_size_bytes=40 * MB)
     del cluster.states["n3"]
-    assert cluster.wish(ask.Remove("n4")).notes == (
+    assert cluster.submit(ask.Remove("n4")).notes == (
         "n1 will hold 24.0 MB, and refuses writes at its limits.memory_bytes_max of 25.0 MB",
         "the disk of n2 will have only 17.0 MB free",
         "the memory and disk space of n3 are unknown: check them yourself",
@@ -85,7 +87,7 @@ def test_a_plan_that_leaves_little_room_warns():
 
 @pytest.mark.parametrize("request_", [ask.Add("n4", b"key"), ask.Replace("n1", "n4", b"key")])
 def test_an_invitation_says_what_the_machine_needs(request_):
-    notes = Reporting("abc", NodeState(memory_bytes_max=18 * MB)).wish(request_).notes
+    notes = Reporting("abc", NodeState(memory_bytes_max=18 * MB)).submit(request_).notes
     shards = 9 if isinstance(request_, ask.Add) else 12
     assert f"n4 will hold {2 * shards}.0 MB in memory and {shards}.0 MB on disk" in notes[-2]
     assert "inherits a limits.memory_bytes_max of 18.0 MB" in notes[-1]
@@ -94,13 +96,13 @@ def test_an_invitation_says_what_the_machine_needs(request_):
 def test_a_full_node_can_be_relieved():
     cluster = Reporting()
     cluster.states["n1"] = NodeState(memory_bytes_max=MB, disk_free_bytes=0)
-    assert cluster.wish(ask.SetNode("n1", weight=0.5)).moves
+    assert cluster.submit(ask.SetNode("n1", weight=0.5)).moves
 
 
 def test_giving_up_a_node_is_never_refused_for_room():
     cluster = Reporting(state=SMALL_MEMORY)
     cluster.down["n4"] = HOUR
-    notes = cluster.wish(ask.Remove("n4", is_gone=True)).notes
+    notes = cluster.submit(ask.Remove("n4", is_gone=True)).notes
     assert notes[-1].startswith("some moves will wait for room: n1 would hold 24.0 MB")
 
 
@@ -119,7 +121,7 @@ def test_a_repair_does_not_wait_for_a_full_node_while_another_has_room():
     cluster = Reporting("abcdef")
     held = cluster.held("n2")
     cluster.states["n2"], cluster.down["n1"] = SMALL_DISK, HOUR
-    job = cluster.wish(ask.Remove("n1", is_gone=True)).job
+    job = cluster.submit(ask.Remove("n1", is_gone=True)).job
     assert "n1" not in cluster.run()
     assert set(cluster.held("n2")) <= set(held)
     assert cluster.map.jobs[job].note.startswith("n2 had no room and did not get its share")
@@ -128,7 +130,7 @@ def test_a_repair_does_not_wait_for_a_full_node_while_another_has_room():
 def test_full_nodes_do_not_prevent_a_request_that_moves_nothing():
     cluster = Reporting(state=NodeState(memory_bytes_max=1, disk_free_bytes=0))
     for request in (ask.Pause(), ask.Resume(), ask.Drain("n1"), ask.Rebalance()):
-        assert not cluster.wish(request).notes
+        assert not cluster.submit(request).notes
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from ringleader.runtime.membership.map import cluster_map as maps
 from ringleader.runtime.membership.map.changes import difference
 from ringleader.runtime.membership.map.effective import effective
 from ringleader.runtime.membership.map.machine import Machine
-from ringleader.runtime.membership.planner.decide import Refused
+from ringleader.runtime.membership.planner.decide import AdminRequestRefused
 from ringleader.runtime.membership.planner.requests import Add, Describe, Join
 
 GOOD = disk_of("n1")
@@ -23,7 +23,7 @@ BAD = ["z" * 32, "abc", "ab", "AB" * 16, GOOD + "00", GOOD + "\n", " " + GOOD[1:
 @pytest.mark.parametrize("disk", [*BAD, ""])
 def test_a_bad_disk_id_is_refused_in_a_join_and_in_a_description(disk):
     for request in (Join("n4", b"key", disk, "127.0.0.9", 1, 2, 3), Describe("n1", disk, 4)):
-        with pytest.raises(Refused, match="invalid disk id"):
+        with pytest.raises(AdminRequestRefused, match="invalid disk id"):
             founded(file(), Add("n4", b"key"), request)
 
 
@@ -42,7 +42,7 @@ def test_a_bad_disk_id_is_refused_in_a_join_and_in_a_description(disk):
     ],
 )
 def test_the_other_fields_are_checked_too(request_, words):
-    with pytest.raises(Refused, match=words):
+    with pytest.raises(AdminRequestRefused, match=words):
         founded(file(), Add("n4", b"key"), request_)
 
 

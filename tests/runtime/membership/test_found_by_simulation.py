@@ -35,12 +35,12 @@ def test_a_pair_that_restarts_after_a_move_gets_its_lost_replica_back(consensus)
 @both
 def test_an_empty_replica_of_a_pair_cannot_elect_a_former_third(consensus):
     world = World(consensus)
-    world.wish(requests.Pause())
-    world.wish(requests.SetPolicy(replicas=2))
-    world.wish(requests.SetNode("c", weight=0))
+    world.submit(requests.Pause())
+    world.submit(requests.SetPolicy(replicas=2))
+    world.submit(requests.SetNode("c", weight=0))
     former = world.up.pop("c")
     world.run(6)
-    world.wish(requests.Resume())
+    world.submit(requests.Resume())
     world.settle()
     world.up["b"].wipe()
     world.run(10)
@@ -53,7 +53,7 @@ def test_the_way_to_a_goal_crowds_no_zone_to_even_out_datacenters():
     places = zip("1234567", ("eu", "eu", "us", "us", "ap", "ap", "us"), "yxzzxxy", strict=True)
     map = EMPTY.with_nodes(*(Node(*place) for place in places))
     group = Group(MAP_GROUP, tuple(Replica(name) for name in "13524"), goal=tuple("13567"))
-    assert goal.left(map, group) == [("4", "7"), ("2", "6")]
+    assert goal.remaining_moves(map, group) == [("4", "7"), ("2", "6")]
 
 
 def test_no_way_to_any_goal_crowds_a_zone():
@@ -63,7 +63,7 @@ def test_no_way_to_any_goal_crowds_a_zone():
         map = EMPTY.with_nodes(*nodes)
         now, due = (random.sample(sorted(map.nodes), random.randint(1, 5)) for _ in range(2))
         group = Group(0, tuple(Replica(name) for name in now), goal=tuple(due))
-        for source, target in goal.left(map, group):
+        for source, target in goal.remaining_moves(map, group):
             most = max(crowding(map, now), crowding(map, due))
             now = [name for name in (*now, target) if name not in ("", source)]
             assert crowding(map, now) <= most

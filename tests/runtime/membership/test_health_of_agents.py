@@ -69,7 +69,7 @@ def test_a_lost_replica_is_a_problem_until_its_new_copy_votes(world):
 def test_a_drain_relies_on_no_node_whose_disk_hangs_while_it_is_idle(world):
     hung, drained = followers(world, MAP_GROUP)
     world.up[hung].save = lambda kept, done: None
-    world.wish(requests.Drain(drained))
+    world.submit(requests.Drain(drained))
     world.run(3)
     (risk,) = next(node for node in world.ask().nodes if node.name == drained).stop_risks
     assert risk.endswith(f"{hung} has not saved the newest cluster map")

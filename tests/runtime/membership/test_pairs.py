@@ -44,12 +44,14 @@ def pair_of_three(consensus):
 
 
 @pytest.mark.parametrize("victim", "abc")
-@pytest.mark.parametrize("wish", [requests.SetNode("b", weight=0), requests.SetPolicy(replicas=3)])
+@pytest.mark.parametrize(
+    "admin_request", [requests.SetNode("b", weight=0), requests.SetPolicy(replicas=3)]
+)
 @pytest.mark.sampled(4)
-def test_any_disk_may_be_lost_at_any_message(consensus, wish, victim):
+def test_any_disk_may_be_lost_at_any_message(consensus, admin_request, victim):
     for at in range(9):
         world = pair_of_three(consensus)
-        world.wish(wish)
+        world.submit(admin_request)
         wipe_in_the_swap(world, victim, at)
         world.settle()
         assert "c" in world.map.groups[0].nodes
@@ -57,13 +59,13 @@ def test_any_disk_may_be_lost_at_any_message(consensus, wish, victim):
 
 def test_the_survivor_goes_on_after_a_restart(consensus):
     world = pair_of_three(consensus)
-    world.wish(requests.Pause())
+    world.submit(requests.Pause())
     world.up["b"].wipe()
     for _ in range(2):
         world.run(4)
         assert world.leader(0).name == "a"
         world.up["a"].start()
-    world.wish(requests.Resume())
+    world.submit(requests.Resume())
     world.settle()
 
 
@@ -100,7 +102,7 @@ def test_the_successor_does_not_rely_on_a_node_that_was_given_up(monkeypatch, is
 
 def test_nobody_stands_in_for_a_voter_that_may_have_gone_on_alone(consensus):
     world = pair_of_three(consensus)
-    world.wish(requests.SetPolicy(replicas=1))
+    world.submit(requests.SetPolicy(replicas=1))
     (stays,) = world.map.groups[0].goal
     goes, boot = world.up["ab".replace(stays, "")], world.up[stays].boot
 
@@ -124,7 +126,7 @@ def test_a_node_that_is_gone_is_given_up_only_on_request(consensus):
     assert not world.leader(0)
     assert any("`remove b --gone`: shard 0" in words for words in world.ask().problems)
     assert "remove b --gone" in world.ask(requests.Remove("b")).reason
-    job = world.wish(gone).job
+    job = world.submit(gone).job
     assert "given up" in world.ask(requests.Cancel(job)).reason
     world.settle()
     assert [*world.map.nodes] == [*"ac"]
@@ -138,7 +140,7 @@ def test_a_node_that_was_given_up_never_goes_on_alone(consensus):
     assert {*world.map.groups[0].nodes} == {*"ab"}
     a, b = world.up["a"], world.up.pop("b")
     world.run(8)
-    world.wish(requests.Remove("b", is_gone=True))
+    world.submit(requests.Remove("b", is_gone=True))
     world.settle()
     # b returns with its old map, and meets only a, which has lost its disk.
     for name in "cde":
@@ -153,7 +155,7 @@ def test_a_node_that_was_given_up_never_goes_on_alone(consensus):
 
 def test_the_only_copy_is_not_given_up(consensus):
     world = pair_of_three(consensus)
-    world.wish(requests.Pause())
+    world.submit(requests.Pause())
     world.join("d")
     world.up["a"].disks.pop(0)
     del world.up["a"].kept.held[0], world.up["b"]

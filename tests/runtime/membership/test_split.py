@@ -106,7 +106,7 @@ def settle(world, count):
 def begin_without(world, name):
     """Begin a split, and stop this node before it hears of it."""
     world.loses = lambda to, group, message: to == name and group == 0
-    world.wish(requests.Split(2))
+    world.submit(requests.Split(2))
     world.until(lambda: world.map.splitting)
     world.loses = lambda to, group, message: False
     return world.up.pop(name)
@@ -124,7 +124,7 @@ def compact(world):
 @pytest.mark.parametrize("names", ["a", "ab", "abc"])
 def test_shards_are_halved_and_nothing_moves(make, names):
     world = make(names)
-    assert "each shard pauses for up to about 0.3 s" in world.wish(requests.Split(4)).notes[0]
+    assert "each shard pauses for up to about 0.3 s" in world.submit(requests.Split(4)).notes[0]
     settle(world, 4)
     assert [shard.start for shard in world.map.shards] == [0, 8192, 4096, 12288]
     assert not world.steps
@@ -133,7 +133,7 @@ def test_shards_are_halved_and_nothing_moves(make, names):
 
 def test_a_split_and_a_new_node_at_once(make):
     world = make()
-    world.wish(requests.Split(4))
+    world.submit(requests.Split(4))
     world.join("d", replaces="a")
     settle(world, 4)
     assert all({*shard.nodes} == {*"bcd"} for shard in world.map.shards)
@@ -143,7 +143,7 @@ def test_it_waits_for_a_node_that_is_down_and_says_so(make):
     world = make()
     host = world.up.pop("c")
     world.run(5)
-    world.wish(requests.Split(2))
+    world.submit(requests.Split(2))
     world.run(2)
     assert [job.note for job in world.ask().jobs] == ["shard 0 waits: c is down"]
     host.start()
@@ -154,7 +154,7 @@ def test_all_crash_while_they_save_the_child_and_no_coordinator_returns(make):
     world = make()
     for host in world.up.values():
         host.is_slow = True
-    world.wish(requests.Split(2))
+    world.submit(requests.Split(2))
     world.until(lambda: all(host.drivers[0].machine.seed for host in world.up.values()))
     world.run(1)
     assert all(1 in host.files and 1 not in host.drivers for host in world.up.values())
@@ -195,7 +195,7 @@ def test_a_replica_that_missed_the_seed_only_lags(make):
 
 def test_a_pair_may_lose_a_disk_in_a_split(make):
     world = make("ab")
-    world.wish(requests.Split(2))
+    world.submit(requests.Split(2))
     world.until(lambda: world.map.splitting)
     world.up["b"].files.clear()
     world.up["b"].wipe()
@@ -205,7 +205,7 @@ def test_a_pair_may_lose_a_disk_in_a_split(make):
 def prepare_without(world, name):
     """The others are ready for the split, and wait for this node."""
     world.up[name].is_busy = True
-    job = world.wish(requests.Split(2)).job
+    job = world.submit(requests.Split(2)).job
     world.run(2)
     assert [job.note for job in world.ask().jobs] == [f"shard 0 is being prepared on {name}"]
     assert all(1 in host.files for host in world.up.values())
@@ -245,7 +245,7 @@ def test_what_was_prepared_in_vain_is_deleted(make, why):
     if why == "down":
         del world.up["c"]
     else:
-        world.wish(requests.Cancel(job) if why == "cancel" else requests.Pause())
+        world.submit(requests.Cancel(job) if why == "cancel" else requests.Pause())
     world.run(8)
     assert all(map(is_unprepared, world.up.values()))
     assert len(world.map.shards) == 1

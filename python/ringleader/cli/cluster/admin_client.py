@@ -21,14 +21,14 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import addresses, identity, level
 from ringleader.runtime.membership.planner import admin_key
 from ringleader.runtime.membership.planner.requests import (
+    AdminEnvelope,
+    AdminReply,
+    AdminRequest,
     Cancel,
+    ChangePlan,
     Drain,
     Pause,
-    Plan,
-    Reply,
-    Request,
     Split,
-    Wish,
 )
 from ringleader.runtime.membership.report import Status
 from ringleader.runtime.peers import admin
@@ -37,7 +37,7 @@ POLL_S: Final = 0.25
 #: How long the cluster may take to find a coordinator.
 COORDINATOR_S: Final = 10.0
 #: How long the watching goes on without a coordinator's answer.
-SILENCE_S: Final = 60.0
+UNREACHABLE_TIMEOUT_S: Final = 60.0
 #: Where there is no bar, progress is printed this often.
 PRINT_S: Final = 5.0
 
@@ -46,7 +46,7 @@ _T = TypeVar("_T")
 Pending = Callable[[Status], list[Text]]
 
 
-class NotYet(Exception):
+class NotDoneError(Exception):
     """The command ends before its wish has come true."""
 
 
@@ -57,7 +57,7 @@ def local_cluster(directory: Path) -> ClusterConfig | None:
     return local.found(directory)
 
 
-def _with_key(directory: Path) -> Path:
+def _key_directory(directory: Path) -> Path:
     """The directory itself; for that of `ringleader up`, the node's with the newest addresses."""
     config = local_cluster(directory)
     keys = list(Path(config.data_dir).glob(f"*/{admin.FILE_NAME}")) if config else []
@@ -71,11 +71,11 @@ def _await_key(directory: Path) -> None:
         if identity.level(directory).in_force < level.MAPPED:
             return
         if time.monotonic() > until:
-            raise NotYet(f"{directory} has no {admin.FILE_NAME} yet: see `ringleader status`")
+            raise NotDoneError(f"{directory} has no {admin.FILE_NAME} yet: see `ringleader status`")
         time.sleep(POLL_S)
 
 
-class Errand:
+class AdminClient:
     """One run of a command.
 
     Attributes:
@@ -96,44 +96,46 @@ class Errand:
         self.new_key = b""
         self._epoch = 0
 
-    def say(self, words: str, style: str = "") -> None:
+    def print_line(self, words: str, style: str = "") -> None:
         """Print a line without breaking it, so that it can be copied."""
         self.out.print(words, style=style, soft_wrap=True)
 
-    def _ask(self, request: Request, kind: type[_T]) -> _T:
+    def _ask(self, envelope: AdminEnvelope, kind: type[_T]) -> _T:
         try:
-            data = msgspec.msgpack.encode(request)
+            data = msgspec.msgpack.encode(envelope)
         except (OverflowError, UnicodeError):
             raise SettingError("a number is too large, or a name is not valid text") from None
         if not self.directory.is_dir():
             raise RefusedError(f"{self.directory}: no such directory: give a node's with --dir")
         _await_key(self.directory)
-        addresses.check_in_place(_with_key(self.directory))
+        addresses.check_in_place(_key_directory(self.directory))
         try:
-            reply = self._send(data, is_watching=request.wish is None and self._epoch > 0)
+            reply = self._send(data, is_watching=envelope.request is None and self._epoch > 0)
             return msgspec.msgpack.decode(reply, type=kind)
         except UnreachableError as error:
-            raise NotYet(str(error)) from None
+            raise NotDoneError(str(error)) from None
         except msgspec.DecodeError as error:
-            raise NotYet(f"cannot read the answer ({error}): use the nodes' release") from None
+            raise NotDoneError(
+                f"cannot read the answer ({error}): use the nodes' release"
+            ) from None
 
     def _send(self, data: bytes, *, is_watching: bool) -> bytes:
-        found, purposes = _with_key(self.directory), [admin.PURPOSE]
+        found, purposes = _key_directory(self.directory), [admin.PURPOSE]
         if is_watching:  # older releases do not know that purpose
             purposes.insert(0 if self.seen.level >= admin_key.LEVEL else 1, admin.WATCH)
         try:
             return admin.ask(found, data, new_key=self.new_key, purposes=purposes)
         except RefusedError:
-            if _with_key(self.directory) == found:
+            if _key_directory(self.directory) == found:
                 raise
         return self._send(data, is_watching=is_watching)  # another node has written a newer key
 
     def status(self) -> Status:
         """Ask for the status."""
-        self.seen = self._ask(Request(), Status)
+        self.seen = self._ask(AdminEnvelope(), Status)
         return self.seen
 
-    def wish(self, wish: Wish, would: str = "") -> Plan:
+    def submit(self, request: AdminRequest, would: str = "") -> ChangePlan:
         """Make a wish, and print its plan.
 
         Args:
@@ -145,23 +147,25 @@ class Errand:
         """
         until = time.monotonic() + COORDINATOR_S
         with working("waiting for a coordinator", seconds=COORDINATOR_S, at_most=True):
-            while (reply := self._ask(Request(wish, self.dry_run), Reply)).outcome == "later":
+            while (
+                reply := self._ask(AdminEnvelope(request, self.dry_run), AdminReply)
+            ).outcome == "later":
                 if time.monotonic() > until:
-                    raise NotYet(f"{reply.reason}.  It is safe to run the command again")
+                    raise NotDoneError(f"{reply.reason}.  It is safe to run the command again")
                 time.sleep(POLL_S)
         if reply.outcome == "refused":
             raise RefusedError(reply.reason)
         plan, self._epoch = reply.plan, reply.epoch
         self.result |= {"dry_run": self.dry_run, "epoch": reply.epoch, "plan": plan}
         if self.dry_run and would:
-            self.say(f"this would {would}" if plan.changes else "this is so already")
-        if not isinstance(wish, Drain | Pause | Cancel | Split):  # their moves are other jobs'
+            self.print_line(f"this would {would}" if plan.changes else "this is so already")
+        if not isinstance(request, Drain | Pause | Cancel | Split):  # their moves are other jobs'
             if self.dry_run and plan.moves:
                 self.out.print(screens.plan_table(plan), "")
             for line in screens.plan_lines(plan):
-                self.say(line)
+                self.print_line(line)
         for note in plan.notes:
-            self.say(f"note: {note}", "yellow")
+            self.print_line(f"note: {note}", "yellow")
         return plan
 
     def watch(self, pending: Pending = lambda status: []) -> Status:
@@ -182,31 +186,31 @@ class Errand:
     def _watch(self, pending: Pending, bar: Bar) -> Status:
         heard = printed = began = time.monotonic()
         while True:
-            if self._is_heard():
+            if self._poll():
                 heard, lines = time.monotonic(), pending(self.seen)
                 if not lines:
                     return self.seen
             else:
                 lines = [Text("waiting for a coordinator")]
             now = time.monotonic()
-            if now - heard > SILENCE_S:
-                raise NotYet(self._silence)
+            if now - heard > UNREACHABLE_TIMEOUT_S:
+                raise NotDoneError(self._unreachable_reason)
             if now - began >= self.wait_s:
-                raise NotYet("the work goes on: see `ringleader cluster status`")
+                raise NotDoneError("the work goes on: see `ringleader cluster status`")
             bar.instead = Text("\n").join(lines)  # with the coordinator's estimate of the time left
             if not bar.is_shown and now - printed >= PRINT_S:
                 printed = now
                 self.out.print(*lines, sep="\n")
             time.sleep(POLL_S)
 
-    def _is_heard(self) -> bool:
-        self._silence = "no coordinator answers: the work goes on when there is one"
+    def _poll(self) -> bool:
+        self._unreachable_reason = "no coordinator answers: the work goes on when there is one"
         try:
             return bool(self.status().coordinator) and self.seen.epoch >= self._epoch
         except RefusedError as error:  # the wish is made: this is no refusal of it
-            self._silence = f"the work goes on, but cannot be watched: {error}"
+            self._unreachable_reason = f"the work goes on, but cannot be watched: {error}"
             return False
-        except (NotYet, OSError):
+        except (NotDoneError, OSError):
             return False
 
     def follow(self, id: int) -> None:
@@ -221,11 +225,11 @@ class Errand:
             if job is None:
                 return []
             if job.state == "running" and status.policy.paused:
-                raise NotYet(f"job {id} is paused")
+                raise NotDoneError(f"job {id} is paused")
             if job.state == "running":
                 return screens.job_lines(status, job)
             if job.state == "cancelled" or job.note:
-                raise NotYet(f"job {id}: {job.note or 'it was cancelled'}")
+                raise NotDoneError(f"job {id}: {job.note or 'it was cancelled'}")
             return []
 
         self.watch(pending)

@@ -14,10 +14,10 @@ import msgspec
 from rich.text import Text
 
 from ringleader.cli.cluster import screens, settings
-from ringleader.cli.cluster.admin_client import POLL_S, Errand, NotYet, local_cluster
+from ringleader.cli.cluster.admin_client import POLL_S, AdminClient, NotDoneError, local_cluster
 from ringleader.cli.cluster.finding import key_directory
 from ringleader.cli.cluster.options import cluster_directory, refusals
-from ringleader.cli.cluster.screens import about, counted
+from ringleader.cli.cluster.screens import counted, duration
 from ringleader.runtime.membership.planner import admin_key, requests
 from ringleader.runtime.membership.planner.decide import INVITATION_MS
 from ringleader.runtime.membership.report import Status
@@ -39,97 +39,99 @@ def run(
     """Run a command.  Returns whether it is done."""
     with refusals(as_json=as_json):
         found = key_directory(cluster_directory(directory, file), file)
-    errand = Errand(found, as_json=as_json, dry_run=dry_run)
+    client = AdminClient(found, as_json=as_json, dry_run=dry_run)
     try:
         with refusals(as_json=as_json):
-            errand.wait_s = settings.seconds("--wait", wait) if wait else math.inf
-            last = _COMMANDS[command](errand, **given)
+            client.wait_s = settings.seconds("--wait", wait) if wait else math.inf
+            last = _COMMANDS[command](client, **given)
         outcome, words = "done", "dry run: nothing was changed" if dry_run else last
         if words:
-            errand.say(words)
-    except NotYet as error:
+            client.print_line(words)
+    except NotDoneError as error:
         outcome, words = "not yet", str(error)
         if words:
             click.echo(f"Not done: {words}", err=True)
     if as_json:
-        result = msgspec.json.encode({"outcome": outcome, "message": words, **errand.result})
+        result = msgspec.json.encode({"outcome": outcome, "message": words, **client.result})
         click.echo(msgspec.json.format(result).decode())
     return outcome == "done"
 
 
-def _status(errand: Errand, watch: bool) -> str:
+def _status(client: AdminClient, watch: bool) -> str:
     def pending(status: Status) -> list[Text]:
         running = [job for job in status.jobs if job.state == "running"]
         lines = [line for job in running for line in screens.job_lines(status, job)]
         return lines or screens.move_lines(status.moves)
 
-    if not errand.status().epoch:
-        raise NotYet("; ".join(errand.seen.problems))
-    status = errand.watch(pending) if watch else errand.seen
-    errand.result |= msgspec.structs.asdict(status)
-    errand.result["policy"] = msgspec.structs.asdict(status.policy)  # with its defaults
+    if not client.status().epoch:
+        raise NotDoneError("; ".join(client.seen.problems))
+    status = client.watch(pending) if watch else client.seen
+    client.result |= msgspec.structs.asdict(status)
+    client.result["policy"] = msgspec.structs.asdict(status.policy)  # with its defaults
     for part in screens.status_screen(status):
-        errand.out.print(part)
+        client.out.print(part)
     if status.problems:
-        raise NotYet
+        raise NotDoneError
     return ""
 
 
-def _add(errand: Errand, name: str, dc: str | None, zone: str, weight: float) -> str:
+def _add(client: AdminClient, name: str, dc: str | None, zone: str, weight: float) -> str:
     made = secret.new()
-    errand.wish(requests.Add(name, secret.key_of(made), dc, zone, weight))
-    return _invitation(errand, name, made)
+    client.submit(requests.Add(name, secret.key_of(made), dc, zone, weight))
+    return _invitation(client, name, made)
 
 
-def _invitation(errand: Errand, name: str, made: str, leaving: str = "") -> str:
-    if errand.dry_run:
+def _invitation(client: AdminClient, name: str, made: str, leaving: str = "") -> str:
+    if client.dry_run:
         return ""
-    status = errand.status()
+    status = client.status()
     node = min(status.nodes, key=lambda n: (n.state == "down", n.state != "up", n.name == leaving))
     address = f"{f'[{node.host}]' if ':' in node.host else node.host}:{node.peer_port}"
-    errand.result |= {"address": address, "secret": made}
+    client.result |= {"address": address, "secret": made}
     where, options = "on the new machine", ["--dir", name]
-    if config := local_cluster(errand.directory):  # there, the next `up` finds the node
+    if config := local_cluster(client.directory):  # there, the next `up` finds the node
         port = max(each.port for each in status.nodes) + len(status.invited)
         options = ["--dir", str(config.directory(name).absolute()), "--port", str(port)]
         where = "in another terminal"
-    errand.say(f"{where}, within {about(INVITATION_MS / 1000)}:")
+    client.print_line(f"{where}, within {duration(INVITATION_MS / 1000)}:")
     return shlex.join(["ringleader", "join", address, "--secret", made, *options])
 
 
-def _set(errand: Errand, words: Sequence[str]) -> str:
-    wish = settings.wish_of(words)
-    plan = errand.wish(wish, f"set {' '.join(words)}")
+def _set(client: AdminClient, words: Sequence[str]) -> str:
+    request = settings.parse_request(words)
+    plan = client.submit(request, f"set {' '.join(words)}")
     placing = ("replicas", "cell_replicas", "weight", "dc", "zone")
-    if any(getattr(wish, key, None) is not None for key in placing):
-        _follow_all(errand, plan.job)
+    if any(getattr(request, key, None) is not None for key in placing):
+        _follow_all(client, plan.job)
     return f"{'set' if plan.changes or plan.job else 'already set'}: {' '.join(words)}"
 
 
-def _drain(errand: Errand, node: str, time: str) -> str:
+def _drain(client: AdminClient, node: str, time: str) -> str:
     def pending(status: Status) -> list[Text]:
         found = next((each for each in status.nodes if each.name == node), None)
         if found is None or not (found.leads or found.leads_services):
             return []
         if found.state in ("up", "joining"):
-            raise NotYet(f"the drain has ended, and {node} leads")
+            raise NotDoneError(f"the drain has ended, and {node} leads")
         led = counted(found.leads, "shard") if found.leads else "the map or the lock service"
         return [Text(f"{node} still leads {led}")]
 
     seconds = settings.seconds("--for", time)
-    would = f"keep leads and repair from {node} for {about(seconds)}"
-    plan = errand.wish(requests.Drain(node, seconds), would if seconds else f"let {node} lead")
+    would = f"keep leads and repair from {node} for {duration(seconds)}"
+    plan = client.submit(requests.Drain(node, seconds), would if seconds else f"let {node} lead")
     if not seconds:
         return f"{node} may lead again"
-    errand.watch(pending)
-    if errand.seen.unchecked is None and plan.notes and not errand.dry_run:
+    client.watch(pending)
+    if client.seen.unchecked is None and plan.notes and not client.dry_run:
         # A coordinator of an older release gives its verdict only as a note.
-        raise NotYet(f"{node} leads nothing, but it is not safe to stop")
-    done = f"{node} leads nothing for {about(seconds)}"
-    return _verdict(errand, node, done, "stop it when you like", "it is not safe to stop")
+        raise NotDoneError(f"{node} leads nothing, but it is not safe to stop")
+    done = f"{node} leads nothing for {duration(seconds)}"
+    return _check_safe_to_stop(
+        client, node, done, "stop it when you like", "it is not safe to stop"
+    )
 
 
-def _verdict(errand: Errand, node: str, done: str, safe: str, unsafe: str) -> str:
+def _check_safe_to_stop(client: AdminClient, node: str, done: str, safe: str, unsafe: str) -> str:
     """Return the last line of a command after which the operator stops a node.
 
     Raises:
@@ -141,19 +143,19 @@ def _verdict(errand: Errand, node: str, done: str, safe: str, unsafe: str) -> st
         return next((it for it in status.nodes if it.name == node), status).stop_risks
 
     def pending(status: Status) -> list[Text]:
-        is_late = next(polls) * POLL_S >= min(CATCH_UP_S, errand.wait_s / 2)
+        is_late = next(polls) * POLL_S >= min(CATCH_UP_S, client.wait_s / 2)
         if is_late or not risks(status):
             return []
         return [Text(f"waiting for every group to have an up-to-date majority without {node}")]
 
-    if errand.dry_run:
+    if client.dry_run:
         return ""
-    status = errand.watch(pending)
-    errand.result["stop_risks"] = found = risks(status)
+    status = client.watch(pending)
+    client.result["stop_risks"] = found = risks(status)
     if found:
         for words in found:
-            errand.say(words, "red")
-        raise NotYet(f"{done}, but {unsafe}.  See `ringleader cluster status`")
+            client.print_line(words, "red")
+        raise NotDoneError(f"{done}, but {unsafe}.  See `ringleader cluster status`")
     others = (name for name in status.unchecked or () if name != node)
     if older := status.coordinator if status.unchecked is None else ", ".join(others):
         return (
@@ -163,74 +165,74 @@ def _verdict(errand: Errand, node: str, done: str, safe: str, unsafe: str) -> st
     return f"{done}: {safe}"
 
 
-def _has_copy_of_key(errand: Errand) -> bool:
-    return admin.is_copy(errand.directory) and (errand.directory / admin.FILE_NAME).exists()
+def _has_copy_of_key(client: AdminClient) -> bool:
+    return admin.is_copy(client.directory) and (client.directory / admin.FILE_NAME).exists()
 
 
-def _removed(errand: Errand, node: str, done: str) -> str:
-    if _has_copy_of_key(errand) and errand.seen.level >= admin_key.LEVEL and not errand.dry_run:
-        again = f"copy {admin.FILE_NAME} from a node to {errand.directory} again"
-        errand.say(f"note: a removal changes the admin key: {again}", "yellow")
-    return _verdict(errand, node, done, "its machine may go", "keep its machine for now")
+def _removed(client: AdminClient, node: str, done: str) -> str:
+    if _has_copy_of_key(client) and client.seen.level >= admin_key.LEVEL and not client.dry_run:
+        again = f"copy {admin.FILE_NAME} from a node to {client.directory} again"
+        client.print_line(f"note: a removal changes the admin key: {again}", "yellow")
+    return _check_safe_to_stop(client, node, done, "its machine may go", "keep its machine for now")
 
 
-def _remove(errand: Errand, node: str, gone: bool) -> str:
-    plan = errand.wish(requests.Remove(node, gone))
+def _remove(client: AdminClient, node: str, gone: bool) -> str:
+    plan = client.submit(requests.Remove(node, gone))
     if not plan.job:
         return f"{node} is {'no longer invited' if plan.changes else 'removed already'}"
-    errand.follow(plan.job)
-    return _removed(errand, node, f"{node} is removed")
+    client.follow(plan.job)
+    return _removed(client, node, f"{node} is removed")
 
 
-def _replace(errand: Errand, old: str, new: str) -> str:
+def _replace(client: AdminClient, old: str, new: str) -> str:
     made = secret.new()
-    plan = errand.wish(requests.Replace(old, new, secret.key_of(made)))
+    plan = client.submit(requests.Replace(old, new, secret.key_of(made)))
     if plan.invited:
-        return _invitation(errand, new, made, leaving=old)
-    errand.follow(plan.job)
+        return _invitation(client, new, made, leaving=old)
+    client.follow(plan.job)
     how = f"replaced by {new}" if plan.job else "removed already"
-    return _removed(errand, old, f"{old} is {how}")
+    return _removed(client, old, f"{old} is {how}")
 
 
-def _rebalance(errand: Errand) -> str:
-    plan = errand.wish(requests.Rebalance())
+def _rebalance(client: AdminClient) -> str:
+    plan = client.submit(requests.Rebalance())
     if not plan.moves and not plan.changes:
         return "already there: nothing moves"
-    if errand.dry_run:
+    if client.dry_run:
         return "`ringleader cluster rebalance` does this" if plan.changes else "this is under way"
-    _follow_all(errand, plan.job)
+    _follow_all(client, plan.job)
     return "the cluster is balanced"
 
 
-def _follow_all(errand: Errand, own: int) -> None:
+def _follow_all(client: AdminClient, own: int) -> None:
     """Watch a job, and the earlier ones: they may do a part of its work, or all."""
-    running = {job.id for job in errand.watch().jobs if job.state == "running"}
+    running = {job.id for job in client.watch().jobs if job.state == "running"}
     for id in sorted(running | {own}):
-        errand.follow(id)
+        client.follow(id)
 
 
-def _plan(errand: Errand) -> str:
-    errand.dry_run = True
-    return _rebalance(errand)
+def _plan(client: AdminClient) -> str:
+    client.dry_run = True
+    return _rebalance(client)
 
 
-def _pause(errand: Errand) -> str:
-    errand.wish(requests.Pause(), "halt all moves, splits and repairs")
-    halted = [move for move in errand.watch().moves if move.step != "waits"]
+def _pause(client: AdminClient) -> str:
+    client.submit(requests.Pause(), "halt all moves, splits and repairs")
+    halted = [move for move in client.watch().moves if move.step != "waits"]
     for line in screens.move_lines(halted):
-        errand.out.print(line)
+        client.out.print(line)
     return f"paused: {counted(len(halted), 'move')} halted" if halted else "paused: no move begins"
 
 
-def _resume(errand: Errand) -> str:
-    plan = errand.wish(requests.Resume(), "end the pause")
+def _resume(client: AdminClient) -> str:
+    plan = client.submit(requests.Resume(), "end the pause")
     return "resumed" if plan.changes else "it was not paused"
 
 
-def _cancel(errand: Errand, job: int) -> str:
-    errand.wish(requests.Cancel(job), f"end job {job}, and drop its copies under way")
-    status = errand.watch(lambda now: screens.move_lines([m for m in now.moves if m.job == job]))
-    found = errand.result["job"] = next((each for each in status.jobs if each.id == job), None)
+def _cancel(client: AdminClient, job: int) -> str:
+    client.submit(requests.Cancel(job), f"end job {job}, and drop its copies under way")
+    status = client.watch(lambda now: screens.move_lines([m for m in now.moves if m.job == job]))
+    found = client.result["job"] = next((each for each in status.jobs if each.id == job), None)
     if found and found.kind == "split":
         return f"job {job} cancelled at {counted(status.shards, 'shard')}"
     if found and found.moves_done:
@@ -240,27 +242,27 @@ def _cancel(errand: Errand, job: int) -> str:
     return f"job {job} cancelled: nothing has moved"
 
 
-def _split(errand: Errand, shards: int) -> str:
-    before = counted(errand.status().shards, "shard")
+def _split(client: AdminClient, shards: int) -> str:
+    before = counted(client.status().shards, "shard")
     would = f"split {before} into {shards}, one at a time; no data leaves its node"
-    plan = errand.wish(requests.Split(shards), would)
+    plan = client.submit(requests.Split(shards), would)
     if not plan.job:
         return f"already there: {counted(shards, 'shard')}"
-    errand.follow(plan.job)
+    client.follow(plan.job)
     return f"there are {shards} shards now"
 
 
-def _rotate_key(errand: Errand) -> str:
-    errand.new_key = key = secrets.token_bytes(admin_key.KEY_BYTES)
-    errand.wish(requests.RotateKey(key), "replace the admin key, and end all copies of it")
-    if errand.dry_run or not _has_copy_of_key(errand):
+def _rotate_key(client: AdminClient) -> str:
+    client.new_key = key = secrets.token_bytes(admin_key.KEY_BYTES)
+    client.submit(requests.RotateKey(key), "replace the admin key, and end all copies of it")
+    if client.dry_run or not _has_copy_of_key(client):
         return f"the admin key is replaced: copies of {admin.FILE_NAME} no longer work"
-    file = errand.directory / admin.FILE_NAME
+    file = client.directory / admin.FILE_NAME
     try:
-        admin.replace_key(errand.directory, key)
+        admin.replace_key(client.directory, key)
     except OSError as error:
         why = f"{file} cannot be written ({error.strerror})"
-        raise NotYet(f"the admin key is replaced, but {why}: copy it from a node") from None
+        raise NotDoneError(f"the admin key is replaced, but {why}: copy it from a node") from None
     return f"the admin key is replaced, also in {file}: other copies no longer work"
 
 

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from ringleader.node.backup.salvage import Known
     from ringleader.runtime.config.cluster import ClusterConfig
 
-PRICE = (
+LOSS_WARNING = (
     "Acknowledged writes that only the missing nodes held are lost for good, and writes that were "
     "never acknowledged may take effect."
 )
@@ -100,7 +100,7 @@ def backup(
         raise click.UsageError("--accept-loss, --fill-from and --allow-empty need --from-dir.")
     sources = {"--from-dir": directories or None, "--verify": verify or None}
     directory = cluster_directory(directory, file, sources)
-    from ringleader.cli.cluster.download import Download, Unavailable
+    from ringleader.cli.cluster.download import Download, GroupUnavailableError
     from ringleader.cli.cluster.finding import cluster_of
     from ringleader.node.backup.file import Backup
     from ringleader.node.backup.salvage import salvage
@@ -114,11 +114,11 @@ def backup(
             )
             with writing(path) as writer:
                 download = Download(
-                    config, writer, with_locks=not no_locks, prefer=prefer, patience_s=patience
+                    config, writer, with_locks=not no_locks, prefer=prefer, timeout_s=patience
                 )
                 try:
                     asyncio.run(download.run(report))
-                except Unavailable as error:
+                except GroupUnavailableError as error:
                     raise click.ClickException(str(error)) from error
                 writer.finish(config.name, report)
         else:
@@ -134,10 +134,10 @@ def backup(
                 )
                 if writer.doubtful and not accept_loss:
                     advice = "Add the directories of more nodes, or give --accept-loss"
-                    raise SettingError(f"{_doubts(writer.doubtful)}  {advice}")
+                    raise SettingError(f"{_loss_warning(writer.doubtful)}  {advice}")
                 writer.finish(name, report)
     made = Backup(path)
-    click.echo(json_text(_facts(made)) if as_json else _in_words(made))
+    click.echo(json_text(_summary(made)) if as_json else _describe(made))
 
 
 @click.command()
@@ -188,9 +188,9 @@ def restore(
         restoring.restore(saved, config, name, directory, token, report)
     if as_json:
         own = {"node": name, "directory": str(directory), "token": token}
-        print_json(_facts(saved) | own)
+        print_json(_summary(saved) | own)
         return
-    click.echo(f"{_in_words(saved)}\nRestored {name} in {directory}.")
+    click.echo(f"{_describe(saved)}\nRestored {name} in {directory}.")
     if len(config.nodes) > 1:
         click.echo(f"Restore every other node with --token {token}, then start them all.")
     if config.locks:
@@ -262,7 +262,7 @@ def reporting() -> Iterator[Report]:
         yield lambda step, done, of: bar.update(done, of, f"{step}: {done} of {of}")
 
 
-def _facts(saved: Backup) -> dict[str, Any]:
+def _summary(saved: Backup) -> dict[str, Any]:
     manifest, cell = saved.manifest, saved.parts.get(CELL_GROUP)
     return {
         "file": str(saved.path),
@@ -278,17 +278,17 @@ def _facts(saved: Backup) -> dict[str, Any]:
     }
 
 
-def _in_words(saved: Backup) -> str:
-    facts = _facts(saved)
+def _describe(saved: Backup) -> str:
+    facts = _summary(saved)
     locks = "no lock service" if facts["znodes"] is None else f"{facts['znodes']:,} znodes"
     words = (
         f"{saved.path}: verified: {facts['cluster']} at {facts['began']}, {facts['keys']:,} keys "
         f"in {facts['shards']} shards, {locks}, {facts['bytes']:,} bytes."
     )
-    return f"{words}\nwarning: {_doubts(facts['doubtful'])}" if facts["doubtful"] else words
+    return f"{words}\nwarning: {_loss_warning(facts['doubtful'])}" if facts["doubtful"] else words
 
 
-def _doubts(groups: list[int]) -> str:
+def _loss_warning(groups: list[int]) -> str:
     from ringleader.node.backup.file import name_of
 
-    return f"no majority was read of {', '.join(map(name_of, groups))}.  {PRICE}"
+    return f"no majority was read of {', '.join(map(name_of, groups))}.  {LOSS_WARNING}"

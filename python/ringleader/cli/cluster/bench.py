@@ -26,7 +26,7 @@ from ringleader.node import child
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from ringleader.cli.cluster.load import Plan, Result
+    from ringleader.cli.cluster.load import BenchPlan, BenchResult
 
 DEFAULT_ADDRESS = "127.0.0.1:7000"
 #: Seconds without output after which processes count as stuck, and seconds that they get to end.
@@ -157,7 +157,7 @@ def bench(
     failed; 2 the benchmark could not run.
     """
     directory = cluster_directory(directory, file, {"--at": addresses or None}, required=False)
-    from ringleader.cli.cluster.load import Plan
+    from ringleader.cli.cluster.load import BenchPlan
     from ringleader.cli.tables import console
     from ringleader.runtime.config.password import plain_text
 
@@ -167,7 +167,7 @@ def bench(
             raise click.UsageError(f"--password-env {password_env}: this variable is not set.")
         password = plain_text(os.environ[password_env])
     processes = min(processes, given["clients"], requests or processes)  # none without work
-    plan = Plan(
+    plan = BenchPlan(
         nodes=nodes,
         password=password,
         ca=ca if ca is not None else their_ca,
@@ -177,7 +177,7 @@ def bench(
         **given,
     )
     plan.tls()  # refuse an unusable file before anything is started
-    result = loaded(plan, processes)
+    result = run_load(plan, processes)
     if as_json:
         print_json(summary(plan, processes, result), indent=1)
     else:
@@ -220,7 +220,7 @@ def _nodes(
 # --- processes ----------------------------------------------------------------------------------
 
 
-def _parts(plan: Plan, processes: int) -> list[Plan]:
+def _parts(plan: BenchPlan, processes: int) -> list[BenchPlan]:
     """The part of the load for each process."""
     from dataclasses import replace
 
@@ -242,17 +242,17 @@ def _parts(plan: Plan, processes: int) -> list[Plan]:
     ]
 
 
-def loaded(plan: Plan, processes: int) -> Result:
+def run_load(plan: BenchPlan, processes: int) -> BenchResult:
     """Run the load in `processes` processes, with a progress bar.
 
     Raises:
         BenchError: a process could not connect, or ended early.
     """
-    from ringleader.cli.cluster.load import Result
+    from ringleader.cli.cluster.load import BenchResult
 
     queue: SimpleQueue[tuple[int, dict[str, Any] | None]] = SimpleQueue()
     workers: list[subprocess.Popen[str]] = []
-    result = Result()
+    result = BenchResult()
     try:
         for number, part in enumerate(_parts(plan, processes)):
             worker = subprocess.Popen(
@@ -272,7 +272,7 @@ def loaded(plan: Plan, processes: int) -> Result:
             ).start()
         with working("writing the keys" if plan.fill else "connecting"):
             for _ in workers:
-                _, said = _said(queue, set())
+                _, said = _next_message(queue, set())
                 if "ready" not in said:
                     raise BenchError(f"the benchmark cannot start: {said.get('failed', said)}")
         for worker in workers:
@@ -283,7 +283,7 @@ def loaded(plan: Plan, processes: int) -> Result:
             states: dict[int, dict[str, Any]] = {}
             finished: set[int] = set()
             while len(finished) < len(workers):
-                number, said = _said(queue, finished)
+                number, said = _next_message(queue, finished)
                 if "result" in said:
                     result.merge(said["result"])
                     finished.add(number)
@@ -322,7 +322,7 @@ def _listen(
     queue.put((number, None))
 
 
-def _said(
+def _next_message(
     queue: SimpleQueue[tuple[int, dict[str, Any] | None]], finished: set[int]
 ) -> tuple[int, dict[str, Any]]:
     """The next message of any process.  Only finished processes may end.
@@ -342,7 +342,7 @@ def _said(
 
 
 @contextmanager
-def _progress(plan: Plan) -> Iterator[Callable[[int, int], None]]:
+def _progress(plan: BenchPlan) -> Iterator[Callable[[int, int], None]]:
     """A function that shows the numbers of commands and of errors so far."""
     with working("measuring", seconds=None if plan.requests else plan.warmup + plan.seconds) as bar:
         begun = time.monotonic()
@@ -357,7 +357,7 @@ def _progress(plan: Plan) -> Iterator[Callable[[int, int], None]]:
 # --- results ------------------------------------------------------------------------------------
 
 
-def _rows(result: Result) -> list[tuple[str, Any]]:
+def _rows(result: BenchResult) -> list[tuple[str, Any]]:
     """The histogram of each kind, and of all kinds together if there are several."""
     from ringleader.cli.cluster.histogram import Histogram
     from ringleader.cli.cluster.load import KINDS
@@ -371,7 +371,7 @@ def _rows(result: Result) -> list[tuple[str, Any]]:
     return rows
 
 
-def table(result: Result) -> RenderableType:
+def table(result: BenchResult) -> RenderableType:
     """A line for each kind."""
     from rich.table import Table
 
@@ -392,7 +392,7 @@ def table(result: Result) -> RenderableType:
     return made
 
 
-def summary(plan: Plan, processes: int, result: Result) -> dict[str, Any]:
+def summary(plan: BenchPlan, processes: int, result: BenchResult) -> dict[str, Any]:
     """The output of --json: times in ms, the histogram as [upper bound in us, count]."""
     from ringleader.cli.cluster.histogram import QUANTILES, upper_us
 

@@ -32,7 +32,7 @@ _wait = click.option(
 )
 
 
-def _errand(declared: Callable[[], None]) -> click.Command:
+def _admin_command(declared: Callable[[], None]) -> click.Command:
     """Make a command of a function that has only its name, help and options."""
     name = declared.__name__.rstrip("_").replace("_", "-")
 
@@ -50,7 +50,7 @@ def _errand(declared: Callable[[], None]) -> click.Command:
     return command
 
 
-@_errand
+@_admin_command
 @click.option("--watch", is_flag=True, help="First watch all jobs to their end.")
 @_wait
 def status() -> None:
@@ -61,7 +61,7 @@ def status() -> None:
     """
 
 
-@_errand
+@_admin_command
 @click.argument("name")
 @click.option("--dc", metavar="NAME", help="Its datacenter.  Default: the only one.")
 @click.option("--zone", metavar="NAME", default="", help="Its zone.")
@@ -75,7 +75,7 @@ def add() -> None:
     """
 
 
-@_errand
+@_admin_command
 @click.argument("words", metavar="[NODE] KEY=VALUE...", nargs=-1, required=True)
 @_dry_run
 @_wait
@@ -102,7 +102,7 @@ def set_() -> None:
     """
 
 
-@_errand
+@_admin_command
 @click.argument("node")
 @click.option("--for", "time", metavar="TIME", default="1h", show_default=True, help="0 ends it.")
 @_dry_run
@@ -114,7 +114,7 @@ def drain() -> None:
     """
 
 
-@_errand
+@_admin_command
 @click.argument("node")
 @click.option(
     "--gone",
@@ -128,7 +128,7 @@ def remove() -> None:
     """Move everything off a node, dead or alive, and forget it."""
 
 
-@_errand
+@_admin_command
 @click.argument("old")
 @click.argument("new")
 @_dry_run
@@ -140,31 +140,31 @@ def replace() -> None:
     """
 
 
-@_errand
+@_admin_command
 @_dry_run
 @_wait
 def rebalance() -> None:
     """Give every node its share: after a cancel, a repair or a split."""
 
 
-@_errand
+@_admin_command
 def plan() -> None:
     """Show the moves that are left until every node has its share."""
 
 
-@_errand
+@_admin_command
 @_dry_run
 def pause() -> None:
     """Halt all moves, splits and repairs."""
 
 
-@_errand
+@_admin_command
 @_dry_run
 def resume() -> None:
     """Go on after a pause."""
 
 
-@_errand
+@_admin_command
 @click.argument("job", type=int)
 @_dry_run
 @_wait
@@ -175,7 +175,7 @@ def cancel() -> None:
     """
 
 
-@_errand
+@_admin_command
 @_dry_run
 def rotate_key() -> None:
     """Replace the admin key, so that all copies of admin.key stop working.
@@ -185,7 +185,7 @@ def rotate_key() -> None:
     """
 
 
-@_errand
+@_admin_command
 @click.option("--shards", type=int, required=True, help="How many there should be.")
 @_dry_run
 @_wait

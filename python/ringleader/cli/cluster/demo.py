@@ -133,7 +133,7 @@ class NumpyRing:
 
 
 @dataclass(frozen=True)
-class Contender:
+class Candidate:
     """An implementation to time."""
 
     name: str
@@ -141,19 +141,19 @@ class Contender:
     run: Callable[[], object]
 
 
-def median_ns(contenders: Sequence[Contender], rounds: int) -> list[float]:
+def median_ns(candidates: Sequence[Candidate], rounds: int) -> list[float]:
     """Each contender's nanoseconds per key: the median of alternating rounds."""
-    seconds: list[list[float]] = [[] for _ in contenders]
+    seconds: list[list[float]] = [[] for _ in candidates]
     with working("timing") as bar:
         for done in range(rounds):
             bar.update(done, rounds)
-            for number, contender in enumerate(contenders):
+            for number, candidate in enumerate(candidates):
                 begun = time.perf_counter()
-                contender.run()
+                candidate.run()
                 seconds[number].append(time.perf_counter() - begun)
     return [
-        median(times) / contender.key_count * 1e9
-        for times, contender in zip(seconds, contenders, strict=True)
+        median(times) / candidate.key_count * 1e9
+        for times, candidate in zip(seconds, candidates, strict=True)
     ]
 
 
@@ -247,40 +247,40 @@ def _show_movement(
 
 
 def _show_speed(
-    out: Console, title: str, contenders: Sequence[Contender], rounds: int
+    out: Console, title: str, candidates: Sequence[Candidate], rounds: int
 ) -> list[dict[str, Any]]:
     from rich.box import SIMPLE_HEAD
     from rich.table import Table
 
-    times = median_ns(contenders, rounds)
+    times = median_ns(candidates, rounds)
     table = Table(box=SIMPLE_HEAD, pad_edge=False, show_edge=False)
     table.add_column(title, max_width=52)
     for header in ("ns/key", "million keys/s", "time vs first"):
         table.add_column(header, justify="right")
-    for contender, ns in zip(contenders, times, strict=True):
-        table.add_row(contender.name, f"{ns:,.1f}", f"{1e3 / ns:,.2f}", f"{ns / times[0]:,.1f} x")
+    for candidate, ns in zip(candidates, times, strict=True):
+        table.add_row(candidate.name, f"{ns:,.1f}", f"{1e3 / ns:,.2f}", f"{ns / times[0]:,.1f} x")
     out.print()
     out.print(table)
-    return [{"name": it.name, "ns_per_key": ns} for it, ns in zip(contenders, times, strict=True)]
+    return [{"name": it.name, "ns_per_key": ns} for it, ns in zip(candidates, times, strict=True)]
 
 
-def _int_contenders(
+def _int_candidates(
     ring: HashRing, python: PythonRing, ints: NDArray[np.uint64]
-) -> list[Contender]:
+) -> list[Candidate]:
     results = np.empty(len(ints), np.uint32)
     numpy, first = NumpyRing(ring), ints[:NUMPY_SAMPLE_KEYS]
     # Spread over the whole column; as bytes, which is what md5 takes.
     some = ints[:: max(1, len(ints) // SAMPLE_KEYS)]
     sample = [int(key).to_bytes(8, "little") for key in some]
     return [
-        Contender("ringleader, 1 thread", len(ints), lambda: ring.lookup(ints, results)),
-        Contender("ringleader, 2 threads", len(ints), lambda: ring.lookup(ints, results, 2)),
-        Contender(
+        Candidate("ringleader, 1 thread", len(ints), lambda: ring.lookup(ints, results)),
+        Candidate("ringleader, 2 threads", len(ints), lambda: ring.lookup(ints, results, 2)),
+        Candidate(
             "NumPy: splitmix64 + searchsorted",
             len(first),
             lambda: numpy.lookup(first, results[: len(first)]),
         ),
-        Contender(
+        Candidate(
             f"pure Python: md5 + bisect, {len(sample):,} keys",
             len(sample),
             lambda: [python[key] for key in sample],
@@ -288,13 +288,13 @@ def _int_contenders(
     ]
 
 
-def _path_contenders(ring: HashRing, python: PythonRing, paths: list[bytes]) -> list[Contender]:
+def _path_candidates(ring: HashRing, python: PythonRing, paths: list[bytes]) -> list[Candidate]:
     return [
-        Contender("ringleader, ring.lookup(list)", len(paths), lambda: ring.lookup(paths)),
-        Contender(
+        Candidate("ringleader, ring.lookup(list)", len(paths), lambda: ring.lookup(paths)),
+        Candidate(
             "ringleader, ring[key] for each key", len(paths), lambda: [ring[key] for key in paths]
         ),
-        Contender("pure Python: md5 + bisect", len(paths), lambda: [python[key] for key in paths]),
+        Candidate("pure Python: md5 + bisect", len(paths), lambda: [python[key] for key in paths]),
     ]
 
 
@@ -321,13 +321,13 @@ def _show_placement(
 
     heading(f"3. Speed: this machine, this run, median of {rounds} rounds, each taking turns")
     python = PythonRing(ring.names, ring.vnodes)
-    rivals = {
-        "integer keys": _int_contenders(ring, python, ints),
-        "file paths": _path_contenders(ring, python, paths),
+    by_column = {
+        "integer keys": _int_candidates(ring, python, ints),
+        "file paths": _path_candidates(ring, python, paths),
     }
     speed = {
-        title: _show_speed(out, f"{len(columns[title]):,} {title}", contenders, rounds)
-        for title, contenders in rivals.items()
+        title: _show_speed(out, f"{len(columns[title]):,} {title}", candidates, rounds)
+        for title, candidates in by_column.items()
     }
     out.print(
         f"Python {sys.version.split()[0]}, NumPy {np.__version__}, {os.cpu_count()} CPUs, "

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from statistics import median
 from typing import Any, TypeVar
 
-from ringleader.cli.cluster.resp import Command, Connection, RespError, in_words
+from ringleader.cli.cluster.resp import Command, RespConnection, RespError, describe_error
 from ringleader.errors import LocalClusterError
 from ringleader.hashing import redis_slot
 
@@ -29,7 +29,7 @@ NO_CONNECTION = "no connection"
 
 
 @dataclass(frozen=True)
-class Write:
+class TimedWrite:
     """One write of a client.
 
     Attributes:
@@ -64,15 +64,15 @@ class Timeline:
     Times are seconds since the clients began.
     """
 
-    writes: list[Write] = field(default_factory=list)
+    writes: list[TimedWrite] = field(default_factory=list)
     killed: float = float("inf")
     restarted: float = float("inf")
     joined: float = float("inf")
 
-    def acknowledged(self) -> list[Write]:
+    def acknowledged(self) -> list[TimedWrite]:
         return [write for write in self.writes if not write.failure]
 
-    def during_outage(self) -> list[Write]:
+    def during_outage(self) -> list[TimedWrite]:
         """The acknowledged writes that began and ended while the datacenter was down."""
         return [
             w for w in self.acknowledged() if self.killed < w.begun and w.ended < self.restarted
@@ -119,12 +119,12 @@ class Writers:
         )
 
     async def _write(self, dc: str) -> None:
-        connection: Connection | None = None
+        connection: RespConnection | None = None
         while not self._stop.is_set():
             key, begun, failure = f"demo:{next(self._numbers)}", self.now(), ""
             try:
                 async with asyncio.timeout(REPLY_SECONDS):
-                    connection = connection or await Connection.open(*self._addresses[dc])
+                    connection = connection or await RespConnection.open(*self._addresses[dc])
                     await connection.call(b"SET", key.encode(), _value_of(key, dc))
             except RespError as error:
                 failure = str(error)
@@ -133,7 +133,7 @@ class Writers:
                 if connection:
                     connection.close()
                 connection = None
-            self.timeline.writes.append(Write(dc, key, begun, self.now(), failure))
+            self.timeline.writes.append(TimedWrite(dc, key, begun, self.now(), failure))
             if failure:
                 await asyncio.sleep(PAUSE_SECONDS)
         if connection:
@@ -147,7 +147,7 @@ async def pipeline(address: Address, commands: list[Command]) -> list[Any]:
         LocalClusterError: one of them still fails after `RETRY_SECONDS`.
     """
 
-    async def send(connection: Connection) -> list[Any]:
+    async def send(connection: RespConnection) -> list[Any]:
         replies = [await reply for reply in connection.send(commands)]
         for reply in replies:
             if isinstance(reply, Exception):
@@ -164,7 +164,7 @@ async def latency_ms(address: Address, keys: Sequence[bytes]) -> dict[str, float
         LocalClusterError: a command still fails after `RETRY_SECONDS`.
     """
 
-    async def median_ms(connection: Connection, name: bytes, *value: bytes) -> float:
+    async def median_ms(connection: RespConnection, name: bytes, *value: bytes) -> float:
         seconds = []
         for key in keys:
             begun = time.perf_counter()
@@ -172,7 +172,7 @@ async def latency_ms(address: Address, keys: Sequence[bytes]) -> dict[str, float
             seconds.append(time.perf_counter() - begun)
         return median(seconds) * 1e3
 
-    async def measure(connection: Connection) -> dict[str, float]:
+    async def measure(connection: RespConnection) -> dict[str, float]:
         write = await median_ms(connection, b"SET", b"x")
         read = await median_ms(connection, b"GET")
         await connection.call(b"READONLY")
@@ -183,15 +183,17 @@ async def latency_ms(address: Address, keys: Sequence[bytes]) -> dict[str, float
     return await _retried(address, measure)
 
 
-async def _retried(address: Address, work: Callable[[Connection], Awaitable[_T]]) -> _T:
+async def _retried(address: Address, work: Callable[[RespConnection], Awaitable[_T]]) -> _T:
     """Do the work on a new connection until it succeeds, because leaders may change at any time."""
     deadline = time.perf_counter() + RETRY_SECONDS
     while True:
         try:
             async with asyncio.timeout(RETRY_SECONDS):
-                with closing(await Connection.open(*address)) as connection:
+                with closing(await RespConnection.open(*address)) as connection:
                     return await work(connection)
         except (OSError, RespError) as error:
             if time.perf_counter() > deadline:
-                raise LocalClusterError(f"the store does not answer: {in_words(error)}") from error
+                raise LocalClusterError(
+                    f"the store does not answer: {describe_error(error)}"
+                ) from error
         await asyncio.sleep(PAUSE_SECONDS)

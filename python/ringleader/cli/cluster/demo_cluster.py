@@ -56,7 +56,7 @@ BASE_PORTS = range(21_000, 32_000, 500)
 
 
 @dataclass
-class Outcome:
+class DemoOutcome:
     """What the store acknowledged, and what was found again.
 
     Attributes:
@@ -92,7 +92,7 @@ class Outcome:
         }
 
 
-def run(out: Console, paths: Sequence[bytes], nodes_per_dc: int) -> Outcome:
+def run(out: Console, paths: Sequence[bytes], nodes_per_dc: int) -> DemoOutcome:
     """Start the store, take it through all steps, and remove it.  Each step prints to `out`.
 
     Args:
@@ -109,7 +109,7 @@ def run(out: Console, paths: Sequence[bytes], nodes_per_dc: int) -> Outcome:
         wan="default",
         base_port=_free_base_port(len(DCS) * nodes_per_dc + 1),
     )
-    outcome = Outcome()
+    outcome = DemoOutcome()
     with signals_unwind(), tempfile.TemporaryDirectory(prefix="ringleader-demo-") as temporary:
         directory = Path(temporary, "cluster")
         config = local.prepared(directory, options)
@@ -278,7 +278,7 @@ def _add_node(out: Console, cluster: local.LocalCluster, writers: Writers) -> No
     out.print(f"A new node, {name}, joins and takes over {shards} of the shards in {took:.1f} s.")
 
 
-def _check(out: Console, address: Address, outcome: Outcome, when: str) -> None:
+def _check(out: Console, address: Address, outcome: DemoOutcome, when: str) -> None:
     """Read back every write that was acknowledged so far, and note those that are lost."""
     wanted = outcome.loaded | {w.key.encode(): w.value for w in outcome.timeline.acknowledged()}
     with working("reading every acknowledged write"):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from ringleader.cli.cluster.admin_client import Errand, NotYet
+from ringleader.cli.cluster.admin_client import AdminClient, NotDoneError
 from ringleader.cli.progress import working
 from ringleader.errors import LocalClusterError
 from ringleader.node.local import LocalCluster
@@ -26,23 +26,26 @@ def grow(cluster: LocalCluster, dc: str) -> tuple[str, int]:
         LocalClusterError: it took too long, or a node ended.
     """
     name = f"{dc}-{sum(node.dc == dc for node in cluster.config.nodes) + 1}"
-    errand, made = Errand(str(cluster.directory), as_json=True), secret.new()  # it prints nothing
+    client, made = (
+        AdminClient(str(cluster.directory), as_json=True),
+        secret.new(),
+    )  # it prints nothing
     try:
-        errand.wish(Add(name, secret.key_of(made), dc, name, WEIGHT))
+        client.submit(Add(name, secret.key_of(made), dc, name, WEIGHT))
         cluster.join(name, made)
-        return name, _await_moves(errand, cluster, name)
-    except NotYet as error:
+        return name, _await_moves(client, cluster, name)
+    except NotDoneError as error:
         raise LocalClusterError(f"{name} was not added: {error}") from error
 
 
 @working("moving shards to the new node")
-def _await_moves(errand: Errand, cluster: LocalCluster, name: str) -> int:
+def _await_moves(client: AdminClient, cluster: LocalCluster, name: str) -> int:
     deadline = time.perf_counter() + GROW_SECONDS
     while time.perf_counter() < deadline and not cluster.ended():
-        status = errand.status()
+        status = client.status()
         if not status.problems and all(job.state != "running" for job in status.jobs):
             for node in status.nodes:
                 if node.name == name and node.leads:
                     return node.shards
         time.sleep(POLL_SECONDS)
-    raise NotYet("\n".join([*errand.seen.problems, *cluster.tail(name)]))
+    raise NotDoneError("\n".join([*client.seen.problems, *cluster.tail(name)]))

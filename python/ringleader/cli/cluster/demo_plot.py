@@ -7,7 +7,7 @@ from pathlib import Path
 from matplotlib.figure import Figure
 from matplotlib.ticker import LogLocator, NullFormatter, StrMethodFormatter
 
-from ringleader.cli.cluster.demo_clients import NO_CONNECTION, Timeline, Write
+from ringleader.cli.cluster.demo_clients import NO_CONNECTION, TimedWrite, Timeline
 from ringleader.cli.files.atomic import replacing
 from ringleader.cli.progress import working
 
@@ -21,7 +21,7 @@ def draw(timeline: Timeline, killed_dc: str, title: str, path: str) -> None:
     figure = Figure(figsize=(10, 5), layout="constrained")
     axes = figure.add_subplot()
 
-    def plot(writes: list[Write], marker: str, size: int, colour: str, label: str) -> None:
+    def plot(writes: list[TimedWrite], marker: str, size: int, colour: str, label: str) -> None:
         ends = [write.ended for write in writes]
         latencies = [(write.ended - write.begun) * 1e3 for write in writes]
         axes.plot(ends, latencies, marker, markersize=size, color=colour, label=label)

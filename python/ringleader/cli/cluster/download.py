@@ -7,7 +7,7 @@ import time
 from contextlib import closing, suppress
 from typing import Any
 
-from ringleader.cli.cluster.resp import Connection, RespError, in_words, tls
+from ringleader.cli.cluster.resp import RespConnection, RespError, describe_error, tls
 from ringleader.errors import FormatError, SettingError, StorageError
 from ringleader.limits import CELL_GROUP
 from ringleader.node.backup.file import Report, Writer, name_of
@@ -16,15 +16,15 @@ from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.layout import ShardLayout
 
 _PAUSE_S = 0.2
-_LOOK_S = 3.0
+_LAYOUT_TIMEOUT_S = 3.0
 
 
-class Unavailable(Exception):
+class GroupUnavailableError(Exception):
     """No replica of a group could serve it.  A later backup may succeed."""
 
 
 class Download:
-    """One backup.  It reads from the nodes in `prefer` where it can, and gives up `patience_s`
+    """One backup.  It reads from the nodes in `prefer` where it can, and gives up `timeout_s`
     after a group's first failure.  It follows moves and splits, also those during the backup."""
 
     def __init__(
@@ -34,14 +34,14 @@ class Download:
         *,
         with_locks: bool,
         prefer: tuple[str, ...],
-        patience_s: float,
+        timeout_s: float,
     ) -> None:
         self._config = config
         self._filed = {node.name: node for node in config.nodes}
         self._cluster_id = config.identity().cluster_id
         self._writer = writer
         self._with_locks = with_locks
-        self._patience_s = patience_s
+        self._timeout_s = timeout_s
         self._tls = tls(config.tls.ca if config.tls.clients else None)
         #: Nodes are tried by this, the lowest first.  Each failure raises it.
         self._ranks = dict.fromkeys(prefer, -1)
@@ -55,7 +55,7 @@ class Download:
             SettingError: a node refuses, or belongs to another cluster.
             StorageError: the file cannot be written.
         """
-        await self._look()
+        await self._refresh()
         for name in self._ranks:
             self._config.node(name)
         while True:
@@ -64,9 +64,9 @@ class Download:
             if self._writer.done == len(specs):
                 return
             report("copying", self._writer.done, len(specs))
-            await self._from_any(specs[self._writer.done])
+            await self._copy_group(specs[self._writer.done])
 
-    async def _look(self) -> bool:
+    async def _refresh(self) -> bool:
         """Ask all nodes where the groups are.  Returns whether that has changed."""
         before = self._config
         for found in await asyncio.gather(*map(self._outline, before.nodes)):
@@ -77,21 +77,21 @@ class Download:
         return (self._config.layout, self._config.cell) != (before.layout, before.cell)
 
     async def _outline(self, node: NodeConfig) -> outline.Outline | None:
-        """None after a failure: `_from` meets it again, and reports it."""
+        """None after a failure: `_copy_from` meets it again, and reports it."""
         with suppress(OSError, RespError, FormatError):
-            connection = await self._open(node.name, _LOOK_S)
+            connection = await self._open(node.name, _LAYOUT_TIMEOUT_S)
             with closing(connection):
                 asking = connection.call(b"CLUSTER", b"BACKUP", b"LAYOUT")
-                if isinstance(data := await asyncio.wait_for(asking, _LOOK_S), bytes):
+                if isinstance(data := await asyncio.wait_for(asking, _LAYOUT_TIMEOUT_S), bytes):
                     return outline.decode(data)
         return None
 
-    async def _open(self, name: str, seconds: float) -> Connection:
+    async def _open(self, name: str, seconds: float) -> RespConnection:
         """The file's address comes first: it may be the only one that works from here."""
 
-        async def at(node: NodeConfig) -> Connection:
+        async def at(node: NodeConfig) -> RespConnection:
             password = self._config.password
-            opening = Connection.open(node.host, node.port, password=password, tls=self._tls)
+            opening = RespConnection.open(node.host, node.port, password=password, tls=self._tls)
             return await asyncio.wait_for(opening, seconds)
 
         now = self._config.node(name)
@@ -102,7 +102,7 @@ class Download:
             del self._filed[name]
         return await at(now)
 
-    async def _from_any(self, spec: ShardLayout) -> None:
+    async def _copy_group(self, spec: ShardLayout) -> None:
         """Copy a group, or return when the groups are no longer where they were."""
         troubles: dict[str, str] = {}
         names = spec.replicas[::-1]  # the likely leader comes last: it has the most to do
@@ -110,24 +110,26 @@ class Download:
         while until_s is None or time.monotonic() < until_s:
             for name in sorted(names, key=lambda it: self._ranks.get(it, 0)):
                 try:
-                    return await self._from(name, spec)
+                    return await self._copy_from(name, spec)
                 except StorageError:
                     raise
                 except RespError as error:
-                    troubles[name] = _passing(name, str(error))
+                    troubles[name] = _retryable_reason(name, str(error))
                 except TimeoutError:
                     troubles[name] = "no answer"
                 except OSError as error:
-                    troubles[name] = in_words(error)
+                    troubles[name] = describe_error(error)
                 self._ranks[name] = self._ranks.get(name, 0) + 2
-            if await self._look():
+            if await self._refresh():
                 return None
-            until_s = until_s or time.monotonic() + self._patience_s
+            until_s = until_s or time.monotonic() + self._timeout_s
             await asyncio.sleep(_PAUSE_S)
         said = "; ".join(f"{name}: {why}" for name, why in sorted(troubles.items()))
-        raise Unavailable(f"no backup was made: no replica serves {name_of(spec.number)} ({said})")
+        raise GroupUnavailableError(
+            f"no backup was made: no replica serves {name_of(spec.number)} ({said})"
+        )
 
-    async def _from(self, name: str, spec: ShardLayout) -> None:
+    async def _copy_from(self, name: str, spec: ShardLayout) -> None:
         config, group = self._config, spec.number
         seconds = config.limits.patience_ms / 1000 + 5  # the node's own refusal comes first
         connection = await self._open(name, seconds)
@@ -160,7 +162,7 @@ class Download:
         raise SettingError(f"{name} belongs to another cluster than {config.path} describes")
 
 
-def _passing(name: str, error: str) -> str:
+def _retryable_reason(name: str, error: str) -> str:
     """The words for an error that another replica may not have.  Any other is raised."""
     kind, _, words = error.partition(" ")
     if kind in ("NOAUTH", "WRONGPASS", "DENIED", "NOPERM"):

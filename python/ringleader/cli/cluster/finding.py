@@ -16,32 +16,32 @@ from ringleader.runtime.peers import admin
 
 
 def cluster_of(
-    directory: str | None, file: str | None, *, secrets: bool = False, only_looks: bool = False
+    directory: str | None, file: str | None, *, secrets: bool = False, read_only: bool = False
 ) -> ClusterConfig:
     """From a cluster file, a node's directory, or that of `ringleader up`.  A directory also has
     the nodes that joined later.
 
-    Unless the command `only_looks`, a directory that may be a copy is refused.
+    Unless the command `read_only`, a directory that may be a copy is refused.
     """
     if directory is None:
         return load_config(file or "", secrets=secrets)
     folder = Path(directory)
-    if is_of_node(folder):
+    if is_node_directory(folder):
         if not (folder / identity.FILE_NAME).exists():
             raise RefusedError(
                 f"{folder} has only a copy of {admin.FILE_NAME}, which serves the commands of "
                 "`ringleader cluster` that change a cluster: give --config, or a node's --dir"
             )
-        if not only_looks:
+        if not read_only:
             addresses.check_in_place(folder)
         config, name = standalone.load(folder, secrets=secrets)
-        if not only_looks:
+        if not read_only:
             _check_map_has_followed(config, name, folder)
         return config
     config = local.found(folder)
-    files = () if only_looks else Path(config.data_dir).glob(f"*/{addresses.FILE_NAME}")
+    files = () if read_only else Path(config.data_dir).glob(f"*/{addresses.FILE_NAME}")
     addresses.check_in_place(*sorted(file.parent for file in files))
-    return as_it_is(load_config(config.path) if secrets else config)
+    return current_config(load_config(config.path) if secrets else config)
 
 
 def _check_map_has_followed(config: ClusterConfig, name: str, directory: Path) -> None:
@@ -57,7 +57,7 @@ def _check_map_has_followed(config: ClusterConfig, name: str, directory: Path) -
         )
 
 
-def is_of_node(directory: Path) -> bool:
+def is_node_directory(directory: Path) -> bool:
     """Whether this is one node's directory, or has a copy of its key, and no cluster file."""
     has_own = any((directory / name).exists() for name in (identity.FILE_NAME, admin.FILE_NAME))
     return has_own and not (directory / local.FILE_NAME).exists()
@@ -68,10 +68,10 @@ def key_directory(directory: str | None, file: str | None) -> str:
     if directory is not None:
         return directory
     config = load_config(file or "", secrets=False)
-    paths = [config.directory(node.name) / admin.FILE_NAME for node in as_it_is(config).nodes]
+    paths = [config.directory(node.name) / admin.FILE_NAME for node in current_config(config).nodes]
     if found := [path for path in paths if path.exists()]:  # a stopped node's may be out of date
         newest = max(found, key=lambda path: path.stat().st_mtime).parent
-        _check_same_place(config, newest)
+        _check_same_addresses(config, newest)
         return str(newest)
     raise RefusedError(
         f"{file}: none of its nodes has an {admin.FILE_NAME} in {config.data_dir}: run this on a "
@@ -79,7 +79,7 @@ def key_directory(directory: str | None, file: str | None) -> str:
     )
 
 
-def _check_same_place(config: ClusterConfig, directory: Path) -> None:
+def _check_same_addresses(config: ClusterConfig, directory: Path) -> None:
     """Refuse a directory that knows none of the addresses in this cluster file."""
     if (map := last_map(directory)) is None:
         return
@@ -92,7 +92,7 @@ def _check_same_place(config: ClusterConfig, directory: Path) -> None:
         )
 
 
-def as_it_is(config: ClusterConfig) -> ClusterConfig:
+def current_config(config: ClusterConfig) -> ClusterConfig:
     """A local cluster after all changes.  Its file says only how it began."""
     map = standalone.newest_map(config)
     return effective(config, map) if map else config

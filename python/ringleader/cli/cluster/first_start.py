@@ -22,7 +22,7 @@ from ringleader.storage import durable
 _Contents = dict[Path, tuple[int, int] | None]
 
 
-class Start:
+class StartAttempt:
     """One start of the cluster in a directory.
 
     Attributes:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from ringleader.cli.cluster.serve import Later, serve
+from ringleader.cli.cluster.serve import TransientStartError, serve
 from ringleader.cli.progress import working
 from ringleader.errors import RefusedError, SettingError, UnreachableError
 
@@ -88,7 +88,7 @@ def join(
         try:
             _join(address, shared, folder, host, bind, given, Tls(cert, key, ca, peers=bool(ca)))
         except UnreachableError as error:
-            raise Later(f"{error}.  It is safe to repeat this command") from error
+            raise TransientStartError(f"{error}.  It is safe to repeat this command") from error
     if not no_serve:
         click.get_current_context().invoke(serve, directory=directory, until_eof=until_eof)
 
@@ -102,12 +102,12 @@ def _terms(newcomer: Newcomer, address: tuple[str, int], tls: Tls) -> Terms:
     except (RefusedError, UnreachableError) as error:
         if isinstance(error, RefusedError) and error.__cause__ is None:
             raise  # a node has refused, with its own reason
-        if words := wrong_port.explained(address, resp.tls(None, insecure=bool(tls.cert))):
+        if words := wrong_port.diagnose(address, resp.tls(None, insecure=bool(tls.cert))):
             raise RefusedError(words) from error
         if isinstance(error, UnreachableError) and error.__cause__ is not None:
-            raise Later(
+            raise TransientStartError(
                 f"{error}.  Check that the node runs, and that this is its peer port: "
-                f"{wrong_port.WHERE_TO_LOOK}"
+                f"{wrong_port.ADDRESS_HINT}"
             ) from error
         raise
 

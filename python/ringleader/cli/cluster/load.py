@@ -20,7 +20,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import Any
 
 import hiredis
@@ -28,7 +28,7 @@ import numpy as np
 
 from ringleader.cli.cluster.histogram import Histogram
 from ringleader.cli.cluster.pipelines import Address, Owners, Pipeline, key_of, pipelines
-from ringleader.cli.cluster.resp import Command, RespError, in_words, packed, tls
+from ringleader.cli.cluster.resp import Command, RespError, describe_error, packed, tls
 from ringleader.runtime.config.slots import SLOTS
 
 #: What a client can do: a write, a linearizable read, a read that may be stale.
@@ -42,7 +42,7 @@ LAST_SECONDS = 5.0
 
 
 @dataclass
-class Plan:
+class BenchPlan:
     """The load of one process.
 
     Attributes:
@@ -76,7 +76,7 @@ class Plan:
     fill_keys: int = 0
 
     @classmethod
-    def from_json(cls, text: str) -> Plan:
+    def from_json(cls, text: str) -> BenchPlan:
         """Load the result of `json.dumps(asdict(plan))`."""
         given = json.loads(text)
         given["nodes"] = [(host, port) for host, port in given["nodes"]]
@@ -88,7 +88,7 @@ class Plan:
 
 
 @dataclass
-class Result:
+class BenchResult:
     """The measurements of a run.
 
     Attributes:
@@ -125,10 +125,10 @@ class Result:
             self.histograms.setdefault(kind, Histogram()).merge(Histogram.from_list(buckets))
 
 
-class Link(asyncio.Protocol):
+class BenchConnection(asyncio.Protocol):
     """One connection of a client."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: BenchClient) -> None:
         self.client = client
         self.reader = hiredis.Reader()
         self.transport: Any = None
@@ -158,21 +158,21 @@ class Link(asyncio.Protocol):
         self.client.lost(self)
 
 
-class Client:
+class BenchClient:
     """Sends, waits for the answer, and sends again."""
 
-    def __init__(self, load: Load, number: int) -> None:
+    def __init__(self, load: LoadGenerator, number: int) -> None:
         self.load = load
         self.number = number
-        self.links: dict[tuple[Address, bool], Link] = {}
+        self.links: dict[tuple[Address, bool], BenchConnection] = {}
         self.started = 0.0
         self.due = 0.0
         self.kind = ""
         self.left = -1
-        self.busy: Link | None = None
+        self.busy: BenchConnection | None = None
         self.stopped = asyncio.Event()
 
-    async def link(self, address: Address, readonly: bool) -> Link:
+    async def link(self, address: Address, readonly: bool) -> BenchConnection:
         """A connection to this node, open already or new.
 
         Raises:
@@ -190,7 +190,9 @@ class Client:
             hello.append((b"READONLY",))
         hello.append((b"PING",))  # an error where a password is missing
         async with asyncio.timeout(CONNECT_SECONDS):
-            _, made = await loop.create_connection(lambda: Link(self), *address, ssl=self.load.ssl)
+            _, made = await loop.create_connection(
+                lambda: BenchConnection(self), *address, ssl=self.load.ssl
+            )
         for command in hello:  # answered before anything else, and not counted
             made.transport.write(packed(command))
         made.expected = 0
@@ -250,7 +252,7 @@ class Client:
         except (OSError, hiredis.HiredisError, RespError) as error:
             self.load.error(str(error) if isinstance(error, RespError) else type(error).__name__)
             await asyncio.sleep(RETRY_SECONDS)
-            self.load.look_again(self.number)
+            self.load.reroute(self.number)
             self._next()
             return
         link.expected = self.load.plan.pipeline
@@ -264,7 +266,7 @@ class Client:
         self.load.count(self.kind, int((now - self.started) * 1e6), self.started, failed)
         self._next()
 
-    def lost(self, link: Link) -> None:
+    def lost(self, link: BenchConnection) -> None:
         """Handle a lost connection. Its pending commands count as errors."""
         for where in [where for where, each in self.links.items() if each is link]:
             del self.links[where]
@@ -274,7 +276,7 @@ class Client:
             if self.load.ended:
                 self.stopped.set()
                 return
-            self.load.look_again(self.number)
+            self.load.reroute(self.number)
             self.load.loop.call_later(RETRY_SECONDS, self._next)
 
     def close(self) -> None:
@@ -284,7 +286,7 @@ class Client:
         self.links.clear()
 
 
-async def _skip(link: Link, count: int) -> None:
+async def _skip(link: BenchConnection, count: int) -> None:
     """Wait for `count` replies without measuring them.
 
     Raises:
@@ -307,7 +309,7 @@ async def _skip(link: Link, count: int) -> None:
             if not done.done():
                 done.set_result(None)
 
-        def lost(self, link: Link) -> None:
+        def lost(self, link: BenchConnection) -> None:
             if not done.done():
                 done.set_exception(ConnectionResetError("closed"))
 
@@ -323,13 +325,13 @@ async def _skip(link: Link, count: int) -> None:
         link.client = client
 
 
-class Load:
+class LoadGenerator:
     """All clients of this process."""
 
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, plan: BenchPlan) -> None:
         self.plan = plan
         self.loop = asyncio.get_running_loop()
-        self.result = Result()
+        self.result = BenchResult()
         self.ended = False
         self.ssl = plan.tls()
         self.interval = plan.clients * plan.pipeline / plan.rate if plan.rate else 0.0
@@ -338,10 +340,10 @@ class Load:
         self._random = np.random.default_rng(plan.seed)
         self._value = self._random.bytes(plan.value_bytes)
         self.pipelines = self._pipelines(None)
-        self.clients = [Client(self, number) for number in range(plan.clients)]
+        self.clients = [BenchClient(self, number) for number in range(plan.clients)]
         self._homes = list(plan.nodes)
         self._tasks: set[asyncio.Task[None]] = set()
-        self._looking = False
+        self._is_refreshing = False
         if plan.requests:
             count = max(1, -(-plan.requests // plan.pipeline))
             for client in self.clients:
@@ -375,7 +377,7 @@ class Load:
             self.result.errors[kind] += count
             self.result.examples.setdefault(kind, text[:200])
         if kind == "MOVED":
-            self.look_again(0)
+            self.reroute(0)
 
     def spawn(self, work: Any) -> None:
         """Run a coroutine in the background."""
@@ -383,23 +385,23 @@ class Load:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    def look_again(self, number: int) -> None:
+    def reroute(self, number: int) -> None:
         """After a node failed, rotate the addresses, or refresh a cluster's slot map."""
         if not self.plan.cluster:
             if len(self._homes) > 1 and number < len(self._homes):
                 self._homes = self._homes[1:] + self._homes[:1]
-        elif not self._looking:
-            self._looking = True
-            self.spawn(self._look())
+        elif not self._is_refreshing:
+            self._is_refreshing = True
+            self.spawn(self._refresh())
 
-    async def _look(self) -> None:
+    async def _refresh(self) -> None:
         try:
             await asyncio.sleep(RETRY_SECONDS)
             self.pipelines = self._pipelines(await owners_of(self.plan))
         except OSError as error:
             self.error(type(error).__name__)
         finally:
-            self._looking = False
+            self._is_refreshing = False
 
     # --- the run --------------------------------------------------------------------------------
 
@@ -423,7 +425,7 @@ class Load:
         if self.plan.fill:
             await fill(self.plan, self._value)
 
-    async def run(self, report: Any) -> Result:
+    async def run(self, report: Any) -> BenchResult:
         """Run the load, and call `report` regularly with the progress."""
         begun = time.perf_counter()
         self.counts_from = begun + self.plan.warmup
@@ -449,20 +451,22 @@ class Load:
         return self.result
 
 
-async def owners_of(plan: Plan) -> list[list[Address]]:
+async def owners_of(plan: BenchPlan) -> list[list[Address]]:
     """For each slot, the addresses of its leader and its replicas, by the first node that answers.
 
     Raises:
         OSError: no node returned a complete slot map.
     """
-    from ringleader.cli.cluster.resp import Connection, RespError
+    from ringleader.cli.cluster.resp import RespConnection, RespError
 
     context = plan.tls()
     reason: Exception = OSError("there is no node")
     for host, port in plan.nodes:
         try:
             async with asyncio.timeout(CONNECT_SECONDS):
-                connection = await Connection.open(host, port, password=plan.password, tls=context)
+                connection = await RespConnection.open(
+                    host, port, password=plan.password, tls=context
+                )
                 try:
                     ranges = await connection.call(b"CLUSTER", b"SLOTS")
                 finally:
@@ -484,16 +488,16 @@ async def owners_of(plan: Plan) -> list[list[Address]]:
     raise OSError(f"no node returned the slot map: {reason}") from reason
 
 
-async def fill(plan: Plan, value: bytes) -> None:
+async def fill(plan: BenchPlan, value: bytes) -> None:
     """Write this process' part of the keys once.
 
     Raises:
         OSError: writes still fail after all retries.
         RespError: the password is refused.
     """
-    from ringleader.cli.cluster.resp import Connection
+    from ringleader.cli.cluster.resp import RespConnection
 
-    connection = await Connection.open(*plan.nodes[0], password=plan.password, tls=plan.tls())
+    connection = await RespConnection.open(*plan.nodes[0], password=plan.password, tls=plan.tls())
     try:
         left = list(range(plan.first_key, plan.first_key + plan.fill_keys))
         for _ in range(100):
@@ -529,16 +533,16 @@ def main() -> None:
         sys.stdout.write(json.dumps(what) + "\n")
         sys.stdout.flush()
 
-    plan = Plan.from_json(sys.stdin.readline())
+    plan = BenchPlan.from_json(sys.stdin.readline())
 
     async def work() -> None:
-        load = Load(plan)
+        load = LoadGenerator(plan)
         try:
             await load.ready()
         except (OSError, hiredis.HiredisError, RespError) as error:
             for client in load.clients:
                 client.close()
-            tell({"failed": in_words(error)})
+            tell({"failed": describe_error(error)})
             return
         tell({"ready": True})
         await load.loop.run_in_executor(None, sys.stdin.readline)
@@ -559,6 +563,3 @@ def _end_with_parent() -> None:
 
 if __name__ == "__main__":
     main()
-
-
-__all__ = ["KINDS", "Load", "Plan", "Result", "asdict", "main"]

@@ -123,8 +123,10 @@ def _parsed(words: Sequence[str]) -> _Given:
     for name, pairs in lists.items():
         if not pairs:
             raise SettingError(f"say where {name} is now, as in `{name} host=10.1.0.1`")
-        wish = settings.wish_of(["node", *pairs])
-        given[name] = {key: value for key in ADDRESS if (value := getattr(wish, key)) is not None}
+        request = settings.parse_request(["node", *pairs])
+        given[name] = {
+            key: value for key in ADDRESS if (value := getattr(request, key)) is not None
+        }
     return given
 
 
@@ -135,9 +137,9 @@ def _overrides(map: Map, earlier: Overrides, given: _Given) -> Overrides:
 
     overrides = relocation.in_force(earlier, map)
     for name, fields in given.items():
-        node = validate.known(map, name)
+        node = validate.existing_node(map, name)
         for key in validate.PORTS:
-            validate.within(key, fields.get(key), int(key != "second_port"), 65_535)
+            validate.check_range(key, fields.get(key), int(key != "second_port"), 65_535)
         pairs = overrides.get(name, {}) | {k: (getattr(node, k), v) for k, v in fields.items()}
         overrides[name] = {key: (old, new) for key, (old, new) in pairs.items() if old != new}
     after = relocation.overridden(map, overrides)

@@ -44,7 +44,7 @@ def tls(ca: str | None, *, insecure: bool = False) -> ssl.SSLContext | None:
     return context
 
 
-def in_words(error: Exception) -> str:
+def describe_error(error: Exception) -> str:
     """The message for a connection error."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return (
@@ -59,7 +59,7 @@ class RespError(Exception):
     """The server answered with an error."""
 
 
-class Connection(asyncio.Protocol):
+class RespConnection(asyncio.Protocol):
     """One connection: commands go out, replies come in the same order."""
 
     def __init__(self) -> None:
@@ -71,7 +71,7 @@ class Connection(asyncio.Protocol):
     @classmethod
     async def open(
         cls, host: str, port: int, *, password: str = "", tls: ssl.SSLContext | None = None
-    ) -> Connection:
+    ) -> RespConnection:
         """Connect and authenticate.
 
         Raises:
@@ -82,7 +82,7 @@ class Connection(asyncio.Protocol):
         try:
             _, made = await loop.create_connection(cls, host, port, ssl=tls)
         except ssl.SSLCertVerificationError as error:
-            raise ConnectionError(in_words(error)) from error
+            raise ConnectionError(describe_error(error)) from error
         if password:
             try:
                 await made.call(b"AUTH", password.encode(errors="surrogateescape"))

@@ -13,7 +13,7 @@ from ringleader.cli.rings.amounts import bytes_in_words, seconds_in_words
 from ringleader.cli.tables import TABLE_STYLE
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Policy, title
 from ringleader.runtime.membership.planner.forecast import MOVE_SECONDS
-from ringleader.runtime.membership.planner.requests import Plan, Planned, Survives
+from ringleader.runtime.membership.planner.requests import ChangePlan, FaultTolerance, PlannedMove
 from ringleader.runtime.membership.report import JobStatus, MoveStatus, NodeStatus, Status
 
 BAR_WIDTH: Final = 16
@@ -29,7 +29,7 @@ def counted(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'s' * (count != 1)}"
 
 
-def about(seconds: float) -> str:
+def duration(seconds: float) -> str:
     """A time, without the fractions that an estimate does not have."""
     return f"{max(1, round(seconds))} s" if seconds < 59.5 else seconds_in_words(round(seconds))
 
@@ -44,7 +44,7 @@ def policy_line(policy: Policy) -> str:
         "leaders": ",".join(policy.leaders),
         "rate": f"{bytes_in_words(policy.rate)}/s",
         "moves": policy.moves,
-        "repair-after": about(policy.repair_after_s) if policy.repair_after_s else "never",
+        "repair-after": duration(policy.repair_after_s) if policy.repair_after_s else "never",
         "moved": policy.moved != "auto" and policy.moved,
     }
     return "   ".join(f"{key} {value}" for key, value in values.items() if value)
@@ -64,7 +64,9 @@ def status_screen(status: Status) -> Iterator[RenderableType]:
     lines = [Text(problem, "red") for problem in status.problems]
     lines += [Text(f"warning: {words}", "yellow") for words in status.warnings]
     lines += [Text(f"{name} is invited, and has not joined yet") for name in status.invited]
-    lines += [Text(words) for node in status.nodes for words in _outlook(node, status.policy)]
+    lines += [
+        Text(words) for node in status.nodes for words in _pending_changes(node, status.policy)
+    ]
     shown = [job for job in status.jobs if job.state == "running"] or status.jobs[-1:]
     for job in shown:
         lines += job_lines(status, job)
@@ -74,13 +76,13 @@ def status_screen(status: Status) -> Iterator[RenderableType]:
         yield Text("\n").join([Text(), *lines])
 
 
-def _outlook(node: NodeStatus, policy: Policy) -> Iterator[str]:
+def _pending_changes(node: NodeStatus, policy: Policy) -> Iterator[str]:
     """What will happen to a node without a command."""
     left_s = policy.repair_after_s - node.down_s
     if node.drained_s:
-        yield f"{node.name} is drained for another {about(node.drained_s)}"
+        yield f"{node.name} is drained for another {duration(node.drained_s)}"
     elif node.state == "down" and node.goal and left_s > 0:
-        yield f"in {about(left_s)}, the replicas of {node.name} are made anew where there is room"
+        yield f"in {duration(left_s)}, the replicas of {node.name} are rebuilt where there is room"
     if node.state == "down" and node.debts:
         yield f"{node.name} will delete {counted(node.debts, 'former replica')} when it is back"
 
@@ -94,7 +96,7 @@ def _nodes_table(status: Status) -> Table:
         table.add_column(header, justify="right")
     for node in status.nodes:
         is_down = node.state == "down"
-        state = f"down {about(node.down_s)}" if is_down else node.state
+        state = f"down {duration(node.down_s)}" if is_down else node.state
         colour = _COLOURS.get(node.state, "yellow")
         if node.problems and not is_down:
             state, colour = "degraded" if state == "up" else f"{state}, degraded", "red"
@@ -138,7 +140,7 @@ def _progress(status: Status, job: JobStatus) -> str:
         parts.append("goes on in a later job" if later else "finishing")
     else:
         parts += [f"{bytes_in_words(job.rate)}/s"] if job.rate else []
-        parts += [f"{about(job.left_s)} left"] if job.left_s else []
+        parts += [f"{duration(job.left_s)} left"] if job.left_s else []
     return "  ".join([f"[{'#' * int(share * BAR_WIDTH):.<{BAR_WIDTH}}]", *parts])
 
 
@@ -148,26 +150,26 @@ def move_lines(moves: Sequence[MoveStatus]) -> list[Text]:
     width = max((len(title(move.group)) for move in shown), default=0)
     lines = []
     for move in shown:
-        words = f"  {title(move.group):{width}}  {_way(move)}  {move.step}"
+        words = f"  {title(move.group):{width}}  {_direction(move)}  {move.step}"
         if move.step == "copy" and move.bytes:
             words += f" {100 * move.bytes_done // move.bytes} %"
         if move.is_stuck:
-            words += f"\n    stuck for {about(move.still_s)}"
+            words += f"\n    stuck for {duration(move.still_s)}"
         lines.append(Text(f"{words}: {move.why}" if move.why else words, "red" * move.is_stuck))
     return lines + [Text("  ...")] * (len(shown) < len(moves))
 
 
-def _way(move: MoveStatus | Planned) -> str:
+def _direction(move: MoveStatus | PlannedMove) -> str:
     if move.source and move.target:
         return f"{move.source} > {move.target}"
     return f"new on {move.target}" if move.target else f"off {move.source}"
 
 
-def plan_table(plan: Plan) -> Table:
+def plan_table(plan: ChangePlan) -> Table:
     """A row for each pair of nodes."""
-    ways: dict[str, list[Planned]] = {}
+    ways: dict[str, list[PlannedMove]] = {}
     for move in plan.moves:
-        ways.setdefault(_way(move), []).append(move)
+        ways.setdefault(_direction(move), []).append(move)
     table = Table("move", "data", "of", **TABLE_STYLE)
     table.columns[1].justify = "right"
     for way, moves in sorted(ways.items()):
@@ -181,7 +183,7 @@ def plan_table(plan: Plan) -> Table:
     return table
 
 
-def plan_lines(plan: Plan) -> Iterator[str]:
+def plan_lines(plan: ChangePlan) -> Iterator[str]:
     """The sums of a plan, and what the cluster survives after it."""
     when = f"once {plan.invited} joins: " if plan.invited else ""
     if plan.moves:
@@ -190,7 +192,7 @@ def plan_lines(plan: Plan) -> Iterator[str]:
         pace = f" at {bytes_in_words(plan.rate)}/s" if plan.bytes else ""
         yield (
             f"{when}{counted(len(plan.moves), 'move')}{where}, {bytes_in_words(plan.bytes)}, "
-            f"about {about(plan.seconds)}{pace}"
+            f"about {duration(plan.seconds)}{pace}"
         )
     elif plan.leads:
         yield f"{when}another leader for {counted(plan.leads, 'shard')}; nothing is copied"
@@ -199,6 +201,6 @@ def plan_lines(plan: Plan) -> Iterator[str]:
         yield f"after it: survives the loss of {_losses(plan.after)}{now}"
 
 
-def _losses(survives: Survives) -> str:
+def _losses(survives: FaultTolerance) -> str:
     kinds = ((survives.nodes, "node"), (survives.zones, "zone"), (survives.dcs, "datacenter"))
     return " or ".join(counted(count, kind) for count, kind in kinds if count) or "no node"

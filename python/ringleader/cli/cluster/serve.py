@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 OTHER_FILES = 256
 #: Errors that may disappear by themselves: an address that does not exist yet, a port still used by
 #: a process that is ending, a full disk, too many open files.
-PASSING = frozenset(
+TRANSIENT_ERRNOS = frozenset(
     {
         *(errno.EADDRNOTAVAIL, errno.EADDRINUSE, errno.EAGAIN),
         *(errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM),
@@ -34,7 +34,7 @@ PASSING = frozenset(
 EXIT_LATER = 1
 
 
-class Later(click.ClickException):
+class TransientStartError(click.ClickException):
     """The node cannot start now.  A later start may succeed."""
 
     exit_code = EXIT_LATER
@@ -125,8 +125,8 @@ def serve(
             _with_files(config), name, data, refetch=refetch, is_new=is_new, as_written=config
         )
     except OSError as error:
-        if error.errno in PASSING or isinstance(error, socket.gaierror):
-            raise Later(in_words(error)) from error
+        if error.errno in TRANSIENT_ERRNOS or isinstance(error, socket.gaierror):
+            raise TransientStartError(in_words(error)) from error
         raise
     if until_eof:
         # The thread must not run while the interpreter shuts down.

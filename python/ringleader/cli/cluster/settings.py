@@ -75,7 +75,7 @@ _NODE: Final[_Keys] = {
 }
 
 
-def wish_of(words: Sequence[str]) -> SetNode | SetPolicy:
+def parse_request(words: Sequence[str]) -> SetNode | SetPolicy:
     """NODE KEY=VALUE ..., or KEY VALUE ... of the policy.  A space and "=" mean the same.
 
     Raises:
@@ -85,9 +85,9 @@ def wish_of(words: Sequence[str]) -> SetNode | SetPolicy:
     if first == "shards":
         raise SettingError("shards: use `ringleader cluster split --shards N`")
     # A node may have the name of a setting, and a datacenter may be called "dc".
-    is_of_node = second in _NODE and (first, second) != ("replicas", "dc")
+    is_node_directory = second in _NODE and (first, second) != ("replicas", "dc")
     is_misspelt = not nearest(first, _POLICY) and ("=" in "".join(words) or len(words) == 3)
-    if "=" not in words[0] and (is_of_node or is_misspelt):
+    if "=" not in words[0] and (is_node_directory or is_misspelt):
         return SetNode(words[0], **_values(words[1:], _NODE))
     if len(words) == 1 and "=" not in words[0] and not nearest(first, [*_POLICY, *_NODE]):
         raise SettingError(f"say what to set, as in `set {words[0]} weight=2` or `set replicas 3`")

@@ -68,7 +68,7 @@ def status(
     from ringleader.runtime.monitor.watch import is_serving, problems, watch
 
     directory = cluster_directory(directory, file)
-    config = cluster_of(directory, file, only_looks=True)
+    config = cluster_of(directory, file, read_only=True)
     pids = {} if directory is None else local.running(Path(directory))
     end_s = time.monotonic() + (wait_s or 0)
     with working("waiting for the cluster", seconds=wait_s or seconds, at_most=True):

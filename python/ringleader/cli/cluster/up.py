@@ -27,8 +27,8 @@ from ringleader.errors import RefusedError
 if TYPE_CHECKING:
     from rich.console import Console, RenderableType
 
-    from ringleader.cli.cluster.first_start import Start
-    from ringleader.cli.cluster.resp import Connection
+    from ringleader.cli.cluster.first_start import StartAttempt
+    from ringleader.cli.cluster.resp import RespConnection
     from ringleader.node.local import LocalCluster
     from ringleader.runtime.config.cluster import ClusterConfig
 
@@ -120,15 +120,15 @@ def up(directory: str | None, as_json: bool, **given: Any) -> None:
 
     --json prints one line when the cluster is ready: what `ringleader status --json` would.
     """
-    from ringleader.cli.cluster.first_start import Start
+    from ringleader.cli.cluster.first_start import StartAttempt
     from ringleader.cli.tables import console
     from ringleader.node import local
     from ringleader.runtime.membership import standalone
 
     out = console(stderr=as_json)
     folder = _folder(out, directory)
-    start = Start(folder)
-    with _terminated(), start.prepared(local.Options(**given)) as config:
+    start = StartAttempt(folder)
+    with _signals_interrupt(), start.prepared(local.Options(**given)) as config:
         if not (names := standalone.residents(config)):
             raise RefusedError(f"{folder}: its nodes were removed: start others by `serve --dir`")
         with local.LocalCluster(config, folder, names) as cluster:
@@ -155,10 +155,10 @@ def up(directory: str | None, as_json: bool, **given: Any) -> None:
 
 def _folder(out: Console, directory: str | None) -> Path:
     """The cluster's directory.  That of a single node cannot hold a whole cluster."""
-    from ringleader.cli.cluster.finding import is_of_node
+    from ringleader.cli.cluster.finding import is_node_directory
 
     folder = Path(default_directory() if directory is None else directory)
-    if not is_of_node(folder):
+    if not is_node_directory(folder):
         return folder
     if directory is not None or folder == Path(DEFAULT_DIRECTORY):
         raise RefusedError(f"{folder} belongs to one node of another cluster: choose another --dir")
@@ -169,7 +169,7 @@ def _folder(out: Console, directory: str | None) -> Path:
     return Path(DEFAULT_DIRECTORY)
 
 
-class _terminated(contextlib.ContextDecorator):
+class _signals_interrupt(contextlib.ContextDecorator):
     """Handle SIGTERM like Ctrl-C, and SIGHUP too unless it is ignored (nohup)."""
 
     def __enter__(self) -> None:
@@ -190,12 +190,12 @@ class _terminated(contextlib.ContextDecorator):
             signal.signal(number, handler)
 
 
-async def _run(out: Console, cluster: LocalCluster, start: Start, as_json: bool) -> int:
+async def _run(out: Console, cluster: LocalCluster, start: StartAttempt, as_json: bool) -> int:
     """Wait until the cluster is ready, then show its status until interrupted."""
-    from ringleader.cli.cluster.finding import as_it_is
+    from ringleader.cli.cluster.finding import current_config
     from ringleader.runtime.monitor.watch import is_serving, problems, watch
 
-    config = as_it_is(cluster.config)
+    config = current_config(cluster.config)
     begun = time.monotonic()
     out.print(
         f"Starting {len(cluster.names)} nodes in {', '.join(config.dcs)}: {config.shards} shards "
@@ -249,17 +249,19 @@ def kazoo_line(config: ClusterConfig, hosts: str) -> str:
     return f"{imports}; zk = KazooClient({args}); zk.start(); zk.Lock('/job').acquire()"
 
 
-async def _watch(out: Console, cluster: LocalCluster, start: Start, seen: dict[str, Any]) -> None:
+async def _watch(
+    out: Console, cluster: LocalCluster, start: StartAttempt, seen: dict[str, Any]
+) -> None:
     """A live table on a terminal; otherwise one table, then only the nodes that end."""
     from rich.live import Live
 
-    from ringleader.cli.cluster.finding import as_it_is
+    from ringleader.cli.cluster.finding import current_config
     from ringleader.runtime.monitor.watch import is_serving, watch
 
     told: set[str] = set()
     was_ready = is_serving(seen)
     async with contextlib.AsyncExitStack() as stack:
-        probes = Probes(as_it_is(cluster.config))
+        probes = ReadProbes(current_config(cluster.config))
         stack.push_async_callback(probes.close)
         await probes.run()
         live = None
@@ -278,7 +280,7 @@ async def _watch(out: Console, cluster: LocalCluster, start: Start, seen: dict[s
             told = set(ended)
             if live is None and was_ready:
                 continue
-            probes.config = as_it_is(cluster.config)  # nodes come and go
+            probes.config = current_config(cluster.config)  # nodes come and go
             seen = await watch(probes.config, pids=cluster.pids(), seconds=REFRESH_SECONDS)
             if not was_ready and is_serving(seen):
                 was_ready = start.is_kept = True
@@ -289,9 +291,9 @@ async def _watch(out: Console, cluster: LocalCluster, start: Start, seen: dict[s
 
 
 def _is_removed(cluster: LocalCluster, name: str) -> bool:
-    from ringleader.cli.cluster.finding import as_it_is
+    from ringleader.cli.cluster.finding import current_config
 
-    return all(node.name != name for node in as_it_is(cluster.config).nodes)
+    return all(node.name != name for node in current_config(cluster.config).nodes)
 
 
 def _show_end(
@@ -317,7 +319,7 @@ def _show_restart(out: Console, cluster: LocalCluster, name: str) -> None:
         out.print(f"To start it again: {command}", soft_wrap=True)
 
 
-def _view(cluster: LocalCluster, seen: dict[str, Any], probes: Probes) -> RenderableType:
+def _view(cluster: LocalCluster, seen: dict[str, Any], probes: ReadProbes) -> RenderableType:
     from rich.console import Group
     from rich.text import Text
 
@@ -333,7 +335,7 @@ def _view(cluster: LocalCluster, seen: dict[str, Any], probes: Probes) -> Render
     return Group(nodes_table(seen), Text(), _dcs_table(seen, probes), *lines)
 
 
-def _dcs_table(seen: dict[str, Any], probes: Probes) -> RenderableType:
+def _dcs_table(seen: dict[str, Any], probes: ReadProbes) -> RenderableType:
     """A line for each datacenter."""
     from rich.table import Table
 
@@ -380,7 +382,7 @@ def _ms(value: float | None) -> str:
     return f"{value:.2f} ms" if value < 10 else f"{value:.0f} ms"
 
 
-class Probes:
+class ReadProbes:
     """Measures the latency of reads through a node in each datacenter.
 
     Attributes:
@@ -393,7 +395,7 @@ class Probes:
 
         self.config = config
         self._tls = tls(config.tls.ca if config.tls.clients else None)
-        self._open: dict[tuple[str, bool], Connection] = {}
+        self._open: dict[tuple[str, bool], RespConnection] = {}
         self.times: dict[str, tuple[float | None, float | None]] = {}
 
     async def run(self) -> None:
@@ -407,7 +409,7 @@ class Probes:
         return stale, strong
 
     async def _measured(self, dc: str, stale: bool) -> float | None:
-        from ringleader.cli.cluster.resp import Connection, RespError
+        from ringleader.cli.cluster.resp import RespConnection, RespError
 
         connection = self._open.pop((dc, stale), None)
         try:
@@ -427,18 +429,18 @@ class Probes:
             if connection is not None:
                 connection.close()
             raise
-        assert isinstance(connection, Connection)
+        assert isinstance(connection, RespConnection)
         self._open[dc, stale] = connection
         return median(times)
 
-    async def _connected(self, dc: str, stale: bool) -> Connection:
-        from ringleader.cli.cluster.resp import Connection
+    async def _connected(self, dc: str, stale: bool) -> RespConnection:
+        from ringleader.cli.cluster.resp import RespConnection
 
         last: OSError = OSError("no node")
         for node in self.config.nodes:
             if node.dc == dc:
                 try:
-                    made = await Connection.open(
+                    made = await RespConnection.open(
                         node.host,
                         node.port,
                         password=self.config.password,

@@ -56,10 +56,10 @@ def upgrade(
         seen = asyncio.run(watch(config))
         newest = max((node["knows"] or 0 for node in seen["nodes"]), default=0)
         reasons = missing(seen, newest)
-        if not reasons and not is_in_force(seen, newest) and finish:
+        if not reasons and not is_active(seen, newest) and finish:
             reasons = asyncio.run(_finish(config, newest))
             seen = asyncio.run(watch(config))
-    is_done = not reasons and is_in_force(seen, newest)
+    is_done = not reasons and is_active(seen, newest)
     if is_done:
         words = f"Level {newest} is in force on all nodes."
     elif reasons:
@@ -100,7 +100,7 @@ def missing(seen: dict[str, Any], newest: int) -> list[str]:
     ]
 
 
-def is_in_force(seen: dict[str, Any], level: int) -> bool:
+def is_active(seen: dict[str, Any], level: int) -> bool:
     """Whether this level is in force on every node."""
     return all(node["alive"] and node["level"] >= level for node in seen["nodes"])
 
@@ -143,7 +143,7 @@ async def _finish(config: ClusterConfig, level: int) -> list[str]:
     else:
         raise error
     until = time.monotonic() + SPREAD_SECONDS
-    while not is_in_force(seen := await watch(config), level):
+    while not is_active(seen := await watch(config), level):
         if time.monotonic() > until:
             return [
                 f"{each['name']} has not reported the new level yet"
@@ -155,12 +155,12 @@ async def _finish(config: ClusterConfig, level: int) -> list[str]:
 
 
 async def _ask(config: ClusterConfig, node: NodeConfig, level: int) -> list[str]:
-    from ringleader.cli.cluster.resp import Connection, RespError, in_words, tls
+    from ringleader.cli.cluster.resp import RespConnection, RespError, describe_error, tls
 
     context = tls(config.tls.ca if config.tls.clients else None)
     try:
         async with asyncio.timeout(SPREAD_SECONDS):
-            connection = await Connection.open(
+            connection = await RespConnection.open(
                 node.host, node.port, password=config.password, tls=context
             )
             try:
@@ -175,5 +175,5 @@ async def _ask(config: ClusterConfig, node: NodeConfig, level: int) -> list[str]
     except TimeoutError as error:
         raise OSError(f"{node.name} does not answer") from error
     except OSError as error:
-        raise OSError(f"{node.name} cannot be reached: {in_words(error)}") from error
+        raise OSError(f"{node.name} cannot be reached: {describe_error(error)}") from error
     return []

@@ -19,10 +19,10 @@ _QUESTION: Final = b"CLUSTER NODES\r\nQUIT\r\n\r\n"
 _OWN_PEER_PORT: Final = re.compile(rb"@([0-9]{1,5})\S* myself")
 #: Several nodes of a layout may have the same HTTP port, on different hosts.
 _LAYOUT_PORTS: Final = re.compile(rb'"peer_port":([0-9]{1,5}),"http_port":([0-9]{1,5})')
-WHERE_TO_LOOK: Final = "`ringleader cluster add` prints the address to use"
+ADDRESS_HINT: Final = "`ringleader cluster add` prints the address to use"
 
 
-def explained(address: tuple[str, int], tls: ssl.SSLContext | None) -> str | None:
+def diagnose(address: tuple[str, int], tls: ssl.SSLContext | None) -> str | None:
     """What the port is for and which address to use, or None if it is none of a node's ports.
 
     Args:
@@ -43,7 +43,7 @@ def explained(address: tuple[str, int], tls: ssl.SSLContext | None) -> str | Non
     else:
         return None
     host = f"[{host}]" if ":" in host else host
-    advice = f"use {host}:{int(found.pop())}" if len(found) == 1 else WHERE_TO_LOOK
+    advice = f"use {host}:{int(found.pop())}" if len(found) == 1 else ADDRESS_HINT
     return f"{host}:{port} is {kind}, but a node joins at a peer port: {advice}"
 
 

@@ -14,7 +14,7 @@ from ringleader.node.console.interfaces import Host
 from ringleader.node.console.pace import Unavailable
 from ringleader.runtime.config import names
 from ringleader.runtime.membership.map.cluster_map import title
-from ringleader.runtime.membership.planner.requests import Add, Reply, Request
+from ringleader.runtime.membership.planner.requests import Add, AdminEnvelope, AdminReply
 from ringleader.runtime.membership.report import Status
 
 MOVES_SHOWN: Final = 100
@@ -22,7 +22,7 @@ JOBS_SHOWN: Final = 10
 NO_MAP: Final = "This cluster has no map yet. It gets one by `ringleader cluster upgrade --finish`."
 
 
-async def _ask(host: Host, request: Request) -> bytes:
+async def _ask(host: Host, request: AdminEnvelope) -> bytes:
     answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
 
     def respond(reply: bytes) -> None:
@@ -34,7 +34,7 @@ async def _ask(host: Host, request: Request) -> bytes:
 
 
 async def status(host: Host) -> Status:
-    return msgspec.msgpack.decode(await _ask(host, Request()), type=Status)
+    return msgspec.msgpack.decode(await _ask(host, AdminEnvelope()), type=Status)
 
 
 def shown(status: Status) -> dict[str, Any]:
@@ -63,8 +63,8 @@ async def plan(host: Host, dc: str, zone: str) -> dict[str, Any]:
     taken = {node.name.casefold() for node in host.config.nodes}
     free = (f"{dc[:32] or 'node'}-{number}" for number in count(1))
     name = next(it for it in free if it.casefold() not in taken)
-    request = Request(Add(name, secrets.token_bytes(32), dc, zone), dry_run=True)
-    reply = msgspec.msgpack.decode(await _ask(host, request), type=Reply)
+    request = AdminEnvelope(Add(name, secrets.token_bytes(32), dc, zone), dry_run=True)
+    reply = msgspec.msgpack.decode(await _ask(host, request), type=AdminReply)
     if reply.outcome != "done":
         raise Unavailable(f"There is no plan: {reply.reason}.")
     moves = reply.plan.moves

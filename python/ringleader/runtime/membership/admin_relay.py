@@ -21,8 +21,8 @@ from ringleader.runtime.membership.moves.leader import confirm
 from ringleader.runtime.membership.moves.liveness import Census
 from ringleader.runtime.membership.moves.messages import Answer, Call, Send
 from ringleader.runtime.membership.planner import decide
-from ringleader.runtime.membership.planner.balance import Sliced
-from ringleader.runtime.membership.planner.requests import Drain, Reply, Request
+from ringleader.runtime.membership.planner.balance import Steps
+from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, Drain
 
 Respond = Callable[[bytes], None]
 
@@ -37,7 +37,7 @@ CALLS_MAX: Final = 256
 @dataclass(slots=True)
 class _Waiting:
     call: Call
-    is_wish: bool
+    is_change: bool
     respond: Respond
     until_s: float
     again_s: float
@@ -55,7 +55,7 @@ class Desk:
         self._waiting: dict[int, _Waiting] = {}
         #: By the coordinator's term, and the call's node, boot and id.  Empty while in work.
         self._answers: dict[tuple[int, str, int, int], bytes] = {}
-        self._statuses: deque[tuple[Sliced[report.Status], Respond]] = deque()
+        self._statuses: deque[tuple[Steps[report.Status], Respond]] = deque()
 
     @property
     def has_work(self) -> bool:
@@ -63,15 +63,15 @@ class Desk:
         return bool(self._statuses)
 
     def take(self, data: bytes, respond: Respond) -> None:
-        """Get an encoded `Request` answered, exactly once."""
-        if (request := _decoded(data, respond)) is None:
+        """Get an encoded `AdminEnvelope` answered, exactly once."""
+        if (envelope := _decoded(data, respond)) is None:
             return
-        is_wish, now_s = request.wish is not None, self._census.host.now_s()
-        patience_s = WISH_PATIENCE_S if is_wish else STATUS_PATIENCE_S
+        is_change, now_s = envelope.request is not None, self._census.host.now_s()
+        patience_s = WISH_PATIENCE_S if is_change else STATUS_PATIENCE_S
         until_s = now_s + patience_s * (len(self._waiting) < CALLS_MAX)
         self._count += 1
         call = Call(self._boot, self._count, data)
-        self._waiting[call.id] = _Waiting(call, is_wish, respond, until_s, now_s)
+        self._waiting[call.id] = _Waiting(call, is_change, respond, until_s, now_s)
 
     def hear(self, answer: Answer) -> None:
         """Pass on the coordinator's answer."""
@@ -114,11 +114,11 @@ class Desk:
             self._answers[key] = b""
             while len(self._answers) > CALLS_MAX:
                 del self._answers[next(iter(self._answers))]
-            request = _decoded(call.request, respond)
-            if request and request.wish:
+            envelope = _decoded(call.request, respond)
+            if envelope and envelope.request:
                 forget = partial(self._answers.pop, key, b"")
-                _decide(coordinator, self._census, request, respond, forget)
-            elif request:
+                _decide(coordinator, self._census, envelope, respond, forget)
+            elif envelope:
                 slices = report.status(map, self._census, coordinator.progress, coordinator.put_off)
                 self._statuses.append((slices, respond))
 
@@ -129,52 +129,54 @@ class Desk:
 
     def _give_up(self, waiting: _Waiting) -> None:
         map = self._follower.map
-        if not waiting.is_wish:
+        if not waiting.is_change:
             self._statuses.append((report.status(map, self._census), waiting.respond))
             return
         why = "no coordinator has answered" if map else "the cluster has no map yet"
         if map and (down := self._census.down(map)):
             why += f" (down: {', '.join(sorted(down))})"
-        waiting.respond(encode(Reply("later", why)))
+        waiting.respond(encode(AdminReply("later", why)))
 
 
-def _decoded(data: bytes, respond: Respond) -> Request | None:
+def _decoded(data: bytes, respond: Respond) -> AdminEnvelope | None:
     try:
-        return msgspec.msgpack.decode(data, type=Request)
+        return msgspec.msgpack.decode(data, type=AdminEnvelope)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
-        respond(encode(Reply("refused", f"this release does not understand the request: {error}")))
+        respond(
+            encode(AdminReply("refused", f"this release does not understand the request: {error}"))
+        )
         return None
 
 
 def _decide(
     coordinator: Coordinator,
     census: Census,
-    request: Request,
+    envelope: AdminEnvelope,
     respond: Respond,
     forget: Callable[[], object],
 ) -> None:
-    reply = Reply("later")
+    reply = AdminReply("later")
 
-    def edit(map: Map) -> Sliced[Map]:
+    def edit(map: Map) -> Steps[Map]:
         nonlocal reply
-        assert request.wish is not None
-        if request.rotations not in (None, map.head.rotations):
-            reply = Reply("later", "the admin key has changed meanwhile")
+        assert envelope.request is not None
+        if envelope.rotations not in (None, map.head.rotations):
+            reply = AdminReply("later", "the admin key has changed meanwhile")
             return map
         try:
-            decision = yield from decide.decide(map, request.wish, coordinator.facts(map))
-        except decide.Refused as error:
-            wish = str(request.wish.__struct_config__.tag).lower()
-            coordinator.host.log("refused a request", request=wish, why=str(error))
-            reply = Reply("refused", str(error), map.epoch)
+            decision = yield from decide.decide(map, envelope.request, coordinator.observed(map))
+        except decide.AdminRequestRefused as error:
+            kind = str(envelope.request.__struct_config__.tag).lower()
+            coordinator.host.log("refused a request", request=kind, why=str(error))
+            reply = AdminReply("refused", str(error), map.epoch)
             return map
-        new = map if request.dry_run else decision.map
+        new = map if envelope.dry_run else decision.map
         plan = decision.plan
-        if isinstance(request.wish, Drain) and request.wish.seconds:
+        if isinstance(envelope.request, Drain) and envelope.request.seconds:
             # A dry run shows these notes, and the command of an older release decides by them.
             health = yield from report.assess(map, census, 0)
-            plan = replace(plan, notes=(*plan.notes, *health.stop_risks(request.wish.name)))
-        reply = Reply("done", "", map.epoch + (new != map), plan)
+            plan = replace(plan, notes=(*plan.notes, *health.stop_risks(envelope.request.name)))
+        reply = AdminReply("done", "", map.epoch + (new != map), plan)
         return new
 
     def done(is_done: bool) -> None:

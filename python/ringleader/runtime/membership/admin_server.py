@@ -29,7 +29,7 @@ from ringleader.runtime.membership.joining import Application, Denial, Terms, We
 from ringleader.runtime.membership.map import cluster_map as maps
 from ringleader.runtime.membership.map import relocation
 from ringleader.runtime.membership.planner import admin_key
-from ringleader.runtime.membership.planner.requests import Join, Reply, Request
+from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, Join
 from ringleader.runtime.membership.planner.validate import PORTS
 from ringleader.runtime.peers import admin
 from ringleader.runtime.peers.peer import PeerNode
@@ -115,10 +115,10 @@ class Door:
             task.cancel()
 
     def _serve_admin(self, visit: Visit, request: bytes) -> None:
-        if (name := self._removed(visit)) and decoded(request, Request).wish:
+        if (name := self._removed(visit)) and decoded(request, AdminEnvelope).request:
             why = f"{name} was removed, and its certificate changes nothing: use another node"
             self._agent.host.log("refused a request", host=visit.host, why=why)
-            visit.reply(encode(Reply("refused", why, self._map.epoch)))
+            visit.reply(encode(AdminReply("refused", why, self._map.epoch)))
         else:
             self._enter()
             self._agent.admin(self._with_rotations(request, visit.key), visit.reply)
@@ -127,14 +127,14 @@ class Door:
         """Tell the coordinator which key was proved.  It may have changed since the knock."""
         head = self._map.head
         try:
-            asked = decoded(request, Request)
+            asked = decoded(request, AdminEnvelope)
         except FormatError:
             return request  # the agent refuses it, and says why
         return encode(replace(asked, rotations=head.rotations if key == head.key else -1))
 
     def _serve_watch(self, visit: Visit, request: bytes) -> None:
         self._enter()
-        self._agent.admin(encode(Request()), visit.reply)
+        self._agent.admin(encode(AdminEnvelope()), visit.reply)
 
     def _removed(self, visit: Visit) -> str:
         """The removed node that the visitor's certificate is for, or ""."""
@@ -159,7 +159,7 @@ class Door:
             visit.reply(encode(Terms(name, visit.host, ports, config.tls.clients)))
 
     def _admit(self, visit: Visit, name: str, asked: Application) -> None:
-        def done(reply: Reply) -> None:
+        def done(reply: AdminReply) -> None:
             if reply.outcome == "refused":
                 self._deny(visit, reply.reason)
             elif reply.outcome == "later" or self._map.epoch < reply.epoch:
@@ -170,7 +170,9 @@ class Door:
         disk = joining.disk_of(asked.token, visit.key).hex()
         ports = {kind: asked.ports.get(kind, 0) for kind in PORTS}
         self._enter()
-        self._agent.wish(Join(name, visit.key, disk, asked.host, knows=asked.knows, **ports), done)
+        self._agent.submit(
+            Join(name, visit.key, disk, asked.host, knows=asked.knows, **ports), done
+        )
 
     def _deny(self, visit: Visit, why: str) -> None:
         self._agent.host.log("refused a join", host=visit.host, why=why)
@@ -228,7 +230,7 @@ class Door:
         other = decoded(data, _Swap)
         if other.map and not self._is_removed(other):
             offered, this = maps.decode(other.map), self._own_swap()
-            if admin_key.is_whole(offered) or not offered.has(this.name, this.disk):
+            if admin_key.has_secrets(offered) or not offered.has(this.name, this.disk):
                 self._enter()
                 self._agent.adopt(offered)
         own = self._map

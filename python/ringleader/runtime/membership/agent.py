@@ -33,7 +33,7 @@ from ringleader.runtime.membership.moves.leader import Member, leads
 from ringleader.runtime.membership.moves.liveness import Census
 from ringleader.runtime.membership.moves.local_replicas import Replicas
 from ringleader.runtime.membership.planner import goal
-from ringleader.runtime.membership.planner.requests import Reply, Request, Wish
+from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, AdminRequest
 from ringleader.runtime.membership.split import Splitter
 from ringleader.runtime.monitor.state import NodeState, ReplicaStates
 
@@ -134,13 +134,13 @@ class Agent:
         self._read_inbox()
 
     def admin(self, request: bytes, respond: Callable[[bytes], None]) -> None:
-        """Answer an encoded `Request` with an encoded `Reply` or `report.Status`, later."""
+        """Answer an encoded `AdminEnvelope` later, with an encoded `AdminReply` or `Status`."""
         self.desk.take(request, respond)
 
-    def wish(self, wish: Wish, done: Callable[[Reply], None]) -> None:
+    def submit(self, request: AdminRequest, done: Callable[[AdminReply], None]) -> None:
         """Like `admin`, for a wish of the node itself."""
-        request = msgspec.msgpack.encode(Request(wish))
-        self.admin(request, lambda reply: done(msgspec.msgpack.decode(reply, type=Reply)))
+        data = msgspec.msgpack.encode(AdminEnvelope(request))
+        self.admin(data, lambda reply: done(msgspec.msgpack.decode(reply, type=AdminReply)))
 
     def status(self) -> report.Status:
         """What this node knows by itself, in one step.  `admin` asks the coordinator."""

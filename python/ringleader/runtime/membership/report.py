@@ -24,9 +24,9 @@ from ringleader.runtime.membership.moves.local_replicas import placed
 from ringleader.runtime.membership.moves.messages import Report
 from ringleader.runtime.membership.moves.progress import STUCK_S, Progress, Track
 from ringleader.runtime.membership.planner import goal, jobs
-from ringleader.runtime.membership.planner.balance import Sliced, breath
-from ringleader.runtime.membership.planner.capacity import Load, current_load
-from ringleader.runtime.membership.planner.forecast import settling_s
+from ringleader.runtime.membership.planner.balance import Steps, yield_point
+from ringleader.runtime.membership.planner.capacity import ProjectedUsage, current_usage
+from ringleader.runtime.membership.planner.forecast import seconds_after_copy
 from ringleader.runtime.monitor import verdict
 from ringleader.runtime.monitor.verdict import Health, titles
 
@@ -144,7 +144,7 @@ class Status(Struct, frozen=True):
     unchecked: tuple[str, ...] | None = None
 
 
-def assess(map: Map, census: Census, epoch: int) -> Sliced[Health]:
+def assess(map: Map, census: Census, epoch: int) -> Steps[Health]:
     """Judge the cluster by the last reports.
 
     A stop relies only on nodes that have saved the map of `epoch`.  A drain makes a new epoch, so
@@ -160,24 +160,24 @@ def assess(map: Map, census: Census, epoch: int) -> Sliced[Health]:
     groups = {}
     for at, (number, group) in enumerate(map.groups.items()):
         groups[number] = group.nodes
-        yield from breath(at)
+        yield from yield_point(at)
     answers = {name: states.get(name, "it is down") for name in map.nodes}
     return (yield from verdict.assess(groups, answers, away))
 
 
 def status(
     map: Map | None, census: Census, progress: Progress | None = None, put_off: Container[int] = ()
-) -> Sliced[Status]:
+) -> Steps[Status]:
     """The status.  Only the coordinator has `progress`, and groups that are `put_off`."""
     if map is None:
         return Status(problems=("the cluster has no map yet",))
     up, down, now_s = census.up(), census.down(map), census.host.now_s()
     health = yield from assess(map, census, map.epoch)
-    tally = _Tally(map, up, put_off, (yield from current_load(census.capacity(), map)))
+    tally = _Tally(map, up, put_off, (yield from current_usage(census.capacity(), map)))
     for at, group in enumerate(map.groups.values()):
         track = progress.tracks.get(group.number) if progress else None
         tally.add(group, census.sizes.get(group.number, 0), track, now_s)
-        yield from breath(at)
+        yield from yield_point(at)
     problems = [f"{name} is down" for name in sorted(down)]
     problems += [f"{name} has a new address: restart it" for name in census.misplaced(map)]
     if progress is None:
@@ -224,7 +224,7 @@ class _Tally:
     """Sums over the groups."""
 
     def __init__(
-        self, map: Map, up: Mapping[str, Report], put_off: Container[int], load: Load
+        self, map: Map, up: Mapping[str, Report], put_off: Container[int], load: ProjectedUsage
     ) -> None:
         self.map = map
         self.up = up
@@ -247,9 +247,9 @@ class _Tally:
     def add(self, group: Group, size: int, track: Track | None, now_s: float) -> None:
         if group.number < MAP_GROUP:
             self.held.update(group.nodes)
-            self.wanted.update(goal.wanted(group))
+            self.wanted.update(goal.planned_nodes(group))
         self.debts.update(debt.node for debt in group.debts)
-        left = goal.left(self.map, group)
+        left = goal.remaining_moves(self.map, group)
         self.moves_left[group.job] += len(left)
         self.bytes_left[group.job] += sum(size for _, target in left if target)
         if group.move:
@@ -315,7 +315,7 @@ class _Tally:
             ahead = self.bytes_left.total()
             if own:
                 ahead = min(ahead, bytes_left * len(self.moves) // len(own))
-            left_s = ahead / rate + settling_s(max(own, default=0))
+            left_s = ahead / rate + seconds_after_copy(max(own, default=0))
         elif done:  # small moves take their time too
             left_s = max(0, now_ms - job.started_ms) / 1000 * left / done
         total = max(job.bytes, bytes_left)
@@ -371,7 +371,9 @@ class _Tally:
 
     def _obstacle(self, group: Group, target: str) -> str:
         down = [name for name in group.nodes if name not in self.up]
-        if not goal.can_decide(self.map, group.nodes, goal.Facts(down=dict.fromkeys(down, 0))):
+        if not goal.has_quorum(
+            self.map, group.nodes, goal.Observations(down=dict.fromkeys(down, 0))
+        ):
             return f"it has no majority without {', '.join(down)}"
         if target and target not in self.up:
             return f"{target} is down"

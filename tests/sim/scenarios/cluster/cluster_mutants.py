@@ -122,8 +122,8 @@ MUTANTS = {
     "source-goes-first": Mutant(
         "1", steps.next_step, "voters=coming, remove", "voters=() if going else coming, remove"),
     "zones-ignored": Mutant(
-        "2", goal.balanced, "nodes = holders(map)",
-        "nodes = [replace(node, zone='') for node in holders(map)]", "membership"),
+        "2", goal.balanced_goals, "nodes = eligible_nodes(map)",
+        "nodes = [replace(node, zone='') for node in eligible_nodes(map)]", "membership"),
     "old-coordinator-obeyed": Mutant(
         "3", Member.obey, "order.epoch >= self._epochs[number]", "True", "none", OldOrders),
     "order-of-an-old-term": Mutant(
@@ -149,7 +149,7 @@ MUTANTS = {
     "log-not-dropped": Mutant(
         "12", Replicas._drop, "self.host.drop_replica(number, dropped)", "dropped()", "none"),
     "removal-waits-for-a-hung-disk": Mutant(
-        "12", reconcile._forgotten, "cleared and is_deleting", "cleared", "none", HungDisk()),
+        "12", reconcile._remove_if_empty, "cleared and is_deleting", "cleared", "none", HungDisk()),
     "idle-leader-with-a-hung-disk-stays": Mutant(
         "12", Member.steer, " or blocks_move", "", "none", HungDisk(is_idle=True)),
     "split-ends-before-the-child-is-saved": Mutant(

@@ -28,8 +28,8 @@ from ringleader.runtime.membership.moves.local_replicas import placed
 from ringleader.runtime.membership.moves.messages import Make, Order, Report, Send, WriteOff
 from ringleader.runtime.membership.moves.progress import STUCK_S, Progress
 from ringleader.runtime.membership.planner import admin_key, goal, reconcile
-from ringleader.runtime.membership.planner.balance import breath
-from ringleader.runtime.membership.planner.capacity import Load, current_load
+from ringleader.runtime.membership.planner.balance import yield_point
+from ringleader.runtime.membership.planner.capacity import ProjectedUsage, current_usage
 
 TIDY_PERIOD_S: Final = 1.0
 #: A move whose copy began more often is put off: its group's log grows faster than it is sent.
@@ -72,10 +72,10 @@ class Coordinator:
         #: The nodes whose lack of room was logged.
         self._full: set[str] = set()
 
-    def facts(self, map: Map) -> goal.Facts:
+    def observed(self, map: Map) -> goal.Observations:
         """What plans are made from."""
         census = self._census
-        return goal.Facts(
+        return goal.Observations(
             self.host.wall_ms(),
             census.down(map),
             dict(census.sizes),
@@ -158,18 +158,20 @@ class Coordinator:
         self._rate = map.policy.rate
         self.put_off = {number: due_s for number, due_s in self.put_off.items() if due_s > now_s}
         self._note_debts(map, now_s)
-        map = yield from reconcile.tidy(map, self.facts(map))
+        map = yield from reconcile.reconcile(map, self.observed(map))
         map = admin_key.after_removals(old, map, self.host.make_key)
         if not map.policy.paused:
             map = self._begun(map, _renewals(map, reports))
             yield
             # A group with a lost replica gets that back first.
-            facts = self.facts(map)
-            waiting = [map.groups[n] for n in {*facts.hurt, *self.put_off} if n in map.groups]
+            observed = self.observed(map)
+            waiting = [
+                map.groups[n] for n in {*observed.damaged_groups, *self.put_off} if n in map.groups
+            ]
             free = map.with_groups(*(replace(group, goal=()) for group in waiting))
-            load = yield from current_load(facts.capacity, map)
+            load = yield from current_usage(observed.capacity, map)
             yield from self._log_lack_of_room(map, load)
-            map = self._begun(map, goal.next_moves(free, facts, load))
+            map = self._begun(map, goal.next_moves(free, observed, load))
         return map
 
     def _note_debts(self, map: Map, now_s: float) -> None:
@@ -180,7 +182,7 @@ class Coordinator:
             is_same = name in before and before[name][0] == debts
             self._debts[name] = before[name] if is_same else (debts, now_s)
 
-    def _log_lack_of_room(self, map: Map, load: Load) -> Generator[None, None, None]:
+    def _log_lack_of_room(self, map: Map, load: ProjectedUsage) -> Generator[None, None, None]:
         """Log once that moves wait for a node.  Nobody has seen the plan of a repair."""
         full: dict[str, str] = {}
         waiting = (group for group in map.groups.values() if group.goal and not group.move)
@@ -188,7 +190,7 @@ class Coordinator:
             for name in group.goal:
                 if name not in group.nodes and (why := load.obstacle(group.number, name)):
                     full.setdefault(name, why)
-            yield from breath(at)
+            yield from yield_point(at)
         for name in sorted(full.keys() - self._full):
             self.host.log("moves wait for room", target=name, why=full[name])
         self._full = set(full)

@@ -58,7 +58,7 @@ class Follower:
 
     def serve(self, node: str, fetch: Fetch) -> None:
         """Send a peer what it lacks."""
-        if self.map and not admin_key.is_whole(self.map):
+        if self.map and not admin_key.has_secrets(self.map):
             return
         behind = self.epoch - fetch.epoch
         if self.map and behind > len(self._changes):

@@ -17,8 +17,8 @@ from msgspec.structs import replace
 
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.membership.map.cluster_map import Map
-from ringleader.runtime.membership.planner.goal import Facts
-from ringleader.runtime.membership.planner.validate import Refused
+from ringleader.runtime.membership.planner.goal import Observations
+from ringleader.runtime.membership.planner.validate import AdminRequestRefused
 
 #: From this level on, the key can change.
 LEVEL: Final = 5
@@ -29,7 +29,7 @@ def _with_key(map: Map, key: bytes) -> Map:
     return replace(map, head=replace(map.head, rotated_key=key, rotations=map.head.rotations + 1))
 
 
-def rotated(map: Map, key: bytes, facts: Facts) -> tuple[Map, list[str]]:
+def rotated(map: Map, key: bytes, observed: Observations) -> tuple[Map, list[str]]:
     """Return the map with an operator's new key, and notes for that operator.
 
     Open invitations end, because a holder of the former key may have made or read them.
@@ -38,16 +38,18 @@ def rotated(map: Map, key: bytes, facts: Facts) -> tuple[Map, list[str]]:
         Refused: the level in force is too low, or the key is not usable.
     """
     if map.head.level < LEVEL:
-        raise Refused("the key cannot change yet: first run `ringleader cluster upgrade --finish`")
+        raise AdminRequestRefused(
+            "the key cannot change yet: first run `ringleader cluster upgrade --finish`"
+        )
     if key == map.head.key:
         return map, []
     if len(key) != KEY_BYTES or key == map.head.admin_key:
-        raise Refused(f"an admin key must be {KEY_BYTES} new random bytes")
+        raise AdminRequestRefused(f"an admin key must be {KEY_BYTES} new random bytes")
     used = {name: each for name, each in map.invitations.items() if each.disk}
     notes = []
     if unused := sorted(map.invitations.keys() - used.keys()):
         notes.append(f"the secrets for joining end with the key: invite {listed(unused)} again")
-    if down := sorted(facts.down):
+    if down := sorted(observed.down):
         notes.append(
             f"nodes that are down get the key when they return, for which they need the cluster's "
             f"password if it has one: {listed(down)}"
@@ -71,6 +73,6 @@ def without_secrets(map: Map) -> Map:
     return replace(map, head=replace(map.head, rotated_key=b""), invitations={})
 
 
-def is_whole(map: Map) -> bool:
+def has_secrets(map: Map) -> bool:
     """Return False for a result of `without_secrets`, which no member may adopt."""
     return bool(map.head.rotated_key) or not map.head.rotations

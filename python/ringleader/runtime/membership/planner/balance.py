@@ -23,9 +23,9 @@ from ringleader.runtime.membership.map.cluster_map import Node
 
 _T = TypeVar("_T")
 #: A computation that yields about once a millisecond, and returns its result.
-Sliced = Generator[None, None, _T]
+Steps = Generator[None, None, _T]
 #: Shards between two yields.
-SLICE: Final = 32
+SHARDS_PER_STEP: Final = 32
 
 _LEVELS: Final[tuple[Callable[[Node], str], ...]] = (
     lambda node: node.dc,
@@ -34,7 +34,7 @@ _LEVELS: Final[tuple[Callable[[Node], str], ...]] = (
 )
 
 
-def finish(work: Sliced[_T]) -> _T:
+def finish(work: Steps[_T]) -> _T:
     """Run a sliced computation to its end."""
     try:
         while True:
@@ -44,7 +44,7 @@ def finish(work: Sliced[_T]) -> _T:
         return result
 
 
-def breath(at: int, every: int = SLICE) -> tuple[None, ...]:
+def yield_point(at: int, every: int = SHARDS_PER_STEP) -> tuple[None, ...]:
     """`yield from` this in a loop, to yield once in `every` rounds."""
     return () if (at + 1) % every else (None,)
 
@@ -128,7 +128,7 @@ def _rounded(
 
 def placed(
     nodes: Sequence[Node], held: Sequence[Sequence[str]], replicas: int | Mapping[str, int]
-) -> Sliced[list[tuple[str, ...]]]:
+) -> Steps[list[tuple[str, ...]]]:
     """The nodes of each shard: first those that stay, in their order.
 
     Args:
@@ -140,13 +140,13 @@ def placed(
     yield
     for shard, names in enumerate(held):
         flow.enter(names)
-        yield from breath(shard, SLICE // 2)
+        yield from yield_point(shard, SHARDS_PER_STEP // 2)
     yield from flow.level()
     found = []
     for shard, (names, mask) in enumerate(zip(held, flow.sets, strict=True)):
         now = [nodes[at].name for at in _bits(mask)]
         found.append(tuple(dict.fromkeys([name for name in names if name in now] + now)))
-        yield from breath(shard)
+        yield from yield_point(shard)
     return found
 
 
@@ -178,7 +178,7 @@ class _Flow:
         self._places: list[list[_Place]] = [[] for _ in nodes]  # of each node, smallest first
         self._shards: list[set[int]] = [set() for _ in nodes]
         self._before: list[int] = []
-        self._takers_of: list[dict[int, int]] = [{} for _ in nodes]
+        self._receivers_of: list[dict[int, int]] = [{} for _ in nodes]
         self.sets: list[int] = []
 
         def build(part: Sequence[Node], level: int) -> int:
@@ -224,51 +224,51 @@ class _Flow:
                 break
         return False
 
-    def _takers(self, mask: int, giver: int) -> int:
+    def _receivers(self, mask: int, donor: int) -> int:
         """The nodes that can take the giver's place in a set."""
-        takers = self._takers_of[giver].get(mask)
-        if takers is None:
-            rest, takers = mask & ~(1 << giver), self._open & ~mask
+        receivers = self._receivers_of[donor].get(mask)
+        if receivers is None:
+            rest, receivers = mask & ~(1 << donor), self._open & ~mask
             for at in _bits(mask):
                 for place in self._places[at]:
                     count = (rest & place.mask).bit_count()
                     if count < place.low:
-                        takers &= place.mask
+                        receivers &= place.mask
                     elif count == place.high:
-                        takers &= ~place.mask
-            self._takers_of[giver][mask] = takers
-        return takers
+                        receivers &= ~place.mask
+            self._receivers_of[donor][mask] = receivers
+        return receivers
 
-    def _offers(self, shard: int, giver: int) -> tuple[tuple[int, int], ...]:
+    def _offers(self, shard: int, donor: int) -> tuple[tuple[int, int], ...]:
         """(further copies, takers at that price)."""
-        takers, before = self._takers(self.sets[shard], giver), self._before[shard]
-        copies = before >> giver & 1
-        return (copies - 1, takers & before), (copies, takers & ~before)
+        receivers, before = self._receivers(self.sets[shard], donor), self._before[shard]
+        copies = before >> donor & 1
+        return (copies - 1, receivers & before), (copies, receivers & ~before)
 
-    def _pass(self, shard: int, giver: int, taker: int) -> None:
-        self.sets[shard] ^= 1 << giver | 1 << taker
-        self._shards[giver].remove(shard)
-        self._shards[taker].add(shard)
-        self._excess[giver] -= 1
-        self._excess[taker] += 1
+    def _pass(self, shard: int, donor: int, receiver: int) -> None:
+        self.sets[shard] ^= 1 << donor | 1 << receiver
+        self._shards[donor].remove(shard)
+        self._shards[receiver].add(shard)
+        self._excess[donor] -= 1
+        self._excess[receiver] += 1
 
-    def level(self) -> Sliced[None]:
+    def level(self) -> Steps[None]:
         """Bring every node to its quota."""
         while any(self._excess):
             price = yield from self._pass_cheapest_chain()
             # Prices only rise.  So a single pass at this price is a cheapest chain, too.
             short = sum(1 << at for at, excess in enumerate(self._excess) if excess < 0)
             for shard, mask in enumerate(self.sets):
-                for giver in sorted(_bits(mask), key=self._excess.__getitem__, reverse=True):
-                    if self._excess[giver] <= 0:
+                for donor in sorted(_bits(mask), key=self._excess.__getitem__, reverse=True):
+                    if self._excess[donor] <= 0:
                         break
-                    if takers := dict(self._offers(shard, giver)).get(price, 0) & short:
-                        taker = min(_bits(takers), key=self._excess.__getitem__)
-                        self._pass(shard, giver, taker)
-                        short ^= (not self._excess[taker]) << taker
-                yield from breath(shard)
+                    if receivers := dict(self._offers(shard, donor)).get(price, 0) & short:
+                        receiver = min(_bits(receivers), key=self._excess.__getitem__)
+                        self._pass(shard, donor, receiver)
+                        short ^= (not self._excess[receiver]) << receiver
+                yield from yield_point(shard)
 
-    def _pass_cheapest_chain(self) -> Sliced[int]:
+    def _pass_cheapest_chain(self) -> Steps[int]:
         """Bellman-Ford.  Among the cheapest chains, one with the fewest links keeps the bounds
         even if it uses a shard twice."""
         best = {at: (0, 0) for at, excess in enumerate(self._excess) if excess > 0}
@@ -276,23 +276,23 @@ class _Flow:
         queue, work = deque(best), 0
         offered: dict[tuple[int, int], int] = {}
         while queue:
-            giver = queue.popleft()
-            price, links = best[giver]
-            for shard in sorted(self._shards[giver]):
-                for copies, takers in self._offers(shard, giver):
+            donor = queue.popleft()
+            price, links = best[donor]
+            for shard in sorted(self._shards[donor]):
+                for copies, receivers in self._offers(shard, donor):
                     cost = price + copies, links + 1
-                    if fresh := takers & ~offered.setdefault(cost, 0):
+                    if fresh := receivers & ~offered.setdefault(cost, 0):
                         offered[cost] |= fresh
-                        for taker in _bits(fresh):
-                            if taker not in best or cost < best[taker]:
-                                best[taker], came[taker] = cost, (shard, giver)
-                                queue.append(taker)
-                yield from breath(work := work + 1, 4 * SLICE)
-        last = taker = min((at for at in best if self._excess[at] < 0), key=best.__getitem__)
-        while taker in came:
-            shard, giver = came[taker]
-            self._pass(shard, giver, taker)
-            taker = giver
+                        for receiver in _bits(fresh):
+                            if receiver not in best or cost < best[receiver]:
+                                best[receiver], came[receiver] = cost, (shard, donor)
+                                queue.append(receiver)
+                yield from yield_point(work := work + 1, 4 * SHARDS_PER_STEP)
+        last = receiver = min((at for at in best if self._excess[at] < 0), key=best.__getitem__)
+        while receiver in came:
+            shard, donor = came[receiver]
+            self._pass(shard, donor, receiver)
+            receiver = donor
         return best[last][0]
 
 
@@ -301,7 +301,7 @@ class _Flow:
 
 def ordered(
     nodes: Mapping[str, Node], held: Sequence[Sequence[str]], leaders: Sequence[str]
-) -> Sliced[list[tuple[str, ...]]]:
+) -> Steps[list[tuple[str, ...]]]:
     """Each shard's nodes, preferred leaders first.
 
     As in `Layout`, the sum of leads**2 / weight is least.  A shard's first node changes only if
@@ -314,8 +314,8 @@ def ordered(
         best = min(rank[name] for name in names)
         tiers.append([name for name in names if rank[name] == best])
         led[tiers[-1][0]].add(shard)
-        yield from breath(shard)
-    while (yield from _pass_lead(nodes, tiers, led)):
+        yield from yield_point(shard)
+    while (yield from _transfer_leads(nodes, tiers, led)):
         yield
     first = {shard: name for name, shards in led.items() for shard in shards}
     found = []
@@ -323,13 +323,13 @@ def ordered(
         leader = nodes[first[shard]]
         keys = {n: (n != leader.name, rank[n], nodes[n].dc != leader.dc) for n in names}
         found.append(tuple(sorted(names, key=keys.__getitem__)))
-        yield from breath(shard)
+        yield from yield_point(shard)
     return found
 
 
-def _pass_lead(
+def _transfer_leads(
     nodes: Mapping[str, Node], tiers: Sequence[Sequence[str]], led: Mapping[str, set[int]]
-) -> Sliced[bool]:
+) -> Steps[bool]:
     """Pass leads along a chain from the busiest node that can be relieved to the idlest one that
     it reaches.  Returns False if no chain lowers the sum."""
     gain, loss = (
@@ -342,21 +342,21 @@ def _pass_lead(
     for start in sorted(led, key=loss.__getitem__, reverse=True):
         if start in came or loss[start] <= least:
             continue
-        came[start], queue, taker = (0, start), [start], start
-        for giver, shard in ((name, each) for name in queue for each in sorted(led[name])):
+        came[start], queue, receiver = (0, start), [start], start
+        for donor, shard in ((name, each) for name in queue for each in sorted(led[name])):
             for name in tiers[shard]:
                 if name not in came:
-                    came[name] = shard, giver
+                    came[name] = shard, donor
                     queue.append(name)
-                    taker = min(taker, name, key=gain.__getitem__)
-            if gain[taker] == least:
+                    receiver = min(receiver, name, key=gain.__getitem__)
+            if gain[receiver] == least:
                 break
-            yield from breath(work := work + 1, 32 * SLICE)
-        if gain[taker] < loss[start]:
-            while taker != start:
-                shard, giver = came[taker]
-                led[giver].remove(shard)
-                led[taker].add(shard)
-                taker = giver
+            yield from yield_point(work := work + 1, 32 * SHARDS_PER_STEP)
+        if gain[receiver] < loss[start]:
+            while receiver != start:
+                shard, donor = came[receiver]
+                led[donor].remove(shard)
+                led[receiver].add(shard)
+                receiver = donor
             return True
     return False

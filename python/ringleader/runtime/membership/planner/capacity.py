@@ -14,7 +14,7 @@ from typing import Final
 
 from ringleader.limits import SNAPSHOTS_SAVED_MAX
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Map
-from ringleader.runtime.membership.planner.balance import Sliced, breath
+from ringleader.runtime.membership.planner.balance import Steps, yield_point
 from ringleader.runtime.monitor import space
 from ringleader.runtime.monitor.state import NodeState
 
@@ -44,7 +44,7 @@ def megabytes(count: float) -> str:
     return f"{count / 1e6:,.1f} MB"
 
 
-class Load:
+class ProjectedUsage:
     """What each node would hold, with the replicas that were added.
 
     Attributes:
@@ -73,10 +73,10 @@ class Load:
         size, memory = self.capacity.sizes.get(number, 0), self._memory_of(number)
         if not size:
             return ""
-        lack = self.memory_lack(name, memory) if number < MAP_GROUP else ""
-        return lack or self.disk_lack(name, size, memory)
+        lack = self.memory_shortage(name, memory) if number < MAP_GROUP else ""
+        return lack or self.disk_shortage(name, size, memory)
 
-    def memory_lack(self, name: str, more: int = 0) -> str:
+    def memory_shortage(self, name: str, more: int = 0) -> str:
         """Return why a node cannot hold its load and `more` bytes in memory, or "" if it can."""
         state, needed = self.capacity.states.get(name), self.memory[name] + more
         if state is None or not 0 < state.memory_bytes_max <= needed:
@@ -86,12 +86,12 @@ class Load:
             f"{megabytes(state.memory_bytes_max)}"
         )
 
-    def disk_lack(self, name: str, more: int = 0, group_memory: int = 0) -> str:
+    def disk_shortage(self, name: str, more: int = 0, group_memory: int = 0) -> str:
         """Return why a node's disk cannot take its load and `more` bytes, or "" if it can."""
         state = self.capacity.states.get(name)
         if state is None or state.disk_free_bytes is None:
             return ""
-        coming = self._coming(name) + more
+        coming = self._incoming_bytes(name) + more
         reserve = space.reserve_bytes(state.disk_size_bytes, [*self._largest[name], group_memory])
         if state.disk_free_bytes - coming >= reserve:
             return ""
@@ -100,10 +100,10 @@ class Load:
             f"{megabytes(max(coming, 0))} for data and {megabytes(reserve)} in reserve"
         )
 
-    def split_lack(self, name: str) -> str:
+    def split_shortage(self, name: str) -> str:
         """Return why a node cannot split its largest shard, or "" if it can.  The halves are saved
         before the old snapshot is deleted."""
-        return self.disk_lack(name, max(self._largest[name], default=0))
+        return self.disk_shortage(name, max(self._largest[name], default=0))
 
     def warning(self, name: str) -> str:
         """Return how little room a node would have left, or "" if it has plenty."""
@@ -114,30 +114,32 @@ class Load:
                 f"limits.memory_bytes_max of {megabytes(state.memory_bytes_max)}"
             )
         if state.disk_free_bytes is not None:
-            free, total = state.disk_free_bytes - self._coming(name), state.disk_size_bytes
+            free, total = state.disk_free_bytes - self._incoming_bytes(name), state.disk_size_bytes
             if free < space.low_bytes(total, space.reserve_bytes(total, self._largest[name])):
                 return f"the disk of {name} will have only {megabytes(free)} free"
         return ""
 
-    def _coming(self, name: str) -> int:
+    def _incoming_bytes(self, name: str) -> int:
         return self.disk[name] - self.capacity.stored.get(name, 0)
 
 
-def load_of(capacity: Capacity, groups: Iterable[tuple[int, Iterable[str]]]) -> Sliced[Load]:
+def projected_usage(
+    capacity: Capacity, groups: Iterable[tuple[int, Iterable[str]]]
+) -> Steps[ProjectedUsage]:
     """Return the load of these groups, each with the names of its nodes."""
-    load = Load(capacity)
+    load = ProjectedUsage(capacity)
     for at, (number, names) in enumerate(groups):
         for name in names:
             load.add(number, name)
-        yield from breath(at)
+        yield from yield_point(at)
     return load
 
 
-def current_load(capacity: Capacity, map: Map) -> Sliced[Load]:
+def current_usage(capacity: Capacity, map: Map) -> Steps[ProjectedUsage]:
     """Return the load of the replicas that exist or are being copied.  It is needed only to begin
     moves, so it is left empty while no group has a goal."""
     if not any(group.goal for group in map.groups.values()):
-        return Load(capacity)
+        return ProjectedUsage(capacity)
     targets = {group.number: [move.target.node] for group, move in map.moves() if move.target}
     held = ((n, dict.fromkeys((*it.nodes, *targets.get(n, ())))) for n, it in map.groups.items())
-    return (yield from load_of(capacity, held))
+    return (yield from projected_usage(capacity, held))

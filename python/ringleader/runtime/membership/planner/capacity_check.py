@@ -8,9 +8,14 @@ from typing import Final
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.membership.map.cluster_map import Map
 from ringleader.runtime.membership.planner import goal
-from ringleader.runtime.membership.planner.balance import Sliced
-from ringleader.runtime.membership.planner.capacity import Capacity, Load, load_of, megabytes
-from ringleader.runtime.membership.planner.validate import Refused
+from ringleader.runtime.membership.planner.balance import Steps
+from ringleader.runtime.membership.planner.capacity import (
+    Capacity,
+    ProjectedUsage,
+    megabytes,
+    projected_usage,
+)
+from ringleader.runtime.membership.planner.validate import AdminRequestRefused
 
 #: A node that gets less data than this is not mentioned, unless it has no room for it.
 NOTED_BYTES_MIN: Final = 10**6
@@ -20,7 +25,7 @@ _MEMORY_ADVICE: Final = "raise that limit and restart the node, delete keys"
 _DISK_ADVICE: Final = "free or add disk space"
 
 
-def check_plan(old: Map, new: Map, capacity: Capacity, *, may_refuse: bool) -> Sliced[list[str]]:
+def check_plan(old: Map, new: Map, capacity: Capacity, *, may_refuse: bool) -> Steps[list[str]]:
     """Return the notes for a plan that leads from the goals of `old` to those of `new`.
 
     Only nodes that get more than before are checked, so a full node never prevents a plan that
@@ -33,24 +38,31 @@ def check_plan(old: Map, new: Map, capacity: Capacity, *, may_refuse: bool) -> S
         return []
     before = yield from _planned_load(old, capacity)
     if new.policy.shards > old.policy.shards:
-        if lacks := [lack for name in sorted(+before.disk) if (lack := before.split_lack(name))]:
-            raise Refused(f"no room to split: {_joined(lacks)}.  First {_DISK_ADVICE}")
+        if lacks := [
+            lack for name in sorted(+before.disk) if (lack := before.split_shortage(name))
+        ]:
+            raise AdminRequestRefused(f"no room to split: {_joined(lacks)}.  First {_DISK_ADVICE}")
         return []
     load = yield from _planned_load(new, capacity)
     growing = sorted({*(load.disk - before.disk), *(load.memory - before.memory)})
     notes = []
-    for lack_of, advice in ((load.memory_lack, _MEMORY_ADVICE), (load.disk_lack, _DISK_ADVICE)):
+    for lack_of, advice in (
+        (load.memory_shortage, _MEMORY_ADVICE),
+        (load.disk_shortage, _DISK_ADVICE),
+    ):
         if lacks := [lack for name in growing if (lack := lack_of(name))]:
             words = f"{_joined(lacks)}.  First {advice}, or add a node to share the data"
             if may_refuse:
-                raise Refused(f"no room for this plan: {words}")
+                raise AdminRequestRefused(f"no room for this plan: {words}")
             notes.append(f"some moves will wait for room: {words}")
     noted = [name for name in growing if load.disk[name] - before.disk[name] >= NOTED_BYTES_MIN]
     return notes or list(_warnings(old, load, noted))
 
 
-def _planned_load(map: Map, capacity: Capacity) -> Sliced[Load]:
-    return load_of(capacity, ((n, goal.wanted(group)) for n, group in map.groups.items()))
+def _planned_load(map: Map, capacity: Capacity) -> Steps[ProjectedUsage]:
+    return projected_usage(
+        capacity, ((n, goal.planned_nodes(group)) for n, group in map.groups.items())
+    )
 
 
 def _joined(lacks: list[str]) -> str:
@@ -58,7 +70,7 @@ def _joined(lacks: list[str]) -> str:
     return "; ".join([*lacks[:NODES_SHOWN], *[f"and so on for {others} more"] * (others > 0)])
 
 
-def _warnings(old: Map, load: Load, names: list[str]) -> Iterator[str]:
+def _warnings(old: Map, load: ProjectedUsage, names: list[str]) -> Iterator[str]:
     states = load.capacity.states
     limit = min(filter(None, (state.memory_bytes_max for state in states.values())), default=0)
     for name in names:

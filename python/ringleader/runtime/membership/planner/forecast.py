@@ -9,9 +9,9 @@ from typing import Final
 
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Group, Map
 from ringleader.runtime.membership.planner import goal
-from ringleader.runtime.membership.planner.balance import Sliced, breath
-from ringleader.runtime.membership.planner.goal import Facts
-from ringleader.runtime.membership.planner.requests import Plan, Planned, Survives
+from ringleader.runtime.membership.planner.balance import Steps, yield_point
+from ringleader.runtime.membership.planner.goal import Observations
+from ringleader.runtime.membership.planner.requests import ChangePlan, FaultTolerance, PlannedMove
 
 #: What a move of an empty shard takes.
 MOVE_SECONDS: Final = 1.5
@@ -23,58 +23,66 @@ RESTORE_BYTES_PER_SECOND: Final = 150_000_000
 SPLIT_SECONDS: Final = 0.3
 
 
-def settling_s(size: float) -> float:
+def seconds_after_copy(size: float) -> float:
     """What a move of so many bytes takes after the last has arrived."""
     return MOVE_SECONDS + size / RESTORE_BYTES_PER_SECOND
 
 
-def forecast(old: Map, new: Map, facts: Facts) -> Sliced[Plan]:
+def forecast(old: Map, new: Map, observed: Observations) -> Steps[ChangePlan]:
     """The way from the replicas of `old` to the goals of `new`."""
     moves, leads, longest = [], 0, 0
     sent: Counter[str] = Counter()
     turns: Counter[tuple[str, str]] = Counter()
     for at, (number, group) in enumerate(sorted(new.groups.items())):
-        pairs = goal.left(new, group)
+        pairs = goal.remaining_moves(new, group)
         longest = max(longest, len(pairs))
         for source, target in pairs:
-            size = facts.sizes.get(number, 0) if target else 0
-            moves.append(Planned(number, source, target, size))
+            size = observed.sizes.get(number, 0) if target else 0
+            moves.append(PlannedMove(number, source, target, size))
             # The leader sends the copy, whichever node gives up its replica.
-            order = sorted(group.nodes, key=lambda name: (name in facts.down, name == source))
+            order = sorted(group.nodes, key=lambda name: (name in observed.down, name == source))
             sent[order[0]] += size
             turns.update(side for side in (("from", source), ("to", target)) if side[1])
         if number < MAP_GROUP:
-            leads += goal.wanted(group)[0] != old.groups[number].replicas[0].node
-        yield from breath(at, 16)
+            leads += goal.planned_nodes(group)[0] != old.groups[number].replicas[0].node
+        yield from yield_point(at, 16)
     policy = new.policy
     rounds = max(longest, math.ceil(max(turns.values(), default=0) / policy.moves))
     size = sent.total() // max(1, sum(move.bytes > 0 for move in moves))
     sending_s = max([min(size * rounds, sent.total()), *sent.values()]) / policy.rate
     copies = min(rounds, sent.total() / (size or 1))
-    seconds = sending_s + copies * (size / SAVE_BYTES_PER_SECOND + settling_s(size))
+    seconds = sending_s + copies * (size / SAVE_BYTES_PER_SECOND + seconds_after_copy(size))
     seconds += (rounds - copies) * MOVE_SECONDS
-    before = yield from survives(old, [group.nodes for group in _serving(old)])
-    after = yield from survives(new, [goal.wanted(group) for group in _serving(new)])
-    return Plan(
+    before = yield from fault_tolerance(old, [group.nodes for group in _client_groups(old)])
+    after = yield from fault_tolerance(
+        new, [goal.planned_nodes(group) for group in _client_groups(new)]
+    )
+    return ChangePlan(
         moves=tuple(moves), leads=leads, bytes=sent.total(), seconds=round(seconds, 1),
         rate=policy.rate, before=before, after=after,
     )  # fmt: skip
 
 
-def _serving(map: Map) -> list[Group]:
+def _client_groups(map: Map) -> list[Group]:
     return [group for number, group in map.groups.items() if number != MAP_GROUP]
 
 
-def survives(map: Map, sets: Sequence[tuple[str, ...]]) -> Sliced[Survives]:
+def fault_tolerance(map: Map, sets: Sequence[tuple[str, ...]]) -> Steps[FaultTolerance]:
     """What may be lost while each of these sets of nodes keeps its majority."""
     found = set()
     for at, names in enumerate(dict.fromkeys(sets)):
         zones = [(map.nodes[name].dc, map.nodes[name].zone) for name in names]
-        found.add((_losses(names), _losses(zones), _losses([dc for dc, _ in zones])))
-        yield from breath(at)
-    return Survives(*(min(column) for column in zip(*found, strict=True)))
+        found.add(
+            (
+                _tolerated_losses(names),
+                _tolerated_losses(zones),
+                _tolerated_losses([dc for dc, _ in zones]),
+            )
+        )
+        yield from yield_point(at)
+    return FaultTolerance(*(min(column) for column in zip(*found, strict=True)))
 
 
-def _losses(places: Sequence[Hashable]) -> int:
+def _tolerated_losses(places: Sequence[Hashable]) -> int:
     counts = sorted(Counter(places).values(), reverse=True)
     return sum(2 * sum(counts[: at + 1]) < len(places) for at in range(len(counts)))

@@ -15,23 +15,28 @@ from msgspec.structs import replace
 
 from ringleader.limits import CELL_GROUP
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Group, Map, Node
-from ringleader.runtime.membership.planner.balance import Sliced, breath, ordered, placed
+from ringleader.runtime.membership.planner.balance import Steps, ordered, placed, yield_point
 from ringleader.runtime.membership.planner.balance import finish as finish
-from ringleader.runtime.membership.planner.capacity import Capacity, Load, current_load, load_of
+from ringleader.runtime.membership.planner.capacity import (
+    Capacity,
+    ProjectedUsage,
+    current_usage,
+    projected_usage,
+)
 
 #: A node that is gone for this long gets no more replicas, if another can take them.
-TARGET_PATIENCE_MS: Final = 60_000
+TARGET_TIMEOUT_MS: Final = 60_000
 #: Voters of the map group, and of the cell unless the policy says otherwise.
 SERVICE_REPLICAS: Final = 5
 #: Bounds the work of one turn.  Further moves begin in the next.
-BEGUN_AT_ONCE: Final = 32
+MOVES_BEGUN_MAX: Final = 32
 
 #: The nodes that should hold each group, preferred leaders first.
 Goals = dict[int, tuple[str, ...]]
 
 
 @dataclass(frozen=True, slots=True)
-class Facts:
+class Observations:
     """What the coordinator knows beside the map.
 
     Attributes:
@@ -48,36 +53,36 @@ class Facts:
     sizes: Mapping[int, int] = field(default_factory=dict)
     misplaced: Collection[str] = ()
     patience_ms: int = 0
-    hurt: Collection[int] = ()
+    damaged_groups: Collection[int] = ()
     capacity: Capacity = field(default_factory=Capacity)
-    owing: Mapping[str, float] = field(default_factory=dict)
+    deleting_ms: Mapping[str, float] = field(default_factory=dict)
 
     def has_majority(self, nodes: Collection[str]) -> bool:
         """Whether most of these nodes are up."""
         return 2 * sum(name not in self.down for name in nodes) > len(nodes)
 
-    def absent(self) -> set[str]:
+    def unavailable_targets(self) -> set[str]:
         """The nodes that are not worth waiting for as targets."""
-        return {name for name, ms in self.down.items() if ms >= TARGET_PATIENCE_MS}
+        return {name for name, ms in self.down.items() if ms >= TARGET_TIMEOUT_MS}
 
 
-def lost(map: Map, facts: Facts) -> set[str]:
+def due_for_repair(map: Map, observed: Observations) -> set[str]:
     """The nodes whose replicas are due for repair."""
     return {
         name
         for name, node in map.nodes.items()
-        if 0 < 1000 * map.policy.repair_after_s <= facts.down.get(name, 0)
+        if 0 < 1000 * map.policy.repair_after_s <= observed.down.get(name, 0)
         and not node.drained_until_ms
     }
 
 
-def can_decide(map: Map, nodes: Collection[str], facts: Facts) -> bool:
+def has_quorum(map: Map, nodes: Collection[str], observed: Observations) -> bool:
     """Whether a group on these nodes has a quorum.  Of two, one may be gone for good."""
     left = [name for name in nodes if not map.nodes[name].is_gone]
-    return facts.has_majority(left if len(nodes) == 2 else nodes)
+    return observed.has_majority(left if len(nodes) == 2 else nodes)
 
 
-def holders(map: Map, but: Collection[str] = ()) -> list[Node]:
+def eligible_nodes(map: Map, but: Collection[str] = ()) -> list[Node]:
     """The nodes that may hold replicas, by name."""
     nodes = (map.nodes[name] for name in sorted(map.nodes) if name not in but)
     return [node for node in nodes if node.weight and not node.leaving]
@@ -90,7 +95,7 @@ def shortage(replicas: int | Mapping[str, int], nodes: Sequence[Node]) -> dict[s
     return dict((Counter(replicas) - Counter(node.dc for node in nodes)).items())
 
 
-def soon(group: Group) -> tuple[str, ...]:
+def nodes_after_move(group: Group) -> tuple[str, ...]:
     """A group's nodes after the move under way."""
     move = group.move
     if move is None or move.undo:
@@ -98,9 +103,9 @@ def soon(group: Group) -> tuple[str, ...]:
     return _after(group.nodes, *(each.node if each else "" for each in (move.source, move.target)))
 
 
-def wanted(group: Group) -> tuple[str, ...]:
+def planned_nodes(group: Group) -> tuple[str, ...]:
     """A group's nodes after all that is planned."""
-    return group.goal or soon(group)
+    return group.goal or nodes_after_move(group)
 
 
 def _after(nodes: Sequence[str], source: str, target: str) -> tuple[str, ...]:
@@ -111,13 +116,15 @@ def _after(nodes: Sequence[str], source: str, target: str) -> tuple[str, ...]:
 # --- goals --------------------------------------------------------------------------------------
 
 
-def balanced(map: Map, facts: Facts) -> Sliced[Goals]:
+def balanced_goals(map: Map, observed: Observations) -> Steps[Goals]:
     """The goals that give every node its share.  There must be no `shortage` of `holders`."""
     shards, policy = map.shards, map.policy
-    held = [soon(shard) for shard in shards]
+    held = [nodes_after_move(shard) for shard in shards]
     yield
-    nodes = holders(map)
-    for name in sorted(lost(map, facts) | facts.absent().difference(*held)):
+    nodes = eligible_nodes(map)
+    for name in sorted(
+        due_for_repair(map, observed) | observed.unavailable_targets().difference(*held)
+    ):
         others = [node for node in nodes if node.name != name]
         nodes = nodes if shortage(policy.replicas, others) else others
     # Goals that are still good stay, or a repeated wish would begin the work anew.
@@ -126,41 +133,45 @@ def balanced(map: Map, facts: Facts) -> Sliced[Goals]:
     if sets != planned != held:
         sets = yield from placed(nodes, held, policy.replicas)
     goals = dict(enumerate((yield from ordered(map.nodes, sets, policy.leaders))))
-    for group in services(map):
-        goals[group.number] = service_goal(map, group, facts)
-    return (yield from avoiding(map, goals, facts))
+    for group in service_groups(map):
+        goals[group.number] = service_goal(map, group, observed)
+    return (yield from with_replacements(map, goals, observed))
 
 
-def reordered(map: Map) -> Sliced[Goals]:
+def leader_balanced_goals(map: Map) -> Steps[Goals]:
     """The goals of the shards that balance their leads, and copy nothing."""
-    sets = [wanted(shard) for shard in map.shards]
+    sets = [planned_nodes(shard) for shard in map.shards]
     return dict(enumerate((yield from ordered(map.nodes, sets, map.policy.leaders))))
 
 
-def services(map: Map) -> list[Group]:
+def service_groups(map: Map) -> list[Group]:
     """The groups that are no shards."""
     return [map.groups[number] for number in (MAP_GROUP, CELL_GROUP) if number in map.groups]
 
 
-def service_room(map: Map, group: Group, facts: Facts) -> tuple[list[Node], int]:
+def service_candidates(map: Map, group: Group, observed: Observations) -> tuple[list[Node], int]:
     """The nodes that can hold the map group or the cell, and how many of them should."""
-    nodes = holders(map, (facts.absent() | lost(map, facts)) - set(group.nodes)) or holders(map)
+    nodes = eligible_nodes(
+        map, (observed.unavailable_targets() | due_for_repair(map, observed)) - set(group.nodes)
+    ) or eligible_nodes(map)
     if group.number == CELL_GROUP and map.policy.cell_replicas:
         return nodes, min(map.policy.cell_replicas, len(nodes))
     # Two nodes both get a replica: a single one could not be fetched after a lost disk.
     return nodes, 2 if len(nodes) == 2 else min(SERVICE_REPLICAS, (len(nodes) - 1) | 1)
 
 
-def service_goal(map: Map, group: Group, facts: Facts) -> tuple[str, ...]:
+def service_goal(map: Map, group: Group, observed: Observations) -> tuple[str, ...]:
     """The goal of the map group or the cell.  They move to be spread better, never for balance:
     ZooKeeper clients have a fixed list of hosts."""
-    room, count = service_room(map, group, facts)
-    up = [node for node in room if node.name not in facts.down]
+    room, count = service_candidates(map, group, observed)
+    up = [node for node in room if node.name not in observed.down]
     if count < len(group.replicas) and count <= len(up):
         room = up
-    planned = wanted(group)
+    planned = planned_nodes(group)
     order = {node.name: [*planned, *group.nodes, node.name].index(node.name) for node in room}
-    room.sort(key=lambda n: (n.name not in planned, n.name in facts.down, order[n.name], -n.weight))
+    room.sort(
+        key=lambda n: (n.name not in planned, n.name in observed.down, order[n.name], -n.weight)
+    )
     dcs: Counter[str] = Counter()
     zones: Counter[tuple[str, str]] = Counter()
     rank = {}
@@ -175,18 +186,18 @@ def service_goal(map: Map, group: Group, facts: Facts) -> tuple[str, ...]:
     return tuple(sorted(rank, key=rank.__getitem__))
 
 
-def avoiding(map: Map, goals: Goals, facts: Facts) -> Sliced[Goals]:
+def with_replacements(map: Map, goals: Goals, observed: Observations) -> Steps[Goals]:
     """The goals of all groups, with stand-ins for leaving nodes, lost nodes and absent targets,
     where the policy allows.  Nodes with enough memory and disk come first.  A group that has lost a
     voter also gets a stand-in for a target without room, if one has room.  Nothing else moves."""
     leaving = map.leaving
-    out, absent = leaving | lost(map, facts), facts.absent()
+    out, absent = leaving | due_for_repair(map, observed), observed.unavailable_targets()
     if not out and not absent:
         return goals
     load = Counter([name for number in goals if number < MAP_GROUP for name in goals[number]])
-    nodes, found = holders(map), dict(goals)
-    planned = yield from load_of(facts.capacity, goals.items())
-    held, dead = (yield from current_load(facts.capacity, map)), out.intersection(facts.down)
+    nodes, found = eligible_nodes(map), dict(goals)
+    planned = yield from projected_usage(observed.capacity, goals.items())
+    held, dead = (yield from current_usage(observed.capacity, map)), out.intersection(observed.down)
     for at, (number, names) in enumerate(goals.items()):
         group = map.groups[number]
         by_dc = number < MAP_GROUP and not isinstance(map.policy.replicas, int)
@@ -196,40 +207,44 @@ def avoiding(map: Map, goals: Goals, facts: Facts) -> Sliced[Goals]:
             must_go = name in out or (is_target and name in absent)
             if not must_go and not (is_target and is_short and held.obstacle(number, name)):
                 continue
-            if name not in leaving and not facts.has_majority(group.nodes):
+            if name not in leaving and not observed.has_majority(group.nodes):
                 continue  # it cannot move, and can only hope for this node
             room = [
                 node
                 for node in nodes
                 if node.name not in found[number]
-                and (name in leaving or node.name not in facts.down)
+                and (name in leaving or node.name not in observed.down)
                 and (not by_dc or node.dc == map.nodes[name].dc)
             ]
             able = [
                 node
                 for node in room
-                if node.name not in facts.down
+                if node.name not in observed.down
                 and not planned.obstacle(number, node.name)
                 and (must_go or not held.obstacle(number, node.name))
             ]
             if able or (room and must_go):
                 rest = [map.nodes[other] for other in found[number] if other != name]
-                taker = _stand_in(able or room, rest, group.nodes, load, facts)
-                planned.add(number, taker)
-                found[number] = _after(found[number], name, taker)
-                load[taker] += number < MAP_GROUP
-        yield from breath(at)
+                receiver = _best_replacement(able or room, rest, group.nodes, load, observed)
+                planned.add(number, receiver)
+                found[number] = _after(found[number], name, receiver)
+                load[receiver] += number < MAP_GROUP
+        yield from yield_point(at)
     return found
 
 
-def _stand_in(
-    room: Iterable[Node], rest: Sequence[Node], has: Sequence[str], load: Counter[str], facts: Facts
+def _best_replacement(
+    room: Iterable[Node],
+    rest: Sequence[Node],
+    has: Sequence[str],
+    load: Counter[str],
+    observed: Observations,
 ) -> str:
     dcs, zones = [node.dc for node in rest], [(node.dc, node.zone) for node in rest]
     return min(
         room,
         key=lambda node: (
-            node.name in facts.down,
+            node.name in observed.down,
             dcs.count(node.dc),
             zones.count((node.dc, node.zone)),
             node.name not in has,
@@ -238,7 +253,7 @@ def _stand_in(
     ).name
 
 
-def aimed(group: Group, goal: tuple[str, ...], job: int) -> Group:
+def with_goal(group: Group, goal: tuple[str, ...], job: int) -> Group:
     """A group with this goal; (): with none.  A move that does not lead there is taken back.  If
     only the order of the nodes differs, the goal is reached at once."""
     move = group.move
@@ -254,18 +269,18 @@ def aimed(group: Group, goal: tuple[str, ...], job: int) -> Group:
 # --- moves --------------------------------------------------------------------------------------
 
 
-def crowding(map: Map, names: Iterable[str]) -> int:
+def shared_zone_pairs(map: Map, names: Iterable[str]) -> int:
     """The pairs of these nodes that share a zone."""
     zones = [(map.nodes[name].dc, map.nodes[name].zone) for name in names]
     return sum(zones.count(zone) - 1 for zone in zones) // 2
 
 
-def _choices(
-    map: Map, nodes: Sequence[str], goal: Sequence[str], facts: Facts | None = None
+def _candidate_moves(
+    map: Map, nodes: Sequence[str], goal: Sequence[str], observed: Observations | None = None
 ) -> list[tuple[str, str]]:
     """The (source, target) that may come next: those that keep the group spread best.
 
-    With `facts`, a group that only shrinks chooses among the moves that leave it a majority.
+    With `observed`, a group that only shrinks chooses among the moves that leave it a majority.
     """
     sources = [name for name in nodes if name not in goal] or [""]
     targets = [name for name in goal if name not in nodes] or [""]
@@ -273,42 +288,44 @@ def _choices(
         sources = gone  # with it, no other pair would have a majority
         targets += [""] * (len(goal) < 2 and all(targets))
     pairs = [(source, target) for source in sources for target in targets if source or target]
-    if facts and not any(targets):
-        pairs = [pair for pair in pairs if facts.has_majority(_after(nodes, *pair))]
+    if observed and not any(targets):
+        pairs = [pair for pair in pairs if observed.has_majority(_after(nodes, *pair))]
     if len(pairs) < 2:
         return pairs
 
     def doubles(names: Sequence[str]) -> int:
         return len(names) - len({(map.nodes[name].dc, map.nodes[name].zone) for name in names})
 
-    def harm(source: str, target: str) -> tuple[bool, int, int]:
+    def cost(source: str, target: str) -> tuple[bool, int, int]:
         after = _after(nodes, source, target)
         dcs = [map.nodes[name].dc for name in after]
         surplus = sum(max(0, dcs.count(dc) - due.count(dc)) for dc in set(dcs))
-        return doubles(after) > most, surplus, crowding(map, after)
+        return doubles(after) > most, surplus, shared_zone_pairs(map, after)
 
     # Some move always keeps within this bound, but maybe not one that evens out the datacenters.
     most = max(doubles(nodes), doubles(goal))
     due = [map.nodes[name].dc for name in goal]
-    harms = [harm(*pair) for pair in pairs]
-    least = min(harms)
-    return [pair for pair, each in zip(pairs, harms, strict=True) if each == least]
+    costs = [cost(*pair) for pair in pairs]
+    least = min(costs)
+    return [pair for pair, each in zip(pairs, costs, strict=True) if each == least]
 
 
-def left(map: Map, group: Group) -> list[tuple[str, str]]:
+def remaining_moves(map: Map, group: Group) -> list[tuple[str, str]]:
     """The (source, target) of a group's moves that are not routed yet, the one under way first."""
     found = []
     if (move := group.move) and not move.undo:
         source, target = (each.node if each else "" for each in (move.source, move.target))
         found.append((source, target))
-    nodes = soon(group) if group.goal else ()
-    while group.goal and (pairs := _choices(map, nodes, group.goal)):
+    nodes = nodes_after_move(group) if group.goal else ()
+    while group.goal and (pairs := _candidate_moves(map, nodes, group.goal)):
         found.append(pairs[0])
         nodes = _after(nodes, *pairs[0])
     return found
 
 
-def next_moves(map: Map, facts: Facts, load: Load | None = None) -> list[tuple[int, str, str]]:
+def next_moves(
+    map: Map, observed: Observations, load: ProjectedUsage | None = None
+) -> list[tuple[int, str, str]]:
     """The (group, source, target) of the moves to begin now, within the policy's limit.
 
     Groups that are a voter short come first, then those on leaving nodes.  With a `load`, a move
@@ -319,7 +336,7 @@ def next_moves(map: Map, facts: Facts, load: Load | None = None) -> list[tuple[i
     most, splitting = map.policy.moves, map.splitting
     giving = Counter(move.source.node for _, move in map.moves() if move.source)
     taking = Counter(move.target.node for _, move in map.moves() if move.target)
-    down, leaving = set(facts.down), map.leaving
+    down, leaving = set(observed.down), map.leaving
     no_source = {name for name in giving if giving[name] >= most}
     no_target = {name for name in taking if taking[name] >= most} | down
     waiting = sorted(
@@ -336,14 +353,14 @@ def next_moves(map: Map, facts: Facts, load: Load | None = None) -> list[tuple[i
             continue
         pairs = [
             (source, target)
-            for source, target in _choices(map, nodes, group.goal, facts)
+            for source, target in _candidate_moves(map, nodes, group.goal, observed)
             if source not in no_source
             and target not in no_target
             and all(debt.node != target for debt in group.debts)
-            and facts.has_majority(_after(nodes, source, target))
+            and observed.has_majority(_after(nodes, source, target))
             and not (load and load.obstacle(number, target))
         ]
-        if pairs and can_decide(map, nodes, facts):
+        if pairs and has_quorum(map, nodes, observed):
             source, target = min(pairs, key=lambda pair: pair[0] not in down)
             found.append((number, source, target))
             if load:
@@ -352,6 +369,6 @@ def next_moves(map: Map, facts: Facts, load: Load | None = None) -> list[tuple[i
                 busy[name] += 1
                 if name and busy[name] >= most:
                     full.add(name)
-            if len(found) == BEGUN_AT_ONCE:
+            if len(found) == MOVES_BEGUN_MAX:
                 break
     return found

@@ -9,11 +9,11 @@ from msgspec.structs import replace
 
 from ringleader.runtime.membership.map.cluster_map import Group, Job, Map
 from ringleader.runtime.membership.planner import goal
-from ringleader.runtime.membership.planner.balance import Sliced, breath
-from ringleader.runtime.membership.planner.goal import Facts, Goals
+from ringleader.runtime.membership.planner.balance import Steps, yield_point
+from ringleader.runtime.membership.planner.goal import Goals, Observations
 
 #: Jobs that stay in the map after their end.
-ENDED_KEPT: Final = 16
+ENDED_JOBS_MAX: Final = 16
 
 
 def running(map: Map) -> list[Job]:
@@ -21,9 +21,9 @@ def running(map: Map) -> list[Job]:
     return [job for _, job in sorted(map.jobs.items()) if job.state == "running"]
 
 
-def drafted(map: Map, facts: Facts, kind: str, title: str, node: str = "") -> Job:
+def find_or_draft(map: Map, observed: Observations, kind: str, title: str, node: str = "") -> Job:
     """The running job of this title, or a new one that is not in the map yet."""
-    new = Job(max(map.jobs, default=0) + 1, kind, title, node, started_ms=facts.now_ms)
+    new = Job(max(map.jobs, default=0) + 1, kind, title, node, started_ms=observed.now_ms)
     return next((job for job in running(map) if job.title == title), new)
 
 
@@ -33,19 +33,19 @@ def waits_for(job: Job, group: Group) -> bool:
         return False
     if group.job <= job.id:
         return group.job == job.id
-    return not job.node or (job.node in group.nodes) != (job.node in goal.wanted(group))
+    return not job.node or (job.node in group.nodes) != (job.node in goal.planned_nodes(group))
 
 
-def assigned(map: Map, goals: Goals, job: Job | None, facts: Facts) -> Sliced[Map]:
+def assign_goals(map: Map, goals: Goals, job: Job | None, observed: Observations) -> Steps[Map]:
     """The map with these goals.  Groups that get other nodes pass to the job, if one is given.
     It enters the map only if it has work."""
     groups = []
     for at, (number, names) in enumerate(goals.items()):
         group = map.groups[number]
-        if names != (before := goal.wanted(group)):
+        if names != (before := goal.planned_nodes(group)):
             owner = job.id if job and set(names) != set(before) else group.job
-            groups.append(goal.aimed(group, names, owner))
-        yield from breath(at)
+            groups.append(goal.with_goal(group, names, owner))
+        yield from yield_point(at)
     if not groups:
         return map
     if job and any(group.job == job.id for group in groups):
@@ -55,10 +55,10 @@ def assigned(map: Map, goals: Goals, job: Job | None, facts: Facts) -> Sliced[Ma
     size: Counter[int] = Counter()
     for at, changed in enumerate(groups):
         for sign, group in ((-1, map.groups[changed.number]), (1, changed)):
-            for _, target in goal.left(map, group):
+            for _, target in goal.remaining_moves(map, group):
                 moves[group.job] += sign
-                size[group.job] += sign * bool(target) * facts.sizes.get(group.number, 0)
-        yield from breath(at, 8)
+                size[group.job] += sign * bool(target) * observed.sizes.get(group.number, 0)
+        yield from yield_point(at, 8)
     counted = (
         replace(
             each,
@@ -70,11 +70,11 @@ def assigned(map: Map, goals: Goals, job: Job | None, facts: Facts) -> Sliced[Ma
     return new.with_jobs(*counted)
 
 
-def ended(map: Map, job: Job, facts: Facts, *, cancelled: bool = False) -> Map:
+def end(map: Map, job: Job, observed: Observations, *, cancelled: bool = False) -> Map:
     """The map with this job over, and without those that ended long before."""
     state = "cancelled" if cancelled else "done"
-    jobs = map.jobs | {job.id: replace(job, state=state, ended_ms=facts.now_ms)}
+    jobs = map.jobs | {job.id: replace(job, state=state, ended_ms=observed.now_ms)}
     over = sorted((each.ended_ms, each.id) for each in jobs.values() if each.state != "running")
     # The highest id stays, so that none is used twice.
-    dropped = {id for _, id in over[:-ENDED_KEPT]} - {max(jobs), job.id}
+    dropped = {id for _, id in over[:-ENDED_JOBS_MAX]} - {max(jobs), job.id}
     return replace(map, jobs={id: each for id, each in jobs.items() if id not in dropped})

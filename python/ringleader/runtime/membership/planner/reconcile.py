@@ -1,4 +1,4 @@
-"""The changes of the map that need no operator.  The coordinator calls `tidy` now and then."""
+"""The changes of the map that need no operator.  The coordinator calls `reconcile` now and then."""
 
 from __future__ import annotations
 
@@ -8,51 +8,51 @@ from msgspec.structs import replace
 
 from ringleader.runtime.membership.map.cluster_map import Map
 from ringleader.runtime.membership.planner import goal, jobs
-from ringleader.runtime.membership.planner.balance import SLICE, Sliced, breath
-from ringleader.runtime.membership.planner.goal import Facts, Goals
+from ringleader.runtime.membership.planner.balance import SHARDS_PER_STEP, Steps, yield_point
+from ringleader.runtime.membership.planner.goal import Goals, Observations
 
 #: How long an emptied node may be down before it is forgotten with its files undeleted.
-DEBT_PATIENCE_MS: Final = 5_000
+DOWN_TIMEOUT_MS: Final = 5_000
 #: The same for a node that answers, but deletes nothing, as when its disk hangs.
 DELETE_TIMEOUT_MS: Final = 10_000
 #: Removed nodes that the map remembers.  Earlier ones are refused as strangers.
-REMOVED_KEPT: Final = 256
+REMOVED_NODES_MAX: Final = 256
 
 
-def tidy(map: Map, facts: Facts) -> Sliced[Map]:
+def reconcile(map: Map, observed: Observations) -> Steps[Map]:
     """End what is over, and find other nodes for those that are gone.  Mostly nothing changes."""
-    map = _expired(map, facts.now_ms)
+    map = _expire(map, observed.now_ms)
     if not map.policy.paused:
-        map = yield from _repaired(map, facts)
-        for group in goal.services(map):
-            if goal.service_room(map, group, facts)[1] != len(goal.wanted(group)):
-                names = goal.service_goal(map, group, facts)
-                map = yield from jobs.assigned(map, {group.number: names}, None, facts)
-    map = yield from _arrived(map)
+        map = yield from _repair(map, observed)
+        for group in goal.service_groups(map):
+            if goal.service_candidates(map, group, observed)[1] != len(goal.planned_nodes(group)):
+                names = goal.service_goal(map, group, observed)
+                map = yield from jobs.assign_goals(map, {group.number: names}, None, observed)
+    map = yield from _clear_reached_goals(map)
     for name in sorted(map.leaving):
-        map = _forgotten(map, name, facts)
+        map = _remove_if_empty(map, name, observed)
         yield
-    return (yield from _finished(map, facts))
+    return (yield from _end_finished_jobs(map, observed))
 
 
-def _expired(map: Map, now_ms: int) -> Map:
+def _expire(map: Map, now_ms: int) -> Map:
     over = [node for node in map.nodes.values() if 0 < node.drained_until_ms <= now_ms]
     valid = {name: each for name, each in map.invitations.items() if each.expires_ms > now_ms}
     map = map.with_nodes(*(replace(node, drained_until_ms=0) for node in over))
     return replace(map, invitations=valid)
 
 
-def _repaired(map: Map, facts: Facts) -> Sliced[Map]:
-    lost = goal.lost(map, facts)
+def _repair(map: Map, observed: Observations) -> Steps[Map]:
+    lost = goal.due_for_repair(map, observed)
     leaving = map.leaving
-    if not lost and not leaving and not facts.absent():
+    if not lost and not leaving and not observed.unavailable_targets():
         return map
-    before = {number: goal.wanted(group) for number, group in map.groups.items()}
+    before = {number: goal.planned_nodes(group) for number, group in map.groups.items()}
     yield
-    after = yield from goal.avoiding(map, before, facts)
+    after = yield from goal.with_replacements(map, before, observed)
     if not all(leaving.isdisjoint(names) for names in after.values()):
         # After a cancel, a group can have more replicas than there are nodes to stand in.
-        whole = yield from goal.balanced(map, facts)
+        whole = yield from goal.balanced_goals(map, observed)
         after |= {n: whole[n] for n, names in after.items() if not leaving.isdisjoint(names)}
     by_cause: dict[str, Goals] = {}
     for number, names in after.items():
@@ -65,28 +65,28 @@ def _repaired(map: Map, facts: Facts) -> Sliced[Map]:
         if name in leaving:
             job = next((each for each in jobs.running(map)[::-1] if each.node == name), None)
         elif name in lost and any(name in group.nodes for group in groups):
-            job = jobs.drafted(map, facts, "repair", f"repair {name}", name)
+            job = jobs.find_or_draft(map, observed, "repair", f"repair {name}", name)
         else:
             note = f"{name} was down and did not get its share: rebalance when it is back"
-            if name not in facts.down:
+            if name not in observed.down:
                 note = f"{name} had no room and did not get its share: rebalance when it has room"
             hit = {group.job for group in groups}
             map = map.with_jobs(*(replace(j, note=note) for j in jobs.running(map) if j.id in hit))
-        map = yield from jobs.assigned(map, goals, job, facts)
+        map = yield from jobs.assign_goals(map, goals, job, observed)
     return map
 
 
-def _arrived(map: Map) -> Sliced[Map]:
+def _clear_reached_goals(map: Map) -> Steps[Map]:
     """Without the goals that are reached."""
     groups = []
     for at, group in enumerate(map.groups.values()):
-        if (group.goal or group.job) and set(goal.wanted(group)) == set(group.nodes):
-            groups.append(group if group.move else goal.aimed(group, group.goal, group.job))
-        yield from breath(at, 8 * SLICE)
+        if (group.goal or group.job) and set(goal.planned_nodes(group)) == set(group.nodes):
+            groups.append(group if group.move else goal.with_goal(group, group.goal, group.job))
+        yield from yield_point(at, 8 * SHARDS_PER_STEP)
     return map.with_groups(*groups)
 
 
-def _forgotten(map: Map, name: str, facts: Facts) -> Map:
+def _remove_if_empty(map: Map, name: str, observed: Observations) -> Map:
     """Without a leaving node, if it is empty.  Its former replicas are members of no group, so it
     is safe to leave their files behind."""
     if any(name in group.goal or group.on(name) for group in map.groups.values()):
@@ -96,18 +96,18 @@ def _forgotten(map: Map, name: str, facts: Facts) -> Map:
         for group in map.groups.values()
         if group.debts and (debts := tuple(d for d in group.debts if d.node != name)) != group.debts
     ]
-    is_deleting = facts.owing.get(name, 0) < DELETE_TIMEOUT_MS
-    if cleared and is_deleting and facts.down.get(name, 0) < DEBT_PATIENCE_MS:
+    is_deleting = observed.deleting_ms.get(name, 0) < DELETE_TIMEOUT_MS
+    if cleared and is_deleting and observed.down.get(name, 0) < DOWN_TIMEOUT_MS:
         return map
     return replace(
         map.with_groups(*cleared),
         nodes={other: node for other, node in map.nodes.items() if other != name},
         invitations={other: each for other, each in map.invitations.items() if other != name},
-        removed=dict([*map.removed.items(), (name, map.nodes[name].disk)][-REMOVED_KEPT:]),
+        removed=dict([*map.removed.items(), (name, map.nodes[name].disk)][-REMOVED_NODES_MAX:]),
     )
 
 
-def _finished(map: Map, facts: Facts) -> Sliced[Map]:
+def _end_finished_jobs(map: Map, observed: Observations) -> Steps[Map]:
     """Without the running jobs that have nothing left to do."""
     leaving = map.leaving
     for job in jobs.running(map):
@@ -115,12 +115,12 @@ def _finished(map: Map, facts: Facts) -> Sliced[Map]:
             if len(map.shards) < map.policy.shards or map.splitting:
                 continue
             # A child is led where its parent is.  More shards can be shared out more evenly.
-            goals = yield from goal.reordered(map)
-            map = yield from jobs.assigned(map, goals, None, facts)
-            map = jobs.ended(replace(map, policy=replace(map.policy, shards=0)), job, facts)
+            goals = yield from goal.leader_balanced_goals(map)
+            map = yield from jobs.assign_goals(map, goals, None, observed)
+            map = jobs.end(replace(map, policy=replace(map.policy, shards=0)), job, observed)
         elif job.kind in ("remove", "replace") and job.node in leaving:
             continue
         elif not any(jobs.waits_for(job, group) for group in map.groups.values()):
-            map = jobs.ended(map, job, facts)
+            map = jobs.end(map, job, observed)
         yield
     return map

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import Literal
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from ringleader.runtime.membership.map.cluster_map import Count
 
 
-class _Wish(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+class _AdminRequest(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """A release refuses a wish that it understands only in part."""
 
 
-class Add(_Wish, frozen=True, tag="Add"):
+class Add(_AdminRequest, frozen=True, tag="Add"):
     """Invite a machine.  `secret` is the key that it has to prove.  No `dc`: the only one."""
 
     name: str
@@ -23,7 +23,7 @@ class Add(_Wish, frozen=True, tag="Add"):
     weight: float = 1.0
 
 
-class Join(_Wish, frozen=True, tag="Join"):
+class Join(_AdminRequest, frozen=True, tag="Join"):
     """An invited machine has proved its secret."""
 
     name: str
@@ -38,7 +38,7 @@ class Join(_Wish, frozen=True, tag="Join"):
     knows: int = 4
 
 
-class Describe(_Wish, frozen=True, tag="Describe"):
+class Describe(_AdminRequest, frozen=True, tag="Describe"):
     """What a node says of itself.
 
     Attributes:
@@ -55,7 +55,7 @@ class Describe(_Wish, frozen=True, tag="Describe"):
     cell_replicas: Count = 0
 
 
-class SetNode(_Wish, frozen=True, tag="SetNode"):
+class SetNode(_AdminRequest, frozen=True, tag="SetNode"):
     """Change a node.  None: as it is."""
 
     name: str
@@ -70,7 +70,7 @@ class SetNode(_Wish, frozen=True, tag="SetNode"):
     second_port: int | None = None
 
 
-class SetPolicy(_Wish, frozen=True, tag="SetPolicy"):
+class SetPolicy(_AdminRequest, frozen=True, tag="SetPolicy"):
     """Change the `Policy`.  None: as it is."""
 
     replicas: int | dict[str, int] | None = None
@@ -82,21 +82,21 @@ class SetPolicy(_Wish, frozen=True, tag="SetPolicy"):
     moved: str | None = None
 
 
-class Drain(_Wish, frozen=True, tag="Drain"):
+class Drain(_AdminRequest, frozen=True, tag="Drain"):
     """Keep leads and repair away from a node for a time.  0 seconds end that."""
 
     name: str
     seconds: Count = 3600
 
 
-class Remove(_Wish, frozen=True, tag="Remove"):
+class Remove(_AdminRequest, frozen=True, tag="Remove"):
     """Empty a node and forget it, or withdraw its invitation.  `is_gone`: as in `Node`."""
 
     name: str
     is_gone: bool = False
 
 
-class Replace(_Wish, frozen=True, tag="Replace"):
+class Replace(_AdminRequest, frozen=True, tag="Replace"):
     """Give one node's replicas to another, which is invited with `secret` if it is new."""
 
     old: str
@@ -104,31 +104,31 @@ class Replace(_Wish, frozen=True, tag="Replace"):
     secret: bytes = b""
 
 
-class Rebalance(_Wish, frozen=True, tag="Rebalance"):
+class Rebalance(_AdminRequest, frozen=True, tag="Rebalance"):
     """Give every node its share."""
 
 
-class Pause(_Wish, frozen=True, tag="Pause"):
+class Pause(_AdminRequest, frozen=True, tag="Pause"):
     """Halt all moves."""
 
 
-class Resume(_Wish, frozen=True, tag="Resume"):
+class Resume(_AdminRequest, frozen=True, tag="Resume"):
     """End a pause."""
 
 
-class Cancel(_Wish, frozen=True, tag="Cancel"):
+class Cancel(_AdminRequest, frozen=True, tag="Cancel"):
     """End a job.  What has moved stays."""
 
     job: int
 
 
-class Split(_Wish, frozen=True, tag="Split"):
+class Split(_AdminRequest, frozen=True, tag="Split"):
     """Split shards until there are this many."""
 
     shards: int
 
 
-class RotateKey(_Wish, frozen=True, tag="RotateKey"):
+class RotateKey(_AdminRequest, frozen=True, tag="RotateKey"):
     """Replace the admin key with this one."""
 
     key: bytes
@@ -137,25 +137,25 @@ class RotateKey(_Wish, frozen=True, tag="RotateKey"):
         return "RotateKey()"
 
 
-Wish = (
+AdminRequest = (
     Add | Join | Describe | SetNode | SetPolicy | Drain | Remove | Replace
     | Rebalance | Pause | Resume | Cancel | Split | RotateKey
 )  # fmt: skip
 
 
-class Request(Struct, frozen=True):
+class AdminEnvelope(Struct, frozen=True):
     """One call of an operator, in MessagePack.  Without a wish, the answer is the status.
 
     The node that takes the call sets `rotations` to that of the key which the operator has proved.
     So the coordinator can tell a former key, even if that node's map is out of date.
     """
 
-    wish: Wish | None = None
+    request: AdminRequest | None = field(name="wish", default=None)
     dry_run: bool = False
     rotations: int | None = None
 
 
-class Planned(Struct, frozen=True, gc=False):
+class PlannedMove(Struct, frozen=True, gc=False):
     """One move.  Without a source the group grows; without a target it shrinks."""
 
     group: int
@@ -164,7 +164,7 @@ class Planned(Struct, frozen=True, gc=False):
     bytes: int
 
 
-class Survives(Struct, frozen=True):
+class FaultTolerance(Struct, frozen=True):
     """How many places of one kind may be lost, whichever they are, while shards and locks serve."""
 
     nodes: int = 0
@@ -172,7 +172,7 @@ class Survives(Struct, frozen=True):
     dcs: int = 0
 
 
-class Plan(Struct, frozen=True):
+class ChangePlan(Struct, frozen=True):
     """What follows from a wish.
 
     Attributes:
@@ -188,17 +188,17 @@ class Plan(Struct, frozen=True):
     changes: bool = False
     job: int = 0
     invited: str = ""
-    moves: tuple[Planned, ...] = ()
+    moves: tuple[PlannedMove, ...] = ()
     leads: int = 0
     bytes: int = 0
     seconds: float = 0.0
     rate: int = 0
-    before: Survives = Survives()
-    after: Survives = Survives()
+    before: FaultTolerance = FaultTolerance()
+    after: FaultTolerance = FaultTolerance()
     notes: tuple[str, ...] = ()
 
 
-class Reply(Struct, frozen=True):
+class AdminReply(Struct, frozen=True):
     """The answer to a wish.
 
     Attributes:
@@ -209,4 +209,4 @@ class Reply(Struct, frozen=True):
     outcome: Literal["done", "refused", "later"]
     reason: str = ""
     epoch: int = 0
-    plan: Plan = Plan()
+    plan: ChangePlan = ChangePlan()

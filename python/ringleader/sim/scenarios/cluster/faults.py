@@ -136,7 +136,7 @@ class ClusterNemesis(Nemesis):
             repeat(node, random.choice(old), random.randrange(site.election_us))
 
     def _change(self, decision: Decision, random: Random) -> None:
-        self.operator.wish(random)
+        self.operator.submit_random(random)
         if random.random() < 0.4:
             self._regrets[random.choice([Step.LEARN, Step.LEARN, *Step])] = random
 
@@ -170,7 +170,7 @@ class ClusterNemesis(Nemesis):
                 (it := site.nodes.get(name)) and (it.is_broken or it.disk.flipped or it.rollback)
             ):
                 return False
-        if any(getattr(wish, "is_gone", False) for wish in self.operator.open.values()):
+        if any(getattr(request, "is_gone", False) for request in self.operator.open.values()):
             return False
         for number, group in map.groups.items():
             facts = site.truth.groups[number]

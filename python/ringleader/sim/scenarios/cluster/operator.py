@@ -25,7 +25,7 @@ from ringleader.runtime.membership.map.cluster_map import (
 from ringleader.runtime.membership.map.interfaces import AgentState, LocalReplica
 from ringleader.runtime.membership.moves.local_replicas import placed
 from ringleader.runtime.membership.planner import goal, requests
-from ringleader.runtime.membership.planner.requests import Reply, Request, Wish
+from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, AdminRequest
 from ringleader.sim.scenarios.cluster.computer import Computer, Site
 
 SHARDS: Final = 4
@@ -48,7 +48,7 @@ class Operator:
         self.site = site
         self.fewest = fewest
         self.random = Random(f"{site.seed}:operator")
-        self.open: dict[int, Wish] = {}
+        self.open: dict[int, AdminRequest] = {}
         self._asked = self._named = self._tries = 0
 
     def _name(self) -> str:
@@ -76,18 +76,18 @@ class Operator:
         for computer in site.nodes.values():
             site.clock.after(self.random.randrange(site.election_us // 4), computer.start, 0)
 
-    def ask(self, wish: Wish, then: Callable[[], None] = lambda: None) -> None:
+    def ask(self, request: AdminRequest, then: Callable[[], None] = lambda: None) -> None:
         """Make a wish.  `then` follows if it is granted."""
         site, truth = self.site, self.site.truth
         id = self._asked = self._asked + 1
-        self.open[id] = wish
+        self.open[id] = request
 
         def answered(data: bytes) -> None:
-            reply = msgspec.msgpack.decode(data, type=Reply)
+            reply = msgspec.msgpack.decode(data, type=AdminReply)
             if reply.outcome != "later" and id in self.open:
                 del self.open[id]
-                truth.note(wish, reply.outcome, reply.reason)
-                truth.coverage[f"wishes {reply.outcome}: {type(wish).__name__}"] += 1
+                truth.note(request, reply.outcome, reply.reason)
+                truth.coverage[f"wishes {reply.outcome}: {type(request).__name__}"] += 1
                 if reply.outcome == "done":
                     then()
 
@@ -98,15 +98,15 @@ class Operator:
                 if nodes:
                     node = self.random.choice(nodes)
                     node.run(node.process.agent.status)
-                    request = msgspec.msgpack.encode(Request(wish))
-                    node.run(node.process.agent.admin, request, answered)
+                    data = msgspec.msgpack.encode(AdminEnvelope(request))
+                    node.run(node.process.agent.admin, data, answered)
 
         site.clock.after(0, again)
 
     def add(self, random: Random) -> None:
         name, dc = self._name(), random.choice(self.site.profile.nodes)
-        wish = requests.Add(name, _SECRET, dc, random.choice(ZONES), random.choice((1, 1, 2)))
-        self.ask(wish, partial(self._join, name))
+        request = requests.Add(name, _SECRET, dc, random.choice(ZONES), random.choice((1, 1, 2)))
+        self.ask(request, partial(self._join, name))
 
     def replace(self, old: str) -> None:
         name = self._name()
@@ -121,7 +121,7 @@ class Operator:
 
         self.ask(requests.Join(name, _SECRET, _disk_of(name), knows=NEWEST), start)
 
-    def wish(self, random: Random) -> None:
+    def submit_random(self, random: Random) -> None:
         """Ask for anything, sensible or not."""
         site = self.site
         map = site.truth.map if site.truth.map.epoch else site.draft
@@ -139,11 +139,11 @@ class Operator:
         else:
             self.ask(self._setting(map, name, random))
 
-    def _setting(self, map: Map, name: str, random: Random) -> Wish:
+    def _setting(self, map: Map, name: str, random: Random) -> AdminRequest:
         count = random.randint(self.fewest, self.fewest + 2)
         dcs = [node.dc for node in map.nodes.values()]
         some = random.sample(dcs, count) if count <= len(dcs) else dcs[:1] * count
-        wishes: list[Wish] = [
+        wishes: list[AdminRequest] = [
             requests.SetNode(name, weight=random.choice((0, 0.5, 3))),
             requests.SetNode(name, zone=random.choice(ZONES)),
             requests.SetPolicy(replicas=count),
@@ -187,7 +187,7 @@ class Operator:
         """Remove a dead node that has one of two replicas.  That may need a new node first."""
         map = self.site.truth.map
         old = map.nodes[name]
-        if goal.shortage(map.policy.replicas, goal.holders(map, [name])):
+        if goal.shortage(map.policy.replicas, goal.eligible_nodes(map, [name])):
             new = self._name()
             self.ask(requests.Add(new, _SECRET, old.dc, old.zone), partial(self._join, new))
         else:

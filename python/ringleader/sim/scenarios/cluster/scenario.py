@@ -75,7 +75,7 @@ class Elastic:
 
     def unfinished(self) -> Iterator[str]:
         self.operator.tidy()
-        yield from (f"{wish} has no answer" for wish in self.operator.open.values())
+        yield from (f"{request} has no answer" for request in self.operator.open.values())
         yield from ending.unfinished(self.site)
 
     def _restless(self) -> Iterator[str]:
