@@ -29,7 +29,7 @@ RECORDED = recorded()
 IN_MEMORY = {connection._Request}
 #: `msgspec.structs.asdict` turns these structs into JSON, and it ignores `msgspec.field(name=)`.
 ENCODED_BY_ATTRIBUTE = [
-    addresses.Record,
+    addresses.AddressRecord,
     cluster_map.Policy,
     report.Status,
     report.MoveStatus,

@@ -52,7 +52,7 @@ PROBES_MAX: Final = 1024
 #: Replicas per key under a policy.
 REPLICAS_MAX: Final = 255
 #: Policies whose precomputed tables a locator keeps. The oldest is dropped for a new one.
-POLICIES_KEPT_MAX: Final = 8
+POLICIES_CACHED_MAX: Final = 8
 #: Table of the successors of all points of a ring, for one policy. If it would be larger, the ring
 #: is walked for every key.
 SUCCESSORS_BYTES_MAX: Final = 2**28
@@ -164,25 +164,25 @@ PEER_CALLS_MAX: Final = 2**16
 PEER_QUEUE_BYTES_MAX: Final = 2**26
 #: Bytes of responses queued for one peer. If there are more, its requests are refused before they
 #: are executed. Otherwise a peer that reads slowly would fill the memory of both nodes.
-PEER_ANSWER_BYTES_MAX: Final = 2**24
+PEER_RESPONSE_BYTES_MAX: Final = 2**24
 #: If more bytes of responses are queued, responses longer than PEER_LONG_REPLY_BYTES are dropped.
 #: Their outcome is then unknown.
-PEER_UNTAKEN_BYTES_MAX: Final = 2**26
+PEER_UNREAD_BYTES_MAX: Final = 2**26
 PEER_LONG_REPLY_BYTES: Final = 2**12
 #: Requests executed between two checks of that limit.
-PEER_REQUESTS_TOGETHER: Final = 16
+PEER_STEP_REQUESTS: Final = 16
 #: Accepted connections that have not yet sent their HELLO.
-PEER_STRANGERS_MAX: Final = 64
+PEER_UNAUTHENTICATED_MAX: Final = 64
 #: Secrets that a node offers to authenticate with: the admin key and two passwords.
 PEER_SECRETS_MAX: Final = 3
 #: A connection that sends no HELLO within this time is closed.
 PEER_HANDSHAKE_SECONDS: Final = 5.0
 #: A caller must answer at its node's address within this time.  It is below `PEER_SILENT_SECONDS`,
 #: so that the caller still reads why it is refused.
-PEER_CALLBACK_SECONDS: Final = 2.5
+PEER_DIAL_BACK_SECONDS: Final = 2.5
 #: How long a visitor that has proved its key may stay, and the bytes of its request or the reply.
-PEER_VISIT_SECONDS: Final = 30.0
-PEER_VISIT_BYTES_MAX: Final = 2**25
+PEER_RPC_SECONDS: Final = 30.0
+PEER_RPC_BYTES_MAX: Final = 2**25
 #: Bytes of snapshots for moves that leave in one turn.
 MOVE_BURST_BYTES: Final = 2**20
 #: Slow commands bring the rate of moves down to this many bytes per second.
@@ -216,9 +216,9 @@ WAL_FILE_BYTES: Final = WAL_SEGMENT_BYTES + 2**20
 #: If a group's entries are in a segment older than the last N, the group must take a snapshot.
 WAL_SEGMENTS_MAX: Final = 8
 #: Unused segments that are kept to be written again ...
-WAL_KEPT_MAX: Final = 8
+WAL_RECYCLED_MAX: Final = 8
 #: ... as long as the file system has free space for this many more.
-WAL_KEPT_ROOM_SEGMENTS: Final = 64
+WAL_RECYCLE_FREE_SEGMENTS: Final = 64
 #: Highest number of a group in a node's log. A record has 24 bits for it.
 WAL_GROUP_MAX: Final = 2**24 - 1
 #: Snapshots that a node takes and writes to one disk at a time. Further ones wait.
@@ -285,8 +285,8 @@ POLL_PERIOD_S: Final = 0.1
 CLAIM_PERIOD_S: Final = 0.25
 #: A group rests after this many election timeouts without a write. At each heartbeat, a node looks
 #: at no more than REST_VISITS_MAX groups for that.
-REST_TIMEOUTS: Final = 4
-REST_VISITS_MAX: Final = 256
+QUIESCE_TIMEOUTS: Final = 4
+QUIESCE_CHECKS_MAX: Final = 256
 #: If the disk finishes nothing for this time and for an election timeout, the node reports that the
 #: disk hangs, and transfers its leaderships.
 DISK_SILENT_S: Final = 1.0
@@ -307,14 +307,14 @@ SHARD_QUICK_READ_BYTES: Final = 2**14
 #: If a replica's question how far it lags gets no answer within this time, it asks again.
 SHARD_PROBE_S: Final = 0.25
 #: Commands of a node's clients that wait for a leader. Further commands are refused.
-ERRANDS_MAX: Final = 2**17
+PENDING_COMMANDS_MAX: Final = 2**17
 #: Time for all of a node's long jobs in one turn, and the keys or values in one of their steps.
-WORK_TURN_SECONDS: Final = 0.004
-WORK_STEP_ITEMS: Final = 2**11
+SCHEDULER_TURN_SECONDS: Final = 0.004
+SCHEDULER_STEP_ITEMS: Final = 2**11
 #: Frames of requests, or of responses, that wait for their turn.
-WORK_LANE_JOBS_MAX: Final = 2**8
+SCHEDULER_LANE_JOBS_MAX: Final = 2**8
 #: Arguments of one long command that are sent to shards before it waits for their replies.
-WORK_WAVE_ARGS: Final = 2**13
+FAN_OUT_ARGS_MAX: Final = 2**13
 #: A long reply travels in pieces of about this size.
 STREAM_PIECE_BYTES: Final = 2**17
 #: Pieces that a node asks of one peer in advance, and the steps or time until each is answered.
@@ -322,7 +322,7 @@ STREAM_PULLS_AHEAD: Final = 16
 STREAM_PULL_STEPS: Final = 2**7
 STREAM_PULL_SECONDS: Final = 1
 #: Long replies that a node keeps for others, and for how long if nobody asks.
-STREAMS_LENT_MAX: Final = 2**14
+STREAMS_SERVED_MAX: Final = 2**14
 STREAM_IDLE_SECONDS: Final = 10
 #: A longer value goes to another node in pieces, while those kept for that are below their limit.
 STREAM_VALUE_BYTES: Final = 2**20
@@ -346,9 +346,9 @@ CLIENTS_MAX: Final = 10_000
 #: Bytes buffered for all clients, unless the configuration sets another limit. Checked after every
 #: 1/16 of it that was sent or received, and every CLIENTS_CROWDED_SECONDS while it is exceeded.
 CLIENTS_BYTES_MAX: Final = 2**30
-CLIENTS_CROWDED_SECONDS: Final = 0.05
+CLIENTS_OVER_LIMIT_CHECK_SECONDS: Final = 0.05
 #: Clients checked in one turn of the event loop, to find those that must be closed.
-CLIENTS_LOOKED_AT: Final = 2**8
+CLIENTS_CHECKED_PER_TURN: Final = 2**8
 #: Arguments of one command, including its name. The same as in Redis.
 CLIENT_ARGUMENTS_MAX: Final = 2**20
 CLIENT_BULK_BYTES_MAX: Final = 2**25
@@ -359,12 +359,12 @@ CLIENT_LENGTH_MAX: Final = 2**31 - 1
 #: A line: an inline command, or the head of an array or a bulk string.
 CLIENT_INLINE_BYTES_MAX: Final = 2**16
 #: Limits of a client that has not authenticated, as in Redis.
-CLIENT_STRANGER_ARGUMENTS_MAX: Final = 10
-CLIENT_STRANGER_BULK_BYTES_MAX: Final = 2**14
+CLIENT_PREAUTH_ARGUMENTS_MAX: Final = 10
+CLIENT_PREAUTH_BULK_BYTES_MAX: Final = 2**14
 #: Bytes read at a time from such a client.
-CLIENT_STRANGER_READ_BYTES: Final = 2**12
+CLIENT_PREAUTH_READ_BYTES: Final = 2**12
 #: Clients that have not authenticated. For a new one, the oldest is closed.
-CLIENT_STRANGERS_MAX: Final = 2**10
+CLIENT_UNAUTHENTICATED_MAX: Final = 2**10
 #: If this many commands or bytes are unanswered, the node stops reading from the connection.
 CLIENT_UNANSWERED_MAX: Final = 2**13
 CLIENT_UNANSWERED_BYTES_MAX: Final = 2**25
@@ -374,16 +374,16 @@ CLIENT_READS_FIRST: Final = 2**8
 CLIENT_READS_MAX: Final = 2**11
 CLIENT_READS_MIN: Final = 2**3
 #: ... and shrinks so that the replies to all pending reads stay below this.
-CLIENT_READS_BYTES_AIM: Final = 2**23
+CLIENT_READS_BYTES_TARGET: Final = 2**23
 #: Commands of one connection that are parsed and started at a time. Then other clients may get
 #: their turn.
-CLIENT_PORTION_COMMANDS: Final = 2**6
+CLIENT_STEP_COMMANDS: Final = 2**6
 #: Time of all clients together in one turn of the event loop, and of each client. A client that has
 #: not authenticated gets a shorter slice, and a turn has only 10 of these.
 CLIENTS_TURN_SECONDS: Final = 0.008
 CLIENT_SLICE_SECONDS: Final = 0.001
-CLIENT_STRANGER_SLICE_SECONDS: Final = 0.0001
-CLIENT_STRANGERS_TURN_SLICES: Final = 10
+CLIENT_PREAUTH_SLICE_SECONDS: Final = 0.0001
+CLIENT_PREAUTH_TURN_SLICES: Final = 10
 #: Bytes of all clients together that are processed in one turn.
 CLIENTS_TURN_BYTES: Final = 2**20
 #: Clients with at most this many buffered bytes continue before others.
@@ -429,7 +429,7 @@ CLIENT_TLS_SECONDS: Final = 10
 #: closed.
 TLS_HANDSHAKES_TURN: Final = 2
 TLS_HANDSHAKES_MAX: Final = 64
-TLS_PATIENCE_SECONDS: Final = 1.0
+TLS_HANDSHAKE_GRACE_SECONDS: Final = 1.0
 #: If only a part of a client's TLS hello has arrived, the node tries again after this time.
 TLS_HELLO_RETRY_SECONDS: Final = 0.01
 #: If accepting a connection fails (no file descriptors left), the node tries again after this time.
@@ -464,7 +464,7 @@ EXPIRED_KEYS_MAX: Final = 5000
 COMMAND_SPELLINGS_MAX: Final = 4096
 #: Bytes of a pattern of KEYS or SCAN, and compiled patterns that are cached.
 PATTERN_BYTES_MAX: Final = 4096
-PATTERNS_KEPT_MAX: Final = 256
+PATTERNS_CACHED_MAX: Final = 256
 #: Keys that one SCAN examines, even if COUNT is higher.
 SCAN_COUNT_MAX: Final = 2**12
 #: One step of a long read, or of freeing memory.
@@ -489,7 +489,7 @@ CLUSTER_NODES_MAX: Final = 127
 MAP_BYTES_MAX: Final = 2**24
 CLUSTER_FILE_BYTES_MAX: Final = 2**20
 #: Errors of one file that are reported at a time.
-CLUSTER_FILE_FAULTS_MAX: Final = 20
+CLUSTER_FILE_ERRORS_MAX: Final = 20
 PASSWORD_BYTES_MAX: Final = 1024
 
 # --- watching a node ------------------------------------------------------------------------
@@ -516,7 +516,7 @@ CELL_PATH_BYTES_MAX: Final = 4096
 CELL_ACL_BYTES_MAX: Final = 2**14
 #: Operations of a multi, and of all commands that a leader has in flight: one turn applies them.
 CELL_MULTI_MAX: Final = 1_000
-CELL_FLIGHT_OPERATIONS: Final = 1_000
+CELL_INFLIGHT_OPERATIONS: Final = 1_000
 #: One slice of long work, such as a snapshot.
 CELL_PIECE_ITEMS: Final = 256
 CELL_PIECE_BYTES: Final = 2**17
@@ -546,9 +546,9 @@ CELL_CACHES_MAX: Final = 256
 CELL_INVALIDATED_MAX: Final = 64
 #: Connections without a session or without the password; the size of their frames; and how long a
 #: connection may take to get a session.
-CELL_STRANGERS_MAX: Final = 2_000
-CELL_GREETING_BYTES_MAX: Final = 2**13
-CELL_GREETING_S: Final = 10.0
+CELL_UNAUTHENTICATED_MAX: Final = 2_000
+CELL_HANDSHAKE_BYTES_MAX: Final = 2**13
+CELL_HANDSHAKE_S: Final = 10.0
 #: Once this share of `sessions_max` is taken, a new session has only so long to show the password.
 CELL_SESSIONS_SHARE: Final = 0.9
 CELL_LOGIN_S: Final = 1.0
@@ -567,7 +567,7 @@ CELL_TURN_S: Final = 0.005
 CELL_TURN_WATCH_BYTES: Final = 2**12
 #: How often nodes send news, and the leader looks for what is due: at so many containers and TTL
 #: znodes, for about so many removals.
-CELL_NEWS_S: Final = 0.1
+CELL_HEARTBEAT_S: Final = 0.1
 CELL_SWEEP_ZNODES: Final = 2_000
 CELL_REMOVALS_MAX: Final = 1_000
 #: One turn removes so many watches of closed connections.
@@ -603,20 +603,20 @@ AVAILABILITY_BITS_MAX: Final = 2**16
 PLACEMENTS_COMPARED_MAX: Final = 20_000
 
 assert SHARDS_MAX <= CELL_GROUP <= GROUP_ID_MAX
-assert PASSWORD_BYTES_MAX + 64 < CELL_GREETING_BYTES_MAX
+assert PASSWORD_BYTES_MAX + 64 < CELL_HANDSHAKE_BYTES_MAX
 assert SHARD_BATCHES_MAX <= PAXOS_WINDOW
 assert SHARD_BATCH_COMMANDS_MAX <= BATCH_COMMANDS_MAX
 assert PAYLOAD_BYTES_MAX < BLOCK_BYTES_MAX
 assert PAYLOAD_BYTES_MAX + PEER_CONTROL_BYTES_MAX < PEER_FRAME_BYTES_MAX < 2**32
 assert 4 * PEER_PING_SECONDS < PEER_SILENT_SECONDS < PEER_HANDSHAKE_SECONDS
-assert PEER_FRAME_BYTES <= PEER_ANSWER_BYTES_MAX < PEER_UNTAKEN_BYTES_MAX
-assert PEER_FRAME_BYTES <= PEER_ANSWER_BYTES_MAX < PEER_QUEUE_BYTES_MAX
+assert PEER_FRAME_BYTES <= PEER_RESPONSE_BYTES_MAX < PEER_UNREAD_BYTES_MAX
+assert PEER_FRAME_BYTES <= PEER_RESPONSE_BYTES_MAX < PEER_QUEUE_BYTES_MAX
 assert (PEER_QUIET_TICKS + 1) * PEER_PING_SECONDS < PEER_SILENT_SECONDS < PEER_HANDSHAKE_SECONDS
 assert PEER_HELLO_BYTES_MAX < PEER_READ_BYTES <= PEER_FRAME_BYTES < PEER_QUEUE_BYTES_MAX
 assert BLOCK_BYTES_MAX <= RECORD_BYTES_MAX < 2**32
 assert SNAPSHOT_PIECE_BYTES % SNAPSHOT_PAGE_BYTES == 0
 assert WAL_SEGMENT_BYTES < WAL_FILE_BYTES
-assert WAL_KEPT_MAX < WAL_KEPT_ROOM_SEGMENTS
+assert WAL_RECYCLED_MAX < WAL_RECYCLE_FREE_SEGMENTS
 assert WAL_GROUP_MAX <= GROUP_ID_MAX
 assert VOTERS_MAX <= MEMBERS_MAX
 assert CLIENT_BULK_BYTES_MAX < CLIENT_COMMAND_BYTES_MAX < PAYLOAD_BYTES_MAX

@@ -33,7 +33,7 @@ from ringleader.runtime.membership.report import Status
 from ringleader.runtime.net.tls import peer_dial
 from ringleader.runtime.peers import admin, secret
 from ringleader.runtime.peers.peers import Peers
-from ringleader.runtime.peers.rpc import visit
+from ringleader.runtime.peers.rpc import rpc_call
 from ringleader.storage import durable
 
 pytestmark = pytest.mark.soak
@@ -287,7 +287,7 @@ def test_a_join_with_tls_needs_a_certificate_for_its_name(tmp_path: Path) -> Non
         offer = msgspec.msgpack.encode({"epoch": epoch + 100, "map": forged})
         context = peer_dial(Tls(**files("eu-2"), peers=True))
         address = ("127.0.0.1", cluster.nodes["eu-1"].peer_port)
-        answer = asyncio.run(visit(address, context, "map", map.head.admin_key, offer))
+        answer = asyncio.run(rpc_call(address, context, "map", map.head.admin_key, offer))
         assert msgspec.msgpack.decode(answer)["epoch"] == epoch == cluster.seen().epoch
 
 

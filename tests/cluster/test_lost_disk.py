@@ -152,4 +152,6 @@ def test_the_only_replica(tmp_path: Path, count: int) -> None:
         assert 0 < left.count(None) < len(KEYS)
         write(cluster, b, KEYS)
         directory = cluster.nodes[b].directory
-        wait_until(lambda: identity.PART not in identity.read(directory), "it is a member for good")
+        wait_until(
+            lambda: identity.STATE not in identity.read(directory), "it is a member for good"
+        )

@@ -11,7 +11,7 @@ import pytest
 from cluster.processes import Cluster, wait_until
 from support.certificates import Authority
 
-from ringleader.limits import PEER_STRANGERS_MAX
+from ringleader.limits import PEER_UNAUTHENTICATED_MAX
 
 pytestmark = pytest.mark.soak
 
@@ -32,7 +32,7 @@ def test_nodes_trust_each_other_by_certificates(tmp_path: Path) -> None:
         cluster.start()
         assert cluster.call("eu-1", "SET", "k", "v") == b"OK"
         node = cluster.nodes["eu-2"]
-        for _ in range(PEER_STRANGERS_MAX + 10):
+        for _ in range(PEER_UNAUTHENTICATED_MAX + 10):
             silent = socket.create_connection((node.host, node.peer_port))
             strangers.enter_context(silent)
         wait_until(

@@ -20,7 +20,7 @@ from ringleader.node.backup.gather import Halves
 from ringleader.node.backup.restore import restore
 from ringleader.node.backup.salvage import Known, salvage
 from ringleader.runtime.config import outline
-from ringleader.runtime.config.outline import Place
+from ringleader.runtime.config.outline import GroupOutline
 from ringleader.runtime.config.slots import slot_of
 from ringleader.services.store.machine import halves
 from ringleader.services.store.machine.snapshots import State
@@ -79,10 +79,10 @@ def test_a_child_without_its_first_snapshot_is_no_empty_shard(restored: Path) ->
     born = dict(enumerate(outline.decode(outline.encode(config(3))).shards))
     places = born | {
         0: replace(born[0], slots=(0, 3000), generation=1),
-        3: Place(("a#1",), (3000, born[0].slots[1]), 1),
+        3: GroupOutline(("a#1",), (3000, born[0].slots[1]), 1),
     }
     with closing(Directory(restored / "a" / "log")) as disk:
-        wal = Wal(disk, config(3).identity().of_log("a", 0))
+        wal = Wal(disk, config(3).identity().log_identity("a", 0))
         wal.load()
         stopped: Any = SimpleNamespace(soon=lambda call: None)
         SplitLog(Store(), wal.group(3), stopped, "raft").finish(State(), ["a#1"], pytest.fail)
@@ -98,7 +98,7 @@ def test_only_the_members_of_the_newest_map_are_a_quorum(restored: Path) -> None
     places = born | {
         0: replace(born[0], slots=(0, 3000), generation=1),
         1: replace(born[1], replicas=(f"{born[1].replicas[0]}#1",)),
-        3: Place(("c#1",), (3000, born[0].slots[1]), 1),
+        3: GroupOutline(("c#1",), (3000, born[0].slots[1]), 1),
     }
 
     def read_map(directory: Path) -> Known:
@@ -114,19 +114,19 @@ def test_a_seed_is_salvaged_with_the_map_from_before_or_after_it() -> None:
     store, lower, upper = Store(), range(8192), range(8192, 16384)
     store.apply([(1, store.encode(1, [[b"SET", key, b""] for key in KEYS]))])
     store.apply([(2, halves.split_entry(store, 0, lower, upper))])
-    assert keys(Halves(1).own(Place((), (0, 16384)).spec(0), store)) == set(KEYS)
+    assert keys(Halves(1).own(GroupOutline((), (0, 16384)).spec(0), store)) == set(KEYS)
     spare = Halves(1)
-    assert keys(spare.own(Place((), (0, 8192), 1).spec(0), store)) == within(lower)
-    assert keys(spare.of(Place((), (8192, 16384), 1).spec(1))) == within(upper)
+    assert keys(spare.own(GroupOutline((), (0, 8192), 1).spec(0), store)) == within(lower)
+    assert keys(spare.of(GroupOutline((), (8192, 16384), 1).spec(1))) == within(upper)
 
 
 def test_a_damaged_layout_is_refused_or_usable() -> None:
     cluster, random = config(3), Random(1)
     data = outline.encode(cluster)
-    assert outline.decode(data).applied(cluster).layout == cluster.layout
+    assert outline.decode(data).apply_to(cluster).layout == cluster.layout
     for at in random.choices(range(len(data)), k=1500):
         with suppress(FormatError):
             damaged = data[:at] + bytes([random.choice(b'019-a",[]\xff')]) + data[at + 1 :]
-            now = outline.decode(damaged).applied(cluster)
+            now = outline.decode(damaged).apply_to(cluster)
             assert len(now.layout.shard_of_slot) == 16384
             assert all(now.node(name) for it in now.layout.shards for name in it.replicas)

@@ -169,7 +169,7 @@ def test_a_readonly_read_that_waits_for_time_sees_no_later_write_of_its_connecti
 def test_packed_replies_leave_room_for_the_streams_of_long_reads(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(relay, "STREAMS_LENT_MAX", 8)
+    monkeypatch.setattr(relay, "STREAMS_SERVED_MAX", 8)
     lender = cluster(5)["a"].router.relay
     for _ in range(8):
         lender.lend(streams.Packed(PAIRS))

@@ -29,7 +29,7 @@ from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
 from ringleader.runtime.groups.rejoin import DONE, JOIN, LEAVE, WAIT
-from ringleader.runtime.peers.codec import Request, Response
+from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.refetch_wait import RefetchWaiter
 from ringleader.storage import layout
 from ringleader.storage.directory import Directory, failure
@@ -166,7 +166,7 @@ def test_a_first_start_that_ended_early_is_begun_again(
 
     directory = tmp_path / "n1"
     with monkeypatch.context() as patch:
-        patch.setattr(identity, "note_log", dies)
+        patch.setattr(identity, "record_log", dies)
         with pytest.raises(KeyboardInterrupt):
             Life(directory).run()
     zero(directory / "log")
@@ -339,7 +339,7 @@ def test_how_many_others_a_refetch_needs(nodes: int, needed: int) -> None:
 def test_a_log_is_kept_until_every_shard_has_a_leader(used: Path, tmp_path: Path) -> None:
     async def begins(directory: Path) -> list[bool]:
         waiter = RefetchWaiter(config(), "n1", directory)
-        waiter.peers.is_whole = lambda peer_name: True  # type: ignore[method-assign]
+        waiter.peers.has_data = lambda peer_name: True  # type: ignore[method-assign]
         found = []
         for claims in ([], [(0, TERM)], [(0, TERM), (1, TERM)]):
             waiter._on_data("n2", encode_claims(claims))
@@ -354,7 +354,7 @@ def test_a_log_is_kept_while_the_other_stops_or_has_failed(tmp_path: Path) -> No
     async def look() -> None:
         waiter = RefetchWaiter(config(2), "n1", tmp_path / "n1")
         waiter.has_log, peers = True, waiter.peers
-        peers.is_whole = lambda peer_name: True  # type: ignore[method-assign]
+        peers.has_data = lambda peer_name: True  # type: ignore[method-assign]
         assert waiter.waiting is None
         peers._peer("n2").is_draining = True
         assert "n2" in str(waiter.waiting)
@@ -466,24 +466,24 @@ class FakeShard:
 def test_a_leader_answers_when_a_quorum_still_follows_it(wish: bytes) -> None:
     shard = FakeShard()
     name = "n3" if wish == LEAVE else "n1"
-    said: list[Response] = []
+    said: list[PeerResponse] = []
 
     def ask(who: str = name) -> None:
-        request = Request(5, 0, "write", [wish], 1000)
+        request = PeerRequest(5, 0, "write", [wish], 1000)
         rejoin.serve(shard, ["n1", "n2", "n3"], who, request, said.append)  # type: ignore[arg-type]
 
     ask()
     assert (said, shard.caught_up) == ([], 1)
     shard.reads.pop()(Outcome("applied"))
-    assert said == [Response(5, "done", pack(DONE), "")]
+    assert said == [PeerResponse(5, "done", pack(DONE), "")]
     ask()
     shard.reads.pop()(Outcome("refused"))
-    assert said[1:] == [Response(5, "refused", b"", "n2")]
+    assert said[1:] == [PeerResponse(5, "refused", b"", "n2")]
     ask()
     shard.leads = False
     shard.leader = "n1"
     shard.reads.pop()(Outcome("applied"))
-    assert said[2:] == [Response(5, "refused", b"", "n1")]
+    assert said[2:] == [PeerResponse(5, "refused", b"", "n1")]
     ask()
     ask("n9")
     assert [each.status for each in said[3:]] == ["refused", "refused"]
@@ -492,7 +492,7 @@ def test_a_leader_answers_when_a_quorum_still_follows_it(wish: bytes) -> None:
     shard.core.is_changing = True
     ask()
     shard.reads.pop()(Outcome("applied"))
-    assert said[5:] == [Response(5, "done", pack(WAIT), "")]
+    assert said[5:] == [PeerResponse(5, "done", pack(WAIT), "")]
 
 
 # --- a turn -----------------------------------------------------------------------------------

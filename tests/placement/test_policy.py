@@ -226,7 +226,7 @@ def test_rows_that_would_take_too_much_are_not_made(
 
 
 def test_few_policies_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "POLICIES_KEPT_MAX", 2)
+    monkeypatch.setattr(limits, "POLICIES_CACHED_MAX", 2)
     ring = HashRing(fleet())
     policies = [Replicas(n, "zone") for n in range(1, 6)]
     rows = [ring.get_nodes("key", policy) for policy in policies]

@@ -74,7 +74,7 @@ class Grown:
         self.config = file(folder / "original", "n1")
         self.directory = directory = self.config.directory("n1")
         self.config.check_identity(directory, "n1")
-        disk = bytes.fromhex(identity.note(directory, {identity.PART: None})[identity.DISK])
+        disk = bytes.fromhex(identity.update(directory, {identity.STATE: None})[identity.DISK])
         identity.level(directory).rise(level.MAPPED)
         joined = maps.Node("n2", host="127.0.0.1", peer_port=n2.getsockname()[1], disk="ab" * 16)
         self.map = replace(bootstrap.draft(self.config, {"n1": disk}, KEY), epoch=1)
@@ -83,7 +83,7 @@ class Grown:
         node_file.copy(directory, self.config, "n1")
         admin.write_key(directory, KEY, [n2.getsockname()], Tls())
         (directory / "log").mkdir()
-        addresses.note(directory, inode=directory.stat().st_ino)
+        addresses.update(directory, inode=directory.stat().st_ino)
 
     def copy(self) -> tuple[ClusterConfig, Path]:
         config = file(self.folder / "staging", "n1")
@@ -175,9 +175,9 @@ def test_commands_do_not_follow_a_copy_to_its_original(grown: Grown) -> None:
     config, directory = grown.copy()
     for words in (("cluster", "remove", "n2"), ("cluster", "upgrade", "--finish"), ("bench",)):
         refused(run(*words, "--dir", directory), "could reach the original cluster")
-    addresses.note(directory, inode=directory.stat().st_ino)  # as in an image of the disk
+    addresses.update(directory, inode=directory.stat().st_ino)  # as in an image of the disk
     refused(run("cluster", "remove", "n2", "--config", config.path), "none of the addresses")
-    addresses.note(directory, is_waiting=True)
+    addresses.update(directory, is_waiting=True)
     refused(run("cluster", "remove", "n2", "--dir", directory), "ringleader fork")
     assert not grown.was_dialled
     addresses.check_in_place(grown.directory)
@@ -188,8 +188,8 @@ def test_commands_do_not_follow_the_old_map_of_a_copy_with_only_new_addresses(
 ) -> None:
     _, directory = grown.copy()
     used = {"n1": ("staging", 1), "n2": ("staging", 2)}
-    addresses.note(directory, inode=directory.stat().st_ino, used=used)
-    identity.note(directory, {identity.MAPPED: True})
+    addresses.update(directory, inode=directory.stat().st_ino, used=used)
+    identity.update(directory, {identity.MAPPED: True})
     refused(run("cluster", "upgrade", "--finish", "--dir", directory), "give --config")
     assert not grown.was_dialled
 
@@ -222,7 +222,7 @@ def test_a_visitor_s_map_is_not_taken_while_the_cluster_is_in_reach(
     if moves_n1:
         offered = offered.with_nodes(replace(offered.nodes["n1"], peer_port=1))
     request = msgspec.msgpack.encode({"epoch": 2, "map": maps.encode(offered), "name": visitor})
-    peers.offices["map"].serve(Mock(names=None), request)
+    peers.rpc_handlers["map"].serve(Mock(names=None), request)
     assert agent.adopt.called == is_taken
 
 
@@ -372,7 +372,7 @@ def test_a_fork_has_the_data_a_new_identity_and_no_key_of_its_original(staging: 
     config, count = staging
     secret = msgspec.json.encode(KEY)
     assert any(secret in data for data in contents(Path(config.data_dir)).values())
-    addresses.note(config.directory("eu-1"), used=relocation.addresses_of(config.nodes))
+    addresses.update(config.directory("eu-1"), used=relocation.addresses_of(config.nodes))
     result = run("fork", "--config", config.path, "--same-addresses")
     assert f"a new cluster with {count} keys" in result.output
     found = [path for path in Path(config.data_dir).iterdir() if path.is_dir()]
@@ -394,7 +394,7 @@ def test_a_refused_fork_changes_nothing(staging: Any, tmp_path: Path) -> None:
     before = contents(home)
     with locked(home / "eu-2" / "log"):
         assert "stop it first" in run(*where).output
-    addresses.note(home / "eu-2", used=relocation.addresses_of(config.nodes))
+    addresses.update(home / "eu-2", used=relocation.addresses_of(config.nodes))
     refused(run(*where), "has an address of the original cluster")
     (home / "eu-2" / addresses.FILE_NAME).unlink()
     (home / "stage-2" / "notes").mkdir(parents=True)

@@ -51,7 +51,7 @@ def test_an_only_replica_begins_empty_only_by_a_map_with_the_new_disk(tmp_path: 
     """An older map may lack replicas that have its data."""
     config = file(3)
     config.check_identity(tmp_path, "n1")
-    identity.note(tmp_path, {identity.PART: disks.LOST})
+    identity.update(tmp_path, {identity.STATE: disks.LOST})
     identity.level(tmp_path).rise(level.MAPPED)
 
     async def test() -> None:
@@ -69,7 +69,7 @@ def test_an_only_replica_begins_empty_only_by_a_map_with_the_new_disk(tmp_path: 
             node.agent_host.agent.adopt(map_of(config, node.admission.disks.id, 2))
             await settle(node)
             assert list(node.groups.running) == [it.number for it in config.layout.of("n1")]
-            assert identity.PART not in identity.read(tmp_path)
+            assert identity.STATE not in identity.read(tmp_path)
 
     asyncio.run(test())
 
@@ -77,12 +77,12 @@ def test_an_only_replica_begins_empty_only_by_a_map_with_the_new_disk(tmp_path: 
 def test_a_stray_node_stops_no_cluster_that_others_have_confirmed(tmp_path: Path) -> None:
     async def stops(config: ClusterConfig, name: str, *, has_map: bool) -> bool:
         config.check_identity(tmp_path / name, "n1")
-        identity.note(tmp_path / name, {identity.PART: None})
+        identity.update(tmp_path / name, {identity.STATE: None})
         async with life(config, tmp_path / name) as node:
             if has_map:
                 node.agent_host.agent.adopt(map_of(config, node.admission.disks.id, 1))
-            node.peers.on_earlier("n9 saw another disk", False)
-            return identity.EARLIER in identity.read(tmp_path / name)
+            node.peers.on_prior_cluster("n9 saw another disk", False)
+            return identity.PRIOR_CLUSTER in identity.read(tmp_path / name)
 
     assert asyncio.run(stops(file(1), "a", has_map=True))
     assert asyncio.run(stops(file(3), "b", has_map=False))
@@ -93,9 +93,9 @@ def test_a_stray_node_stops_no_cluster_that_others_have_confirmed(tmp_path: Path
 def test_a_mark_stops_neither_another_cluster_nor_a_restore(tmp_path: Path) -> None:
     born, directory = file(1).identity(), tmp_path / "n1"
     born.claim(directory, "n1")
-    prior_cluster.leave_mark(directory, born.cluster_id)
+    prior_cluster.write_marker(directory, born.cluster_id)
     assert (tmp_path / "n1.grown").read_text("utf-8") == f"{born.cluster_id.hex()}\n"
-    assert "n1.grown" in prior_cluster.sign(directory, born.cluster_id)
-    assert not prior_cluster.sign(directory, file(2).identity().cluster_id)
+    assert "n1.grown" in prior_cluster.evidence(directory, born.cluster_id)
+    assert not prior_cluster.evidence(directory, file(2).identity().cluster_id)
     born.claim_restored(directory, "n1", bytes(16), ())
-    assert not prior_cluster.sign(directory, born.cluster_id)
+    assert not prior_cluster.evidence(directory, born.cluster_id)

@@ -28,7 +28,7 @@ from ringleader.consensus.ready import BytesSource, Ready, Snapshot
 from ringleader.errors import MisuseError, StorageError
 from ringleader.hashing import crc32c
 from ringleader.kernels import writer
-from ringleader.limits import WAL_KEPT_MAX, WAL_KEPT_ROOM_SEGMENTS
+from ringleader.limits import WAL_RECYCLE_FREE_SEGMENTS, WAL_RECYCLED_MAX
 from ringleader.storage import durable, layout
 from ringleader.storage.directory import LOCK_NAME, SPARE_NAME, Directory, locked
 from ringleader.storage.record import LogIdentity
@@ -182,7 +182,7 @@ def test_a_segment_that_goes_is_the_next_one(tmp_path: Path, direct: bool) -> No
 
 
 def test_segments_that_go_together_are_the_next_ones(tmp_path: Path, direct: bool) -> None:
-    count = WAL_KEPT_MAX + 2
+    count = WAL_RECYCLED_MAX + 2
     names = [layout.log_name(number) for number in range(1, 2 * count)]
     with Directory(tmp_path, segment_bytes=SMALL, direct=direct) as disk:
         assert filled(disk, count) == names[:count]
@@ -191,7 +191,7 @@ def test_segments_that_go_together_are_the_next_ones(tmp_path: Path, direct: boo
             disk.delete(name)
         assert disk.names() == []
         # The spare that was there already, then all that are kept; the rest was deleted.
-        assert len(kept_in(tmp_path)) == WAL_KEPT_MAX
+        assert len(kept_in(tmp_path)) == WAL_RECYCLED_MAX
         used = []
         for name in names[count:]:
             disk.create(name)
@@ -200,7 +200,7 @@ def test_segments_that_go_together_are_the_next_ones(tmp_path: Path, direct: boo
             assert synced(disk, name) is None
             while disk.wait(5):
                 pass
-        assert used[1 : 1 + WAL_KEPT_MAX] == inodes[:WAL_KEPT_MAX]
+        assert used[1 : 1 + WAL_RECYCLED_MAX] == inodes[:WAL_RECYCLED_MAX]
         assert (tmp_path / SPARE_NAME).read_bytes() == bytes(SMALL)
         disk.delete(names[-1])
         disk.delete(names[-2])
@@ -297,7 +297,7 @@ def test_without_much_room_no_segments_are_kept(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     found = types.SimpleNamespace(f_bavail=0, f_frsize=512)
-    least = WAL_KEPT_ROOM_SEGMENTS * SMALL // 512
+    least = WAL_RECYCLE_FREE_SEGMENTS * SMALL // 512
     with Directory(tmp_path, segment_bytes=SMALL) as disk:
         names = filled(disk, 6)
         monkeypatch.setattr(os, "statvfs", lambda _: found)

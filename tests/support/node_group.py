@@ -14,7 +14,7 @@ from ringleader.consensus.raft import Config, Raft
 from ringleader.runtime.groups.replica import Shard
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.groups.routing import PENDING, Origin
-from ringleader.runtime.peers.codec import Request, Response
+from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.peer import Responder
 from ringleader.services.store.machine import commands
 from ringleader.services.store.machine.commands import find
@@ -66,9 +66,9 @@ class Respond(Responder):
     def __init__(self) -> None:
         super().__init__(None, None, 0)  # type: ignore[arg-type]
         #: Whom to tell, by the numbers of requests.
-        self.calls: dict[int, Callable[[Response], None]] = {}
+        self.calls: dict[int, Callable[[PeerResponse], None]] = {}
 
-    def __call__(self, response: Response) -> None:
+    def __call__(self, response: PeerResponse) -> None:
         self.calls.pop(response.id)(response)
 
 
@@ -136,7 +136,7 @@ class Node:
     def silent(self, peer: str) -> bool:
         return not self.connected(peer)
 
-    def call(self, peer: str, request: Request, done: Callable[[Response], None]) -> bool:
+    def call(self, peer: str, request: PeerRequest, done: Callable[[PeerResponse], None]) -> bool:
         self.group.request_count += 1
         request.id = self.group.request_count
         if peer in self.group.choked:
@@ -184,15 +184,15 @@ class NodeGroup:
         self.hosts = hosts
         self.consensus = consensus
         self.messages: list[tuple[int, Any]] = []
-        self.wire: list[tuple[str, str, Any, Callable[[Response], None]]] = []
+        self.wire: list[tuple[str, str, Any, Callable[[PeerResponse], None]]] = []
         self.cuts: set[frozenset[str]] = set()
         #: Requests to these are executed, and their responses lost.
         self.mute: set[str] = set()
         #: Requests to these stay on the way: the functions that would be told the outcomes.
-        self.held: dict[str, list[Callable[[Response], None]]] = {}
+        self.held: dict[str, list[Callable[[PeerResponse], None]]] = {}
         #: There is no room for requests to these; and those of which nobody was told yet.
         self.choked: set[str] = set()
-        self.unsent: list[tuple[int, Callable[[Response], None]]] = []
+        self.unsent: list[tuple[int, Callable[[PeerResponse], None]]] = []
         self.request_count = 0
         #: (who asked, who was asked) -> its responder there.
         self.responders: dict[tuple[str, str], Respond] = defaultdict(Respond)
@@ -221,7 +221,7 @@ class NodeGroup:
                     node.turn()
             unsent, self.unsent = self.unsent, []
             for id, done in unsent:
-                done(Response(id, "unsent"))
+                done(PeerResponse(id, "unsent"))
             messages, self.messages = self.messages, []
             wire, self.wire = self.wire, []
             if not messages and not wire and not any(node.dirty for node in self.nodes.values()):
@@ -239,16 +239,16 @@ class NodeGroup:
         raise AssertionError("it never ends")
 
     def _carry(
-        self, sender: str, to: str, request: Request, done: Callable[[Response], None]
+        self, sender: str, to: str, request: PeerRequest, done: Callable[[PeerResponse], None]
     ) -> None:
         if not self.nodes[sender].connected(to):
-            done(Response(request.id, "unsent"))
+            done(PeerResponse(request.id, "unsent"))
             return
         if to in self.held:
             self.held[to].append(done)
             return
 
-        def tell(response: Response) -> None:
+        def tell(response: PeerResponse) -> None:
             if to not in self.mute:
                 done(response)
 
@@ -257,7 +257,7 @@ class NodeGroup:
         self.nodes[to].router.serve([request], respond)
         if to in self.mute:
             self.settle()
-            done(Response(request.id, "lost"))
+            done(PeerResponse(request.id, "lost"))
 
     def tick(self, count: int = 1) -> None:
         for _ in range(count):

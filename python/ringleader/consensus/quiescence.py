@@ -31,7 +31,7 @@ from typing import Any, NamedTuple
 
 from ringleader.consensus.constants import NEVER
 from ringleader.consensus.driver import Driver
-from ringleader.limits import REST_TIMEOUTS, REST_VISITS_MAX
+from ringleader.limits import QUIESCE_CHECKS_MAX, QUIESCE_TIMEOUTS
 
 
 class Lull(NamedTuple):
@@ -123,7 +123,7 @@ class Rest:
         self.now = 0
         self._election_ticks = election_ticks
         self._heartbeat_ticks = heartbeat_ticks
-        self._idle_ticks = REST_TIMEOUTS * election_ticks
+        self._idle_ticks = QUIESCE_TIMEOUTS * election_ticks
         self._boot = boot
         self._node_of = node_of
         self._send = send
@@ -228,7 +228,7 @@ class Rest:
         share = len(self._groups) * (self.now - self._beaten) // self._idle_ticks + 1
         self._beaten = self.now
         self._unvisited = self._unvisited or list(self._groups)
-        for _ in range(min(share, REST_VISITS_MAX, len(self._unvisited))):
+        for _ in range(min(share, QUIESCE_CHECKS_MAX, len(self._unvisited))):
             group = self._groups.get(self._unvisited.pop())
             if group is not None and group.core.leader == group.core.id:
                 self._visit(group)

@@ -67,7 +67,7 @@ from ringleader.runtime.monitor.state import NodeState, ReplicaStates
 from ringleader.runtime.net import tls
 from ringleader.runtime.observer import NodeObserver
 from ringleader.runtime.peers.auth import Credentials
-from ringleader.runtime.peers.codec import Request
+from ringleader.runtime.peers.codec import PeerRequest
 from ringleader.runtime.peers.peer import Responder
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.registry import ReplicaRegistry
@@ -135,7 +135,7 @@ class Node:
         self.sync_count = 0
         self.sync_seconds = 0.0
         self.loop = asyncio.get_running_loop()
-        #: Decides which formats may be written and sent: `level.in_force`.
+        #: Decides which formats may be written and sent: `level.active`.
         self.level = admission.level
         lock_membership, incarnation = admission.lock_membership, admission.refetch.incarnation
         self.metrics = Metrics(self.status)
@@ -143,7 +143,7 @@ class Node:
         self.health = HealthServer(
             self.status, self.metrics.page, layout=lambda: outline.encode(self.config)
         )
-        self.contexts = tls.Contexts.of(config.tls)
+        self.contexts = tls.TlsContexts.of(config.tls)
         self.peers = Peers(
             config,
             name,
@@ -162,10 +162,10 @@ class Node:
             client_ssl=self.contexts.dial,
             verify_names=config.tls.peers,
         )
-        self.peers.calls_back = True
+        self.peers.dials_back = True
         self.peers.lock_membership = lock_membership
         self.peers.clock = self.clock
-        self.peers.on_slower = self._bear_bulk
+        self.peers.on_bulk_frame = self._bear_bulk
         self.locks = host.LockService(
             config, lock_membership, self.peers, logger, self._schedule_turn
         )
@@ -196,7 +196,7 @@ class Node:
         try:
             self.wal = Wal(
                 self.disk,
-                config.identity().of_log(name, incarnation),
+                config.identity().log_identity(name, incarnation),
                 manual=True,
                 on_failure=self._on_storage_failure,
                 on_pressure=self._on_pressure,
@@ -214,7 +214,7 @@ class Node:
                     raise
                 raise StorageError(said) from error
             # Before this node votes or acknowledges anything.
-            identity.note_log(directory, incarnation)
+            identity.record_log(directory, incarnation)
             self.groups = ReplicaRegistry(
                 config,
                 self.wal,
@@ -439,7 +439,7 @@ class Node:
         self.groups.receive(messages)
         self._schedule_turn()
 
-    def _on_requests(self, peer: str, requests: Sequence[Request], respond: Responder) -> None:
+    def _on_requests(self, peer: str, requests: Sequence[PeerRequest], respond: Responder) -> None:
         for request in requests:
             if request.args and request.args[0] in rejoin.REQUESTS:
                 shard = self.groups.serving.get(request.shard)
@@ -556,14 +556,14 @@ class Node:
         """Remember that the cluster is older than this directory: one day, nobody else may know."""
         if not self.level.is_old and not level.is_new_cluster(self.level, self.peers.abouts()):
             with contextlib.suppress(OSError, RingleaderError):  # then at the next connection
-                identity.note_old(self.directory)
+                identity.record_old_cluster(self.directory)
                 self.level.is_old = True
                 self.peers.announce()
 
     def _begin_at_newest_level(self) -> None:
         """In a new cluster, raise the level without an operator."""
-        to = level.founding(self.level, self.peers.abouts())
-        if to > self.level.in_force:
+        to = level.bootstrap_level(self.level, self.peers.abouts())
+        if to > self.level.active:
             for why in self.raise_level(to):
                 self.logger.warning("the level cannot rise", to=to, why=why)
 
@@ -573,9 +573,9 @@ class Node:
 
         If this level or a higher one is in force already, nothing happens.
         """
-        if to <= self.level.in_force:
+        if to <= self.level.active:
             return []
-        if reasons := level.missing(to, self.peers.abouts()) or self.peers.auth.missing(to):
+        if reasons := level.blockers(to, self.peers.abouts()) or self.peers.auth.level_blockers(to):
             return reasons
         try:
             self.peers.raise_level(to)
@@ -640,7 +640,7 @@ class Node:
             self.router,
             self.shards,
             self.wal,
-            level=self.level.in_force,
+            level=self.level.active,
             ready=self.ready,
             failed=self.failed,
         )
@@ -675,7 +675,7 @@ class Node:
             dc=self.dc,
             pid=os.getpid(),
             version=__version__,
-            level=self.level.in_force,
+            level=self.level.active,
             epoch=self.config.epoch,
             moves=len(list(map.moves())) if map else 0,
             knows=level.NEWEST,

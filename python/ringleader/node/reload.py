@@ -13,7 +13,7 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import load_config
 from ringleader.runtime.membership import standalone
 from ringleader.runtime.monitor import certificates, logs
-from ringleader.runtime.net.tls import Contexts
+from ringleader.runtime.net.tls import TlsContexts
 
 #: The fields of `ClusterConfig` that need no restart.  `auto` is no setting.
 _RELOADED: Final = frozenset(
@@ -82,7 +82,7 @@ class Reloader:
         count = bool(config.password) + bool(config.second_password)
         logger.info("reloaded", passwords=count, cert=config.tls.cert, log_level=config.log_level)
 
-    def _read(self) -> tuple[ClusterConfig, Contexts, certificates.Findings]:
+    def _read(self) -> tuple[ClusterConfig, TlsContexts, certificates.Findings]:
         """All that can fail or take long.  It changes nothing."""
         first = self._first
         config = (
@@ -98,7 +98,7 @@ class Reloader:
         ):
             if before != now:
                 raise ClusterFileError(f"only a restart turns {what} {'on' if now else 'off'}")
-        contexts = Contexts.of(config.tls)
+        contexts = TlsContexts.of(config.tls)
         found = certificates.examined(config, self._node.name)
         if faults := found.fatal + found.faults:
             raise ClusterFileError("\n".join(faults))

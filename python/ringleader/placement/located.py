@@ -404,7 +404,7 @@ class Located:
     def _remember(self, table: Any, key: Any, value: Any) -> None:
         """Keep a value that has `nbytes` with the table, in place of the oldest if need be."""
         policies: dict[Any, Any] = table.policies
-        while len(policies) >= limits.POLICIES_KEPT_MAX:
+        while len(policies) >= limits.POLICIES_CACHED_MAX:
             policies.pop(next(iter(list(policies)), None), None)
         policies[key] = value
 

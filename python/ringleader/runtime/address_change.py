@@ -66,7 +66,7 @@ async def wait(
     settings = partial(at_start, written, name, directory, refetch=refetch)
     settings().check_identity(directory, name)
     map = last_map(directory, refetch=refetch)
-    if map is None and identity.read(directory).get(identity.PART) == disks.NEW:
+    if map is None and identity.read(directory).get(identity.STATE) == disks.NEW:
         return True  # it has never taken part in a cluster
     while not stop.is_set():
         config, known = settings(), addresses.read(directory)
@@ -87,12 +87,12 @@ async def _listen(
 ) -> bool:
     """Return True when one of these peers dials, and False after `readdress` or at a stop."""
     own, peers = node.own, node.peers
-    peers.only_calls_back = True
+    peers.only_dials_back = True
     health = HealthServer(node.status, Metrics(node.status).page)
     async with contextlib.AsyncExitStack() as stack:
         if (directory / "log").is_dir():
             stack.enter_context(locked(directory / "log"))
-        addresses.note(directory, is_waiting=True)
+        addresses.update(directory, is_waiting=True)
         known = addresses.read(directory)
         stack.push_async_callback(health.stop)
         stack.push_async_callback(peers.stop)
@@ -151,7 +151,7 @@ def record(node: Node) -> None:
     used = relocation.addresses_of(node.config.nodes)
     try:
         inode = node.directory.stat().st_ino
-        addresses.note(node.directory, used=used, inode=inode, is_waiting=False)
+        addresses.update(node.directory, used=used, inode=inode, is_waiting=False)
     except OSError as error:  # a node must start on a full disk, so that keys can be deleted
         node.logger.warning("cannot save the addresses", why=str(error))
 

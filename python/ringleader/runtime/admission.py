@@ -71,7 +71,7 @@ class Admission:
         for words in durable.tighten(durable.everything(directory, directory / "log")):
             logger.warning("permissions of the data directory", advice=words)
         self.level = identity.level(directory)
-        self.refetch = Refetch(directory, anew=refetch)
+        self.refetch = Refetch(directory, starts_over=refetch)
         if refetch:
             self._begin_anew(has_cell=self.lock_membership.is_founded)
         self.lock_membership.incarnation = self.refetch.incarnation
@@ -79,7 +79,7 @@ class Admission:
             map_file.write(
                 directory, AgentState(last_map(directory, refetch=True))
             )  # the lives end first
-        if (aside := self.refetch.put_log_aside()) is not None:
+        if (aside := self.refetch.move_log_aside()) is not None:
             logger.warning("moved the old log aside", kept=str(aside))
         if self.refetch.incarnation:
             # The data comes from other nodes: a new directory does not mean a new cluster.
@@ -90,18 +90,18 @@ class Admission:
             [spec.replicas for spec in config.layout.of(name)],
             self.refetch,
             cell=self.lock_membership.replicas,
-            remembers=self.level.made_at > level.FIRST,
+            has_all_records=self.level.made_at > level.FIRST,
             is_new=is_new,
-            on_word=self._on_word,
+            on_report=self._on_word,
         )
         self.fenced = asyncio.Event()
         self._listens_until_s = math.inf
         if is_new or self.refetch.incarnation:
-            identity.note(directory, {identity.EARLIER: None})
+            identity.update(directory, {identity.PRIOR_CLUSTER: None})
             self._earlier = ""
         else:
-            self._earlier = prior_cluster.sign(directory, config.identity().cluster_id)
-        if self._earlier and self.disks.part == disks.MEMBER:
+            self._earlier = prior_cluster.evidence(directory, config.identity().cluster_id)
+        if self._earlier and self.disks.state == disks.MEMBER:
             raise IdentityError(f"{directory}: {self.waiting}")
         self._was_lost = False
         #: Messages about disks that were logged already.
@@ -111,9 +111,9 @@ class Admission:
     def start(self, groups: ReplicaRegistry, on_failure: Callable[[StorageError], None]) -> None:
         """Begin the replicas that may begin."""
         self._groups, self._peers, self._on_failure = groups, groups.peers, on_failure
-        self._peers.on_earlier = self._on_earlier
-        if groups.wal.groups and self.disks.part == disks.NEW and not self.disks.restored:
-            self.disks.join()  # meanwhile, a release without disk ids has used this directory
+        self._peers.on_prior_cluster = self._on_earlier
+        if groups.wal.groups and self.disks.state == disks.NEW and not self.disks.restored:
+            self.disks.admit()  # meanwhile, a release without disk ids has used this directory
         self._take_part(self.specs.values())
         self._follow_disks()
 
@@ -122,12 +122,12 @@ class Admission:
         self.config = config
         groups = [*config.layout.shards, *([config.cell] if config.cell else [])]
         sharing = {name for group in groups if len(group.replicas) > 1 for name in group.replicas}
-        self.disks.fixed = {name for name, node in map.nodes.items() if node.has_joined}
-        self.disks.loners = map.nodes.keys() - sharing - self.disks.fixed
+        self.disks.pinned = {name for name, node in map.nodes.items() if node.has_joined}
+        self.disks.unrelated = map.nodes.keys() - sharing - self.disks.pinned
 
     def step(self) -> None:
         """Call it every `rejoin.PERIOD_S`, once the peer port is open."""
-        until_s = time.monotonic() + prior_cluster.LISTENS_S - rejoin.PERIOD_S
+        until_s = time.monotonic() + prior_cluster.LISTEN_S - rejoin.PERIOD_S
         self._listens_until_s = min(self._listens_until_s, until_s)
         self._follow_disks()
         self._found_cell()
@@ -142,7 +142,7 @@ class Admission:
     @property
     def has_lost(self) -> bool:
         """Whether another disk had this node's name."""
-        return self._was_lost or self.disks.part == disks.LOST or bool(self.disks.accusers)
+        return self._was_lost or self.disks.state == disks.LOST or bool(self.disks.disputing_peers)
 
     def _begin_anew(self, *, has_cell: bool) -> None:
         """Fetch all groups from their other replicas.  For a later cell, `LockMembership` decides."""
@@ -153,7 +153,7 @@ class Admission:
                 "use `ringleader cluster replace`"
             )
         numbers = [number for number in self.specs if has_cell or number != CELL_GROUP]
-        self.refetch.begin(numbers + [MAP_GROUP] * (self.level.in_force >= level.MAPPED))
+        self.refetch.begin(numbers + [MAP_GROUP] * (self.level.active >= level.MAPPED))
         self.logger.warning("fetching all shards from the other replicas")
 
     def lonely(self) -> str | None:
@@ -173,10 +173,10 @@ class Admission:
         asyncio.get_running_loop().call_soon(self._follow_disks)
 
     def _on_earlier(self, sign: str, is_peer: bool) -> bool:
-        """As `Connections.on_earlier`."""
+        """As `Connections.on_prior_cluster`."""
         if self.disks.is_new or self.refetch.incarnation:
             return False
-        if self.disks.part == disks.MEMBER:
+        if self.disks.state == disks.MEMBER:
             # A cluster that other nodes have confirmed or joined does not yield to a stray node.
             is_alone = not self.config.epoch or len(self.config.nodes) == 1
             if not is_alone or self._shares_a_group or self.written.is_local:
@@ -187,7 +187,7 @@ class Admission:
         if not self._earlier:
             self._earlier = sign
             with contextlib.suppress(OSError, RingleaderError):  # it hears the sign again
-                identity.note(self.directory, {identity.EARLIER: sign})
+                identity.update(self.directory, {identity.PRIOR_CLUSTER: sign})
         return self.fenced.is_set()
 
     def _follow_disks(self) -> None:
@@ -195,8 +195,8 @@ class Admission:
         did."""
         if self.is_over:
             return
-        if self.disks.part in (disks.NEW, disks.LOST) and self._may_join():
-            self._was_lost = self.disks.part == disks.LOST
+        if self.disks.state in (disks.NEW, disks.LOST) and self._may_join():
+            self._was_lost = self.disks.state == disks.LOST
             self._earlier = ""
             if self._was_lost and self.config.epoch:
                 self.disks.is_resuming = True  # see `AgentHost._resume`
@@ -206,17 +206,19 @@ class Admission:
                 return
             self._groups.router.remark = ""
             self._peers.announce()
-        is_certain = self.disks.part == disks.LOST or time.time() > self.started_s + WAITS_QUIETLY_S
-        if self.disks.part in (disks.NEW, disks.LOST) and is_certain:
+        is_certain = (
+            self.disks.state == disks.LOST or time.time() > self.started_s + WAITS_QUIETLY_S
+        )
+        if self.disks.state in (disks.NEW, disks.LOST) and is_certain:
             self.say("this node takes part in no shard", self.name, str(self.waiting))
             self._groups.router.remark = (
                 f"; {self.name} itself takes part in no shard: see its status"
             )
-        elif self.disks.part == disks.MEMBER and (accusers := self.disks.accusers):
-            who = " and ".join(accusers)
+        elif self.disks.state == disks.MEMBER and (disputing_peers := self.disks.disputing_peers):
+            who = " and ".join(disputing_peers)
             why = f"{who} saw another disk under its name: data that only that disk had is lost"
             self.say("this node lost its data", self.name, why)
-        for peer in self.disks.strangers:
+        for peer in self.disks.mismatched:
             self.say(
                 "a peer lost its disk",
                 peer,
@@ -226,7 +228,7 @@ class Admission:
     def join(self) -> bool:
         """Make this node a member, durably.  False: the disk has failed."""
         try:
-            self.disks.join()
+            self.disks.admit()
         except (OSError, RingleaderError) as error:
             self.is_over = True
             self._on_failure(StorageError(f"{self.directory}: {error}"))
@@ -239,7 +241,7 @@ class Admission:
     def _may_join(self) -> bool:
         if self._groups.wal.failed is not None:
             return False
-        is_new = self.disks.part == disks.NEW
+        is_new = self.disks.state == disks.NEW
         if self._earlier and (is_new or not self.config.epoch):
             return False
         if self._shares_a_group:
@@ -247,7 +249,7 @@ class Admission:
         if is_new and self._listens:
             return False
         # No other replica counts on its votes, unless a map says otherwise than the cluster file.
-        knows = self.level.in_force < level.MAPPED or self.config.epoch > 0
+        knows = self.level.active < level.MAPPED or self.config.epoch > 0
         return self.has_tried_all and (is_new or knows)
 
     @property
@@ -264,27 +266,31 @@ class Admission:
             self.logger.error(event, who=who, why=why)
 
     def _doubts(self) -> list[str]:
-        return self.disks.doubts(self._peers.abouts(), self._peers.tried)
+        return self.disks.vote_blockers(self._peers.abouts(), self._peers.tried)
 
     @property
     def waiting(self) -> str | None:
         """Why this node does not take part in all its shards, and what to do; None if it does."""
-        if self._earlier and not (self.disks.part == disks.LOST and self.config.epoch):
-            return prior_cluster.explained(self.name, self._earlier)
-        if self.disks.part == disks.MEMBER:
+        if self._earlier and not (self.disks.state == disks.LOST and self.config.epoch):
+            return prior_cluster.explain(self.name, self._earlier)
+        if self.disks.state == disks.MEMBER:
             return None
-        if self.disks.part == disks.NEW and not self._shares_a_group:
+        if self.disks.state == disks.NEW and not self._shares_a_group:
             return "its directory is new, and it listens for nodes of an earlier cluster"
-        why = self.disks.why(self._doubts(), self.cure())
+        why = self.disks.explain(self._doubts(), self.cure())
         if self._is_paused:
             return f"{why}; that waits for `ringleader cluster resume`"
         fetched = [self._groups.spec(number) for number in self.refetch.shards]
-        lacks = rejoin.lacking(self.name, fetched, self._peers.is_whole)
+        lacks = rejoin.lacking(self.name, fetched, self._peers.has_data)
         return f"{why}; {rejoin.in_words(lacks)}" if lacks else why
 
     def _take_part(self, specs: Iterable[ShardLayout]) -> None:
         """Start these replicas, or fetch them from the others."""
-        if self.is_enrolled or self.disks.is_resuming or self.disks.part in (disks.NEW, disks.LOST):
+        if (
+            self.is_enrolled
+            or self.disks.is_resuming
+            or self.disks.state in (disks.NEW, disks.LOST)
+        ):
             return
         logged = set(self._groups.wal.groups)
         for spec in specs:
@@ -362,7 +368,7 @@ class Admission:
         def begin(number: int) -> Shard:
             return self._groups.begin(spec.number, spec.replicas)
 
-        is_whole = self._peers.is_whole
+        is_whole = self._peers.has_data
         (other,) = (name for name in spec.replicas if name != self.name)
         shard = begin(spec.number) if has_begun else None
         self._rejoining.append(

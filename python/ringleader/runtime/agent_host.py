@@ -107,7 +107,7 @@ class AgentHost:
         """Run the replicas in `map.json`."""
         self.agent.start()
         if self._part.is_enrolled:
-            identity.note(self._part.directory, {identity.MAPPED: True})
+            identity.update(self._part.directory, {identity.MAPPED: True})
             self._write_key(self.agent.map)
             self._leave_mark(self.agent.map)
 
@@ -135,7 +135,7 @@ class AgentHost:
 
     def tick(self) -> None:
         """Call it every `agent.PERIOD_S`.  A node whose disk has failed falls silent."""
-        if self._peers.level.in_force < level.MAPPED or self._groups.wal.failed is not None:
+        if self._peers.level.active < level.MAPPED or self._groups.wal.failed is not None:
             return
         self.enter()
         if not (self._part.is_enrolled or self._enrol()) or not self._takes_part:
@@ -166,7 +166,7 @@ class AgentHost:
 
     @property
     def _takes_part(self) -> bool:
-        return self._part.disks.part in (disks.MEMBER, disks.REFETCHING)
+        return self._part.disks.state in (disks.MEMBER, disks.REFETCHING)
 
     def _enrol(self) -> bool:
         part, map = self._part, self.agent.map
@@ -174,8 +174,12 @@ class AgentHost:
         heard = sum(name == self.name or self._peers.connected(name) for name in self._founders)
         is_heard = map or (part.has_tried_all and 2 * heard > len(self._founders))
         # A lost node keeps the map for --refetch: its cluster file may know no other replicas.
-        is_lost = part.disks.part == disks.LOST and map and map.has(self.name, self._disk)
-        if not (is_lost or part.disks.part == disks.MEMBER) or not is_heard or part.fenced.is_set():
+        is_lost = part.disks.state == disks.LOST and map and map.has(self.name, self._disk)
+        if (
+            not (is_lost or part.disks.state == disks.MEMBER)
+            or not is_heard
+            or part.fenced.is_set()
+        ):
             return False
         part.step()  # the cell need not wait for the map
         held = {
@@ -313,7 +317,7 @@ class AgentHost:
         return secrets.token_bytes(admin_key.KEY_BYTES)
 
     def active_level(self) -> int:
-        return self._peers.level.in_force
+        return self._peers.level.active
 
     def use_map(self, map: Map) -> None:
         if not map.has(self.name, self._disk):
@@ -374,13 +378,13 @@ class AgentHost:
         map_file.write(self._part.directory, state)
         if state.map and self._overrides:
             self._overrides = relocation.in_force(self._overrides, state.map)
-            addresses.note(self._part.directory, overrides=self._overrides)
+            addresses.update(self._part.directory, overrides=self._overrides)
         self._write_key(state.map)
 
     def _leave_mark(self, map: Map | None) -> None:
         if map is not None and is_outgrown(self._part.written, map):
             with contextlib.suppress(OSError):  # the directory may be all that it can write to
-                prior_cluster.leave_mark(self._part.directory, self._born.cluster_id)
+                prior_cluster.write_marker(self._part.directory, self._born.cluster_id)
 
     def use_tls(self, tls: Tls) -> None:
         """Name these files in `admin.key`.  Any thread may call it.  Raises OSError."""

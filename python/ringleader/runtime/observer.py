@@ -113,7 +113,7 @@ class NodeObserver:
         no_room = {
             name: about.no_room
             for name, about in peers.abouts().items()
-            if about is not None and about.part not in (disks.NEW, disks.LOST)
+            if about is not None and about.state not in (disks.NEW, disks.LOST)
         } | {peers.name: peers.no_room}
         refusals = {}
         for spec in self._shards if any(no_room.values()) else ():
@@ -131,7 +131,7 @@ class NodeObserver:
             self.logger.info("no longer refusing writes for disk space", shards=listed(ended))
 
     def _own_part(self) -> str:
-        return disks.MEMBER if self.peers.disks is None else self.peers.disks.part
+        return disks.MEMBER if self.peers.disks is None else self.peers.disks.state
 
     def _follow_groups(self, groups: Mapping[int, Shard]) -> None:
         replicas: dict[int, tuple[object, int]] = {}
@@ -160,7 +160,7 @@ class NodeObserver:
             return "is not connected"
         if peers.silent(name):
             return "does not answer"
-        return "" if about.part == disks.MEMBER else "lacks its data"
+        return "" if about.state == disks.MEMBER else "lacks its data"
 
     def status(self) -> NodeStatus:
         """Its part of the node's status."""

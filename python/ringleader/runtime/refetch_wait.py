@@ -35,7 +35,7 @@ from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.net import tls
 from ringleader.runtime.peers.auth import Credentials
-from ringleader.runtime.peers.codec import Request
+from ringleader.runtime.peers.codec import PeerRequest
 from ringleader.runtime.peers.peer import Peer, Responder
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.start import listen
@@ -48,7 +48,7 @@ class _Onlooker(Peers):
 
     def _about(self, peer: Peer) -> About:
         return msgspec.structs.replace(
-            super()._about(peer), part=disks.LOST, refetched=True, made_at=level.FIRST
+            super()._about(peer), state=disks.LOST, refetched=True, made_at=level.FIRST
         )
 
 
@@ -67,7 +67,7 @@ class RefetchWaiter:
         #: It gives out the new lives.
         self._map_group = [spec_of(map.groups[MAP_GROUP])] if map else []
         self.has_log = any((directory / "log").glob("*.log"))
-        self._has_begun = bool(Refetch(directory, anew=True).shards)
+        self._has_begun = bool(Refetch(directory, starts_over=True).shards)
         #: The shards that each connected peer leads.
         self._led: dict[str, list[int]] = {}
         self.peers = _Onlooker(
@@ -85,11 +85,11 @@ class RefetchWaiter:
             verify_names=config.tls.peers,
         )
         self.peers.auth.credentials.set_key(map.head.key if map else b"")
-        self.peers.calls_back = True
+        self.peers.dials_back = True
         self.peers.lock_membership = self.lock_membership
         self.peers.restored = identity.restored(directory)
 
-    def _on_requests(self, peer: str, requests: Sequence[Request], respond: Responder) -> None:
+    def _on_requests(self, peer: str, requests: Sequence[PeerRequest], respond: Responder) -> None:
         for request in requests:
             respond.refuse(request.id, request.shard, request.epoch)
         self.peers.flush()
@@ -107,7 +107,7 @@ class RefetchWaiter:
 
     def _stays(self, name: str) -> bool:
         """A peer that is stopping may be the next to come back with --refetch."""
-        return self.peers.is_whole(name) and not self.peers.draining(name)
+        return self.peers.has_data(name) and not self.peers.draining(name)
 
     @property
     def waiting(self) -> str | None:
@@ -149,7 +149,7 @@ class RefetchWaiter:
             dc=own.dc,
             pid=os.getpid(),
             version=__version__,
-            level=self.peers.level.in_force,
+            level=self.peers.level.active,
             knows=level.NEWEST,
             host=own.host,
             port=own.port,
@@ -188,5 +188,5 @@ async def wait(
                 said = why
             await asyncio.sleep(rejoin.PERIOD_S)
     if not stop.is_set() and (mark := waiter.peers.restored):
-        identity.note(directory, {identity.RESTORED: mark.hex()})
+        identity.update(directory, {identity.RESTORED: mark.hex()})
     return not stop.is_set()

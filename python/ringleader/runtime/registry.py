@@ -79,7 +79,7 @@ class ReplicaRegistry:
             config.heartbeat_ticks,
             secrets.randbits(62),
             peers.send_data,
-            lambda: peers.level.in_force >= MAPPED and wal.failed is None,
+            lambda: peers.level.active >= MAPPED and wal.failed is None,
         )
         clock.drivers += [Patience(self.running, wal, config.tick_ms), self.resting]
 
@@ -141,7 +141,7 @@ class ReplicaRegistry:
 
     def _store(self) -> Store:
         level, reply_bytes_max = self.peers.level, self.config.limits.client_output_bytes_max
-        return Store(lambda: level.in_force, reply_bytes_max, self._pacer.has_time)
+        return Store(lambda: level.active, reply_bytes_max, self._pacer.has_time)
 
     def run(
         self, group: int, life: int, founders: Sequence[str], machine: StateMachine | None

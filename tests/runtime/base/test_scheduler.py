@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from ringleader.limits import WORK_LANE_JOBS_MAX
+from ringleader.limits import SCHEDULER_LANE_JOBS_MAX
 from ringleader.runtime.base.scheduler import Lane, Later, Work
 
 
@@ -54,13 +54,13 @@ def test_a_job_sleeps_until_its_reply() -> None:
     assert loop.steps == [7]
 
 
-@pytest.mark.parametrize("count", [5, 2 * WORK_LANE_JOBS_MAX])
+@pytest.mark.parametrize("count", [5, 2 * SCHEDULER_LANE_JOBS_MAX])
 def test_a_lane_keeps_its_order_and_its_bound(count: int) -> None:
     loop = Loop()
     lane = Lane(loop.work)
     for name in range(count):
         lane.add(loop.job(name, 3))
-    assert len(loop.steps) == max(2, 3 * (count - WORK_LANE_JOBS_MAX))
+    assert len(loop.steps) == max(2, 3 * (count - SCHEDULER_LANE_JOBS_MAX))
     assert max(loop.turns()) == 4
     assert loop.steps == sorted([*range(count)] * 3)
 

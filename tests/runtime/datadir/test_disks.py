@@ -68,7 +68,7 @@ class World:
             name,
             [self.names],
             SimpleNamespace(incarnation=fetched, shards={0} if name in self.fetching else set()),  # type: ignore[arg-type]
-            remembers=fetched == 0,
+            has_all_records=fetched == 0,
             is_new=self.is_new,
         )
         for other in self.nodes:
@@ -99,7 +99,7 @@ class World:
     def deliver(self, dialler: str, sender: str, to: str) -> None:
         """The next HELLO of one direction of one connection, and what follows from it."""
         about = self.wires[dialler, sender, to].pop(0)
-        if self.nodes[to].hear(sender, about):
+        if self.nodes[to].record_hello(sender, about):
             self.refused.add(frozenset((sender, to)))
             return
         self.heard[sender, to] = about
@@ -111,8 +111,10 @@ class World:
     def take_part(self, name: str) -> None:
         node = self.nodes[name]
         said = {other: self.heard.get((other, name)) for other in self.names if other != name}
-        if node.part == NEW and not node.doubts(said, lambda other: other not in self.nodes):
-            node.join()
+        if node.state == NEW and not node.vote_blockers(
+            said, lambda other: other not in self.nodes
+        ):
+            node.admit()
             self.entries.setdefault(name, set())
 
     def announce(self, name: str) -> None:
@@ -138,7 +140,7 @@ class World:
     # --- the shard --------------------------------------------------------------------------------
 
     def members(self) -> list[str]:
-        return [name for name, node in self.nodes.items() if node.part == MEMBER]
+        return [name for name, node in self.nodes.items() if node.state == MEMBER]
 
     def majority(self) -> int:
         return len(self.names) // 2 + 1
@@ -187,13 +189,13 @@ def run(root: Path, seed: int, *, is_new: bool = False) -> str:
             world.kill(rng.choice(up))
         elif kind < 0.6 and spare and (there := [name for name in down if name in world.entries]):
             world.lose(rng.choice(there))
-        elif kind < 0.7 and (lost := [n for n in up if world.nodes[n].part == LOST]):
+        elif kind < 0.7 and (lost := [n for n in up if world.nodes[n].state == LOST]):
             name = rng.choice(lost)
             world.kill(name)
             world.start(name, refetch=True)
         elif kind < 0.8:
             for name in up:
-                if world.nodes[name].part == REFETCHING:
+                if world.nodes[name].state == REFETCHING:
                     world.fetch(name)
         world.settle(rng, rng.choice([3, 10, 1000]))
         if lost_entries := world.write(rng, number):
@@ -206,8 +208,8 @@ def run(root: Path, seed: int, *, is_new: bool = False) -> str:
     world.settle(rng)
     assert not world.refused
     for name, node in world.nodes.items():
-        assert node.part != NEW, (name, world.nodes)
-        assert (node.part == MEMBER) == (name in world.entries), (name, node.part)
+        assert node.state != NEW, (name, world.nodes)
+        assert (node.state == MEMBER) == (name in world.entries), (name, node.state)
     return ""
 
 
@@ -222,7 +224,7 @@ def test_no_lost_disk_is_taken_for_a_new_one(tmp_path: Path) -> None:
 def parts(world: World) -> dict[str, str]:
     world.settle()
     world.settle()
-    return {name: node.part for name, node in world.nodes.items()}
+    return {name: node.state for name, node in world.nodes.items()}
 
 
 def founded(tmp_path: Path, names: str = "abc", **settings: bool) -> World:
@@ -250,7 +252,7 @@ def test_a_founder_that_stops_before_the_other_heard_of_it(tmp_path: Path) -> No
     world.start("b")
     world.deliver("b", "b", "a")
     world.deliver("b", "a", "b")
-    assert {name: node.part for name, node in world.nodes.items()} == {"a": NEW, "b": MEMBER}
+    assert {name: node.state for name, node in world.nodes.items()} == {"a": NEW, "b": MEMBER}
     world.kill("b")
     world.start("b")
     assert parts(world) == {"a": MEMBER, "b": MEMBER}
@@ -262,8 +264,8 @@ def test_a_lost_disk_stays_lost(tmp_path: Path) -> None:
     world.lose("b")
     world.start("b")
     assert parts(world)["b"] == LOST
-    assert world.nodes["b"].accusers == ["a", "c"]
-    assert world.nodes["a"].strangers == {"b"}
+    assert world.nodes["b"].disputing_peers == ["a", "c"]
+    assert world.nodes["a"].mismatched == {"b"}
     # Also when nobody is there who could say so; and it remembers for others.
     for name in "abc":
         world.kill(name)
@@ -285,7 +287,7 @@ def test_a_disk_that_comes_back_is_welcome(tmp_path: Path) -> None:
     (tmp_path / "unmounted").rename(tmp_path / "b")
     world.start("b")
     assert set(parts(world).values()) == {MEMBER}
-    assert world.nodes["a"].strangers == set()
+    assert world.nodes["a"].mismatched == set()
 
 
 def test_who_comes_back_by_refetch_is_remembered(tmp_path: Path) -> None:
@@ -315,7 +317,7 @@ def test_a_late_founder_needs_more_than_one_word(tmp_path: Path, is_new: bool) -
     world.start("b")
     # By --new the operator says that it is one, and will have to be right.
     assert parts(world)["b"] == (MEMBER if is_new else NEW)
-    said = world.nodes["b"].doubts({"a": world.heard["a", "b"]}, lambda name: True)
+    said = world.nodes["b"].vote_blockers({"a": world.heard["a", "b"]}, lambda name: True)
     assert is_new or said == ["c cannot be asked"]
     world.kill("b")
     world.lose("b")
@@ -347,9 +349,9 @@ def test_a_cluster_that_was_founded_once_more(tmp_path: Path) -> None:
 def test_one_directory_needs_no_word(tmp_path: Path) -> None:
     world = World(tmp_path, "a")
     node = world.start("a")
-    assert node.doubts({}, lambda name: False) == []
-    node.join()
-    assert world.start("a").part == MEMBER
+    assert node.vote_blockers({}, lambda name: False) == []
+    node.admit()
+    assert world.start("a").state == MEMBER
 
 
 def test_who_has_no_memory_cannot_tell(tmp_path: Path) -> None:
@@ -357,15 +359,15 @@ def test_who_has_no_memory_cannot_tell(tmp_path: Path) -> None:
     world = founded(tmp_path)
     for name in "abc":
         world.kill(name)
-        identity.note(tmp_path / name, dict.fromkeys(["disk", "peers", "founders", "together"]))
+        identity.update(tmp_path / name, dict.fromkeys(["disk", "peers", "founders", "together"]))
     for name in "ac":
         world.start(name).remembers = False
     world.lose("b")
     node = world.start("b")
     assert parts(world) == {"a": MEMBER, "b": NEW, "c": MEMBER}
     said = {name: world.heard[name, "b"] for name in "ac"}
-    assert node.doubts(said, lambda name: True) == ["a cannot tell", "c cannot tell"]
-    why = node.why(node.doubts(said, lambda name: True), "Start it with --refetch")
+    assert node.vote_blockers(said, lambda name: True) == ["a cannot tell", "c cannot tell"]
+    why = node.explain(node.vote_blockers(said, lambda name: True), "Start it with --refetch")
     assert "a cannot tell, c cannot tell" in why
     assert "start it with --refetch" in why
 
@@ -374,20 +376,20 @@ def test_a_peer_of_the_first_release(tmp_path: Path) -> None:
     """It says nothing of its disk; what it says after its upgrade is believed, if it has data."""
     world = World(tmp_path, "abc")
     node = world.start("a")
-    assert node.hear("b", About()) == ""
+    assert node.record_hello("b", About()) == ""
     assert node.seen["b"] == UNKNOWN
     one, other = bytes([1]) * 16, bytes([2]) * 16
-    assert node.hear("b", About(disk=one, part=NEW)) == ""
-    assert node.strangers == {"b"}, "it had data, and lost them amid its upgrade"
-    assert node.hear("b", About(disk=one)) == ""
+    assert node.record_hello("b", About(disk=one, state=NEW)) == ""
+    assert node.mismatched == {"b"}, "it had data, and lost them amid its upgrade"
+    assert node.record_hello("b", About(disk=one)) == ""
     assert node.seen["b"] == one
-    assert node.hear("b", About()) == "", "the first release was put back"
+    assert node.record_hello("b", About()) == "", "the first release was put back"
     assert node.seen["b"] == one
-    assert "another disk" in node.hear("b", About(disk=other))
+    assert "another disk" in node.record_hello("b", About(disk=other))
     assert node.seen["b"] == one
-    assert node.hear("b", About(disk=other, refetched=True)) == ""
+    assert node.record_hello("b", About(disk=other, refetched=True)) == ""
     assert (
         node.seen["b"]
-        == Disks(tmp_path / "a", "a", ["abc"], node.refetch, remembers=True).seen["b"]
+        == Disks(tmp_path / "a", "a", ["abc"], node.refetch, has_all_records=True).seen["b"]
         == other
     )

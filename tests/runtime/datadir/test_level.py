@@ -11,7 +11,14 @@ from ringleader.errors import IdentityError
 from ringleader.runtime.datadir import checksummed, identity
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.identity import Identity
-from ringleader.runtime.datadir.level import FIRST, NEWEST, Level, founding, is_new_cluster, missing
+from ringleader.runtime.datadir.level import (
+    FIRST,
+    NEWEST,
+    Level,
+    blockers,
+    bootstrap_level,
+    is_new_cluster,
+)
 
 CLUSTER = Identity("orders", "raft", 1, (("a", "b", "c"),))
 OLD, NEW = About(), About(FIRST, NEWEST, NEWEST)
@@ -33,13 +40,13 @@ def change(directory: Path, **changes: object) -> None:
 def test_a_level_is_durable_and_never_goes_back(tmp_path: Path) -> None:
     CLUSTER.claim(tmp_path, "a")
     level = identity.level(tmp_path)
-    assert (level.in_force, level.made_at) == (FIRST, NEWEST)
+    assert (level.active, level.made_at) == (FIRST, NEWEST)
     assert fields_of(tmp_path)["format"] == 1, "the first release can be put back"
-    identity.note_log(tmp_path, 3)
-    assert level.rise(2)
-    assert not level.rise(2)
-    assert not level.rise(1)
-    assert level.in_force == identity.level(tmp_path).in_force == 2
+    identity.record_log(tmp_path, 3)
+    assert level.raise_to(2)
+    assert not level.raise_to(2)
+    assert not level.raise_to(1)
+    assert level.active == identity.level(tmp_path).active == 2
     assert fields_of(tmp_path)["format"] == 2, "which the first release refuses"
     assert identity.log_incarnation(tmp_path) == 3
     CLUSTER.claim(tmp_path, "a")
@@ -71,18 +78,18 @@ def test_what_cannot_be_recorded_is_not_in_force() -> None:
 
     level = Level(save=fail)
     with pytest.raises(OSError, match="full"):
-        level.rise(2)
-    assert level.in_force == FIRST
+        level.raise_to(2)
+    assert level.active == FIRST
 
 
 def test_a_level_needs_every_node() -> None:
-    assert missing(2, {"b": NEW, "c": NEW}) == []
-    assert missing(2, {}) == []
-    assert missing(2, {"b": None, "c": OLD}) == [
+    assert blockers(2, {"b": NEW, "c": NEW}) == []
+    assert blockers(2, {}) == []
+    assert blockers(2, {"b": None, "c": OLD}) == [
         "b is not connected",
         "c knows levels up to 1: upgrade it",
     ]
-    assert missing(NEWEST + 1, {}) == [f"this node knows levels up to {NEWEST}: upgrade it"]
+    assert blockers(NEWEST + 1, {}) == [f"this node knows levels up to {NEWEST}: upgrade it"]
 
 
 def test_what_began_before_there_were_levels_is_no_new_cluster() -> None:
@@ -100,9 +107,9 @@ def test_what_began_before_there_were_levels_is_no_new_cluster() -> None:
 
 def test_only_a_new_cluster_begins_above_the_first_level() -> None:
     own = Level(made_at=NEWEST)
-    assert founding(own, {}) == NEWEST
-    assert founding(own, {"b": NEW, "c": NEW}) == NEWEST
-    assert founding(own, {"b": NEW, "c": None}) == FIRST
-    assert founding(own, {"b": NEW, "c": OLD}) == FIRST
-    assert founding(own, {"b": NEW, "c": About(FIRST, NEWEST)}) == FIRST, "upgraded"
-    assert founding(Level(made_at=FIRST), {"b": NEW, "c": NEW}) == FIRST
+    assert bootstrap_level(own, {}) == NEWEST
+    assert bootstrap_level(own, {"b": NEW, "c": NEW}) == NEWEST
+    assert bootstrap_level(own, {"b": NEW, "c": None}) == FIRST
+    assert bootstrap_level(own, {"b": NEW, "c": OLD}) == FIRST
+    assert bootstrap_level(own, {"b": NEW, "c": About(FIRST, NEWEST)}) == FIRST, "upgraded"
+    assert bootstrap_level(Level(made_at=FIRST), {"b": NEW, "c": NEW}) == FIRST

@@ -20,7 +20,7 @@ from ringleader.runtime.groups import replica as shard_module
 from ringleader.runtime.groups.replica import BUSY, Shard
 from ringleader.runtime.groups.router import UNCERTAIN, Router
 from ringleader.runtime.groups.routing import PENDING, Origin
-from ringleader.runtime.peers.codec import Response
+from ringleader.runtime.peers.codec import PeerResponse
 from ringleader.services.store.machine import internal
 from ringleader.services.store.redis.session import Session
 from ringleader.services.store.redis.state import Service
@@ -288,7 +288,7 @@ def test_a_leader_that_is_silent_is_not_waited_for_once_another_leads(group: Nod
     assert read == [b"before"]
     # What it says in the end comes too late to be anybody's answer.
     for done in group.held["a"]:
-        done(Response(0, "done", pack("OK")))
+        done(PeerResponse(0, "done", pack("OK")))
     assert (len(written), len(read)) == (1, 1)
 
 
@@ -306,11 +306,11 @@ def test_an_answer_to_an_earlier_attempt_comes_too_late(group: NodeGroup) -> Non
         if group["b"].shards[0].leads:
             group.lead("c")
     for done in group.held["a"]:
-        done(Response(0, "refused"))
+        done(PeerResponse(0, "refused"))
     assert group["b"].router.parked == 0
     assert origin.remote == {0: (1, "c", 0)}
     for done in group.held["c"]:
-        done(Response(0, "done", pack(b"v")))
+        done(PeerResponse(0, "done", pack(b"v")))
     assert read == [b"v"]
     assert not origin.remote
 
@@ -328,7 +328,7 @@ def test_a_pipeline_keeps_its_order_while_leadership_moves(group: NodeGroup) -> 
     group.tick(3)
     assert (first, second) == ([], [])
     for done in held:
-        done(Response(0, "refused", b"", "c"))
+        done(PeerResponse(0, "refused", b"", "c"))
     group.tick(5)
     assert (first, second) == (["OK"], ["OK"])
     assert group["c"].ask("GET", "k") == [b"2"]
@@ -346,7 +346,7 @@ def test_a_pipeline_keeps_its_order_when_this_node_comes_to_lead(group: NodeGrou
     group.tick(3)
     assert (first, second, third) == ([], [], [])
     for done in held:
-        done(Response(0, "refused", b"", "b"))
+        done(PeerResponse(0, "refused", b"", "b"))
     group.tick(5)
     assert (first, second, third) == (["OK"], ["OK"], [b"2"])
 

@@ -27,7 +27,7 @@ assert slot_of(b"b") < MIDDLE <= slot_of(b"a")
 
 class Client:
     def __init__(self, group: NodeGroup, name: str) -> None:
-        cluster: Any = SimpleNamespace(name=name, level=SimpleNamespace(in_force=4))
+        cluster: Any = SimpleNamespace(name=name, level=SimpleNamespace(active=4))
         self.group = group
         self.session = Session(Service(group[name].router, cluster), lambda session: None)
 

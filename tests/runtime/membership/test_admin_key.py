@@ -108,7 +108,7 @@ def test_a_former_key_changes_nothing_through_a_node_whose_map_is_behind() -> No
     for map, key in ((BEFORE, FIRST), (AFTER, FIRST), (AFTER, SECOND)):
         peers, agent = opened(map)
         request = encode(AdminEnvelope(Pause(), rotations=1))
-        peers.offices["admin"].serve(Mock(key=key, names=None), request)
+        peers.rpc_handlers["admin"].serve(Mock(key=key, names=None), request)
         world.up["a"].agent.admin(agent.admin.call_args[0][0], answers.append)
         world.run(1)
         assert world.map.policy.paused == (key == SECOND)
@@ -117,8 +117,8 @@ def test_a_former_key_changes_nothing_through_a_node_whose_map_is_behind() -> No
 
 def test_a_former_key_only_gets_the_status_and_only_for_a_while() -> None:
     peers, agent = opened(AFTER)
-    assert peers.offices["admin"].keys == [SECOND]
-    watch = peers.offices[admin.WATCH]
+    assert peers.rpc_handlers["admin"].keys == [SECOND]
+    watch = peers.rpc_handlers[admin.WATCH]
     watch.serve(Mock(key=FIRST, names=None), encode(AdminEnvelope(Pause())))
     assert decode(agent.admin.call_args[0][0], type=AdminEnvelope).request is None
     assert watch.keys == [FIRST, SECOND]
@@ -128,9 +128,9 @@ def test_a_former_key_only_gets_the_status_and_only_for_a_while() -> None:
 
 
 def swap(peers: Any, names: set[str] | None = None, **fields: Any) -> bytes:
-    visit = Mock(names=names)
-    peers.offices["map"].serve(visit, encode(fields))
-    return decode(visit.reply.call_args[0][0])["map"]
+    call = Mock(names=names)
+    peers.rpc_handlers["map"].serve(call, encode(fields))
+    return decode(call.reply.call_args[0][0])["map"]
 
 
 @pytest.mark.parametrize(
@@ -178,12 +178,12 @@ def test_a_map_without_its_secrets_reaches_no_member() -> None:
 def test_a_command_waits_for_its_node_to_write_the_new_key(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def visit(address: Any, context: Any, purpose: str, key: bytes, *more: Any) -> bytes:
+    async def rpc_call(address: Any, context: Any, purpose: str, key: bytes, *more: Any) -> bytes:
         if key != SECOND:
             raise RefusedError("out of date")
         return b"done"
 
-    monkeypatch.setattr(admin, "visit", visit)
+    monkeypatch.setattr(admin, "rpc_call", rpc_call)
     monkeypatch.setattr(admin.time, "sleep", lambda _: admin.replace_key(tmp_path, SECOND))
     admin.write_key(tmp_path, FIRST, [("127.0.0.1", 1)], Tls())
     with pytest.raises(RefusedError, match="out of date"):

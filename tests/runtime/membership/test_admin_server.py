@@ -65,7 +65,7 @@ def test_a_request_is_refused_or_gives_a_map_that_nodes_can_use(
     Door(peers, agent, None, bytes, Mock()).use(MAP, CONFIG)
     for request in damaged(encode(whole)):
         with contextlib.suppress(FormatError, decide.AdminRequestRefused):
-            peers.offices[purpose].serve(Mock(key=b"secret", names=None), request)
+            peers.rpc_handlers[purpose].serve(Mock(key=b"secret", names=None), request)
     assert 0 < len(found) < 600
     for map in found:
         effective(CONFIG, maps.decode(maps.encode(map)))

@@ -117,7 +117,7 @@ def test_a_cell_that_has_begun_counts_before_the_map_has_it(tmp_path: Path) -> N
     config.check_identity(tmp_path, "n1")
     map_file.write(tmp_path, AgentState(founded(config)))
     assert at_start(config, "n1", tmp_path).cell is None
-    identity.note(tmp_path, {identity.CELL: ["n1", "n2", "n3"]})
+    identity.update(tmp_path, {identity.CELL: ["n1", "n2", "n3"]})
     assert at_start(config, "n1", tmp_path).cell == config.cell
 
 
@@ -133,10 +133,10 @@ def test_a_removed_node_stays_out_when_its_name_is_used_again(tmp_path: Path) ->
         at_start(config, "n4", tmp_path / "n4")
     peer = Part(config, "n1", tmp_path / "n1", Mock(), refetch=False, is_new=False)
     peer.use(map, effective(config, map))
-    peer.disks.on_word = Mock()
-    peer.disks.expect({"n4": new})
-    assert "another disk" in peer.disks.hear("n4", About(disk=old, refetched=True))
-    assert not peer.disks.hear("n4", About(disk=new))
+    peer.disks.on_report = Mock()
+    peer.disks.use_map({"n4": new})
+    assert "another disk" in peer.disks.record_hello("n4", About(disk=old, refetched=True))
+    assert not peer.disks.record_hello("n4", About(disk=new))
 
 
 def test_the_stored_file_opens(tmp_path: Path) -> None:
@@ -164,7 +164,7 @@ def test_a_node_does_not_start_without_its_lives_or_its_place(tmp_path: Path) ->
     config = file(4)
     config.check_identity(tmp_path, "n4")
     assert at_start(config, "n4", tmp_path) is config
-    identity.note(tmp_path, {identity.MAPPED: True})
+    identity.update(tmp_path, {identity.MAPPED: True})
     with pytest.raises(IdentityError, match=r"map\.json: missing"):
         at_start(config, "n4", tmp_path)
     assert at_start(config, "n4", tmp_path, refetch=True) is config

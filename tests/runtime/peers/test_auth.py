@@ -34,7 +34,7 @@ from ringleader.runtime.datadir.level import NEWEST, Level
 from ringleader.runtime.peers import auth, cpace
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.auth import Credentials, Handshake
-from ringleader.runtime.peers.rpc import Office, PeerCheck, visit
+from ringleader.runtime.peers.rpc import PeerCheck, RpcHandler, rpc_call
 
 
 def secrets(
@@ -246,7 +246,7 @@ def test_a_node_without_the_password_gets_no_hello(
                 assert "password_file" in status["trouble"]
                 assert status["incarnation"] is None
             assert node.refused["password"] > 0
-            assert node.level.in_force == own.get("level", auth.LEVEL)
+            assert node.level.active == own.get("level", auth.LEVEL)
 
     run(test)
 
@@ -272,11 +272,11 @@ def test_a_stranger_at_the_address_of_a_peer_is_neither_told_nor_believed(
         async with cluster("eu-1", "us-1") as made, answering(made, "us-1", answer) as heard:
             signs: list[Any] = []
             node = await made.start("eu-1", **settings("right", level=1, is_new=True))
-            node.on_earlier = node.on_estranged = lambda *sign: signs.append(sign)
+            node.on_prior_cluster = node.on_map_mismatch = lambda *sign: signs.append(sign)
             await until(lambda: [kind for kind, _ in heard].count(c.CHALLENGE) > 1)
             assert {kind for kind, _ in heard} <= {c.CHALLENGE, c.PROOF, c.BYE}
             assert not any(name in repr(heard) for name in ("eu-1", "us-1", "orders"))
-            assert (signs, made.seen, node.level.in_force) == ([], [], 1)
+            assert (signs, made.seen, node.level.active) == ([], [], 1)
             assert not node.draining("us-1")
 
     run(test)
@@ -315,7 +315,7 @@ def test_no_connection_ends_when_the_level_rises(run: Any, level: int) -> None:
             await made.connected()
             links = [link for node in nodes for link in node._links]
             await until(lambda: all(link.is_authenticated for link in links))
-            assert nodes[0].auth.missing(auth.LEVEL) == []
+            assert nodes[0].auth.level_blockers(auth.LEVEL) == []
             nodes[0].raise_level(auth.LEVEL)
             await until(lambda: nodes[1].auth.needs_proof)
             assert [link.ready for link in links] == [True] * 4
@@ -331,10 +331,10 @@ def test_a_node_that_missed_the_rise_of_the_level_can_call_its_peers_back(
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
             late = await made.start("eu-1", **settings(*passwords, key=b"k", level=4))
-            late.calls_back = True
-            (await made.start("us-1", **settings("a", key=b"k"))).calls_back = True
+            late.dials_back = True
+            (await made.start("us-1", **settings("a", key=b"k"))).dials_back = True
             await made.connected()
-            assert late.level.in_force == auth.LEVEL
+            assert late.level.active == auth.LEVEL
 
     run(test)
 
@@ -346,12 +346,12 @@ def test_a_peer_without_the_password_is_named_and_then_shut_out_by_the_level(run
             node = await made.start("eu-1", **settings("right", level=4))
             other = await made.start("us-1", **settings("wrong", level=4))
             await made.connected()
-            assert node.auth.missing(4) == []
-            assert "us-1 has not proved the password" in node.auth.missing(auth.LEVEL)[0]
+            assert node.auth.level_blockers(4) == []
+            assert "us-1 has not proved the password" in node.auth.level_blockers(auth.LEVEL)[0]
             node.raise_level(auth.LEVEL)
             assert not any(link.ready for link in node._links)
             other.auth.credentials.set_passwords("wrong", "right")
-            await until(lambda: other.level.in_force == auth.LEVEL)
+            await until(lambda: other.level.active == auth.LEVEL)
             await made.connected()
 
     run(test)
@@ -445,10 +445,10 @@ def test_both_sides_of_a_visit_between_peers_need_a_shared_secret(run: Any) -> N
     async def test() -> None:
         async with cluster("eu-1") as made:
             node = await made.start("eu-1", **settings("right"))
-            node.offices["map"] = Office([b"k"], lambda it, text: it.reply(text), "", True)
+            node.rpc_handlers["map"] = RpcHandler([b"k"], lambda it, text: it.reply(text), "", True)
 
             async def ask(peer: PeerCheck | None) -> bytes:
-                return await visit(made.addresses["eu-1"], None, "map", b"k", b"hi", peer=peer)
+                return await rpc_call(made.addresses["eu-1"], None, "map", b"k", b"hi", peer=peer)
 
             assert await ask(node.auth.peer_check("eu-1")) == b"hi"
             wrong = PeerCheck("eu-1", Handshake(secrets("wrong"), "eu-1"), needs_proof=False)

@@ -33,8 +33,8 @@ from ringleader.runtime.datadir.replica_ids import LIFE_MAX
 from ringleader.runtime.peers import admin, dial
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.link import Link
-from ringleader.runtime.peers.rpc import Office, Visit, visit
-from ringleader.runtime.peers.seal import Seal
+from ringleader.runtime.peers.rpc import RpcCall, RpcHandler, rpc_call
+from ringleader.runtime.peers.seal import RpcCipher
 
 KEY = bytes(range(32))
 
@@ -74,11 +74,11 @@ def test_a_peer_comes_and_goes(run: Any, fast: None) -> None:
             alone = only(made.config(), "eu-1")
             eu, us = await made.start("eu-1", alone), await made.start("us-1")
             estranged: list[Any] = []
-            us.on_estranged = estranged.append
+            us.on_map_mismatch = estranged.append
             await until(lambda: eu.refused["unknown"] and estranged)
             eu.use(made.config(), epoch=2, disks={})
             await made.connected()
-            outcomes: list[c.Response] = []
+            outcomes: list[c.PeerResponse] = []
             eu.call("us-1", request(b"x"), outcomes.append)
             eu.flush()
             estranged.clear()
@@ -99,7 +99,7 @@ def test_a_removed_peer_is_answered_for_a_while(run: Any, fast: None, monkeypatc
         async with cluster("eu-1", "us-1") as made:
             eu, us = await made.start("eu-1", answers=echo), await made.start("us-1")
             await made.connected()
-            outcomes: list[c.Response] = []
+            outcomes: list[c.PeerResponse] = []
             us.send(0, [reply("us-1", "eu-1")])
             us.send_data("eu-1", b"x")
             us.call("eu-1", request(b"x"), outcomes.append)
@@ -122,7 +122,7 @@ def test_a_peer_with_an_old_address_is_noticed_and_dials_the_new_one(run: Any, f
             eu = await made.start("eu-1", replace(new, nodes=(new.nodes[0], moved)))
             us = await made.start("us-1", new)
             estranged: list[Any] = []
-            us.on_estranged = estranged.append
+            us.on_map_mismatch = estranged.append
             await until(lambda: estranged)
             eu.use(new, epoch=2, disks={})
             await made.connected()
@@ -134,11 +134,11 @@ def open_office(node: Any) -> list[bytes]:
     """Returns the requests that it serves."""
     served = []
 
-    def serve(visit: Visit, text: bytes) -> None:
+    def serve(call: RpcCall, text: bytes) -> None:
         served.append(text)
-        visit.reply(text.upper())
+        call.reply(text.upper())
 
-    node.offices["admin"] = Office([b"another", KEY], serve, "wrong key")
+    node.rpc_handlers["admin"] = RpcHandler([b"another", KEY], serve, "wrong key")
     return served
 
 
@@ -152,7 +152,7 @@ def test_a_visit_shows_nothing_and_cannot_be_repeated(run: Any, monkeypatch: Any
         async with cluster("+eu-1") as made:
             served, address = open_office(made.nodes["eu-1"]), made.addresses["eu-1"]
             text = b"password" * 100_000
-            assert await visit(address, None, "admin", KEY, text) == text.upper()
+            assert await rpc_call(address, None, "admin", KEY, text) == text.upper()
             knock, _, proof, asked, _ = wire
             assert not any(each in b"".join(wire) for each in (b"password", b"PASSWORD", KEY))
             for again, words in ((proof, "does not have the key"), (asked[:99], "at most 4096")):
@@ -160,7 +160,7 @@ def test_a_visit_shows_nothing_and_cannot_be_repeated(run: Any, monkeypatch: Any
                     hand.say(knock + again)
                     assert words in (await hand.bye()).text
             assert served == [text]
-            await until(lambda: not made.nodes["eu-1"]._visits)
+            await until(lambda: not made.nodes["eu-1"]._rpc_calls)
 
     run(test)
 
@@ -172,11 +172,11 @@ def test_a_node_without_the_key_is_not_believed(run: Any) -> None:
 
             def answer(link: Link[Any], kind: int, value: Any) -> None:
                 if kind == c.KNOCK:
-                    Visit(link, value, Office((), print, ""), b"another").reply(b"done")
+                    RpcCall(link, value, RpcHandler((), print, ""), b"another").reply(b"done")
 
             made.nodes["eu-1"]._on_first_frame = answer
             with pytest.raises(RefusedError, match="does not have the key"):
-                await visit(made.addresses["eu-1"], None, "admin", KEY, b"")
+                await rpc_call(made.addresses["eu-1"], None, "admin", KEY, b"")
 
     run(test)
 
@@ -184,9 +184,9 @@ def test_a_node_without_the_key_is_not_believed(run: Any) -> None:
 def test_the_frames_of_a_visit_are_frozen(monkeypatch: Any) -> None:
     private = X25519PrivateKey.from_private_bytes(KEY)
     monkeypatch.setattr(X25519PrivateKey, "generate", lambda: private)
-    seal = Seal("admin", KEY)
-    seal.meet(seal.knock, is_visitor=True)
-    assert (c.frame(c.KNOCK, seal.knock) + c.frame(c.SEALED, seal.close(b"text"))).hex() == (
+    seal = RpcCipher("admin", KEY)
+    seal.derive_keys(seal.knock, is_client=True)
+    assert (c.frame(c.KNOCK, seal.knock) + c.frame(c.SEALED, seal.encrypt(b"text"))).hex() == (
         "524c5046010800003b00000000000000b65d192093a561646d696ec410c69b1e6a02825ab48289002ae1"
         "03a053c4208f40c5adb68f25624ae5b214ea767a6ec94d829d3d7b5e1ad1ba6f3e2138285f524c504601"
         "0900001600000000000000cd5b05e0c4146a1888aa1d212d835e69d36dbdcf8f980efdc9fe"
@@ -202,22 +202,22 @@ def test_damaged_frames_of_a_visit_open_nothing() -> None:
         return data[:at] + chance.choice([b"", changed])
 
     def converse(which: int) -> bytes:
-        visitor, node, frames = Seal("admin", KEY), Seal("admin", KEY), c.Frames(CODEC)
-        visitor.meet(node.knock, is_visitor=True)
+        visitor, node, frames = RpcCipher("admin", KEY), RpcCipher("admin", KEY), c.Frames(CODEC)
+        visitor.derive_keys(node.knock, is_client=True)
         knock = c.Knock("admin", b"", visitor.knock.public)
-        for kind, value in ((c.KNOCK, knock), (c.SEALED, visitor.close(b"text"))):
+        for kind, value in ((c.KNOCK, knock), (c.SEALED, visitor.encrypt(b"text"))):
             control = c.frame(kind, value)[c.HEAD_BYTES :]
             control = damaged(control) if kind == which else control
             frames.feed(c._head(kind, control, 0) + control)
-        node.meet(frames.next()[1], is_visitor=False)
-        return node.open(frames.next()[1])
+        node.derive_keys(frames.next()[1], is_client=False)
+        return node.decrypt(frames.next()[1])
 
     assert converse(0) == b"text"
     for which in (c.KNOCK, c.SEALED) * 200:
         with pytest.raises(FormatError):
             converse(which)
     with pytest.raises(FormatError, match="impossible public key"):
-        Seal("admin", KEY).meet(c.Knock("admin", b"", bytes(32)), is_visitor=False)
+        RpcCipher("admin", KEY).derive_keys(c.Knock("admin", b"", bytes(32)), is_client=False)
 
 
 @on_uvloop

@@ -74,7 +74,7 @@ batches = st.sampled_from([*WIRES.values()]).flatmap(
 )
 requests = st.lists(
     st.builds(
-        c.Request,
+        c.PeerRequest,
         naturals,
         naturals,
         st.sampled_from(["write", "read", "ordered"]),
@@ -85,7 +85,7 @@ requests = st.lists(
 )
 responses = st.lists(
     st.builds(
-        c.Response,
+        c.PeerResponse,
         naturals,
         st.sampled_from(["done", "refused", "unknown"]),
         st.binary(max_size=30),
@@ -335,13 +335,14 @@ def test_what_fits_no_frame_is_refused_and_leaves_the_rest() -> None:
 
 def test_requests_in_several_frames() -> None:
     sent = [
-        c.Request(number, 0, "write", [bytes(PEER_FRAME_BYTES // 3)], 10) for number in range(10)
+        c.PeerRequest(number, 0, "write", [bytes(PEER_FRAME_BYTES // 3)], 10)
+        for number in range(10)
     ]
     made, too_large = c.frames(c.REQUESTS, sent)
     assert too_large == []
     assert len(made) > 1
     frames = reader()
-    got: list[c.Request] = []
+    got: list[c.PeerRequest] = []
     for data in made:
         frames.feed(data)
         for kind, some in drain(frames):
@@ -351,7 +352,7 @@ def test_requests_in_several_frames() -> None:
 
 
 def test_one_long_request_is_a_frame_of_its_own() -> None:
-    sent = c.Request(1, 0, "write", [bytes(2 * PEER_FRAME_BYTES)], 10)
+    sent = c.PeerRequest(1, 0, "write", [bytes(2 * PEER_FRAME_BYTES)], 10)
     made, too_large = c.frames(c.REQUESTS, [sent])
     assert (len(made), too_large) == (2, []), "its head, and its body without a copy"
     assert read(b"".join(made)) == (c.REQUESTS, [sent])
@@ -360,7 +361,7 @@ def test_one_long_request_is_a_frame_of_its_own() -> None:
 def test_a_request_that_fits_no_frame_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(c, "PEER_FRAME_BYTES", 1000)
     monkeypatch.setattr(c, "PEER_FRAME_BYTES_MAX", 2000)
-    sent = [c.Request(number, 0, "write", [bytes(600 * number)], 10) for number in range(5)]
+    sent = [c.PeerRequest(number, 0, "write", [bytes(600 * number)], 10) for number in range(5)]
     made, too_large = c.frames(c.REQUESTS, sent)
     assert [request.id for request in too_large] == [4]
     assert len(made) == 3
@@ -543,9 +544,9 @@ def test_elements_of_a_later_version_are_passed_over() -> None:
     assert read(sealed(c.PING, pack(1, True, "more"))) == (c.PING, c.Ping(1, True))
     assert read(sealed(c.PING, pack(1))) == (c.PING, c.Ping(1))
     data = sealed(c.REQUESTS, msgspec.msgpack.encode([[1, 2, "read", [b"GET"], 5, 6, "more"]]))
-    assert read(data) == (c.REQUESTS, [c.Request(1, 2, "read", [b"GET"], 5, 6)])
+    assert read(data) == (c.REQUESTS, [c.PeerRequest(1, 2, "read", [b"GET"], 5, 6)])
     data = sealed(c.REQUESTS, msgspec.msgpack.encode([[1, 2, "read", [b"GET"], 5]]))
-    assert read(data) == (c.REQUESTS, [c.Request(1, 2, "read", [b"GET"], 5, 0)])
+    assert read(data) == (c.REQUESTS, [c.PeerRequest(1, 2, "read", [b"GET"], 5, 0)])
 
 
 def test_a_newer_version_is_told_apart() -> None:

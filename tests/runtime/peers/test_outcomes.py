@@ -9,7 +9,7 @@ from runtime.peers.test_peers import cluster, request
 from support.waiting import until
 
 from ringleader.runtime.base.scheduler import Work
-from ringleader.runtime.peers.codec import Response
+from ringleader.runtime.peers.codec import PeerResponse
 
 
 def test_unsent_is_reported_before_a_new_link_takes_requests() -> None:
@@ -18,12 +18,12 @@ def test_unsent_is_reported_before_a_new_link_takes_requests() -> None:
             no_time = Work(lambda call: None, clock_s=count().__next__)
             eu, us = await made.start("eu-1", work=no_time), made.nodes["us-1"]
             await made.connected()
-            answers: list[Response] = []
+            answers: list[PeerResponse] = []
             eu.call("us-1", request(b"a"), answers.append)
             eu.flush()
             await until(lambda: made.requests["us-1"])
             ((_, asked, respond),) = made.requests["us-1"]
-            respond(Response(asked.id, "done"))
+            respond(PeerResponse(asked.id, "done"))
             us.flush()
             await until(lambda: answers)
             eu.call("us-1", request(b"b"), answers.append)

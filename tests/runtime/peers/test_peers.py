@@ -29,7 +29,7 @@ from ringleader.consensus.message import Message, TimeoutNow
 from ringleader.consensus.raft.messages import AppendEntries, AppendReply
 from ringleader.consensus.raft.wire import CODEC
 from ringleader.errors import NodeNotFound, SettingError
-from ringleader.limits import PEER_STRANGERS_MAX
+from ringleader.limits import PEER_UNAUTHENTICATED_MAX
 from ringleader.runtime.base import replies
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir.about import About
@@ -174,7 +174,7 @@ class Cluster:
     addresses: dict[str, tuple[str, int]] = field(default_factory=dict)
     nodes: dict[str, CutPeers] = field(default_factory=dict)
     messages: dict[str, list[tuple[str, int, Message]]] = field(default_factory=dict)
-    requests: dict[str, list[tuple[str, c.Request, Responder]]] = field(default_factory=dict)
+    requests: dict[str, list[tuple[str, c.PeerRequest, Responder]]] = field(default_factory=dict)
     data: dict[str, list[tuple[str, bytes]]] = field(default_factory=dict)
     seen: list[tuple[str, str, bool]] = field(default_factory=list)
 
@@ -204,7 +204,7 @@ class Cluster:
     async def start(self, name: str, config: Config | None = None, **settings: Any) -> CutPeers:
         answers = settings.pop("answers", None)
 
-        def on_requests(peer: str, some: list[c.Request], respond: Responder) -> None:
+        def on_requests(peer: str, some: list[c.PeerRequest], respond: Responder) -> None:
             for request in some:
                 self.requests[name].append((peer, request, respond))
                 if answers is not None:
@@ -259,12 +259,12 @@ def reply(sender: str, to: str, round: int = 0) -> AppendReply:
     return AppendReply(sender, to, 5, 100, round)
 
 
-def echo(request: c.Request) -> c.Response:
-    return c.Response(request.id, "done", b"".join(request.args))
+def echo(request: c.PeerRequest) -> c.PeerResponse:
+    return c.PeerResponse(request.id, "done", b"".join(request.args))
 
 
-def request(*args: bytes, budget_ms: int = 5000) -> c.Request:
-    return c.Request(0, 3, "write", list(args), budget_ms)
+def request(*args: bytes, budget_ms: int = 5000) -> c.PeerRequest:
+    return c.PeerRequest(0, 3, "write", list(args), budget_ms)
 
 
 # --- by hand ------------------------------------------------------------------------------------
@@ -350,7 +350,7 @@ def test_two_nodes_exchange_messages_data_and_requests(run: Callable[[Test], Non
                 AppendEntries("eu-1", "us-1", 5, 7, 5, 7, 1, block),
                 AppendEntries("eu-1", "us-1", 5, 10, 5, 7, 2),
             ]
-            answers: list[c.Response] = []
+            answers: list[c.PeerResponse] = []
             eu.send(1, sent)
             eu.send(2, [TimeoutNow("eu-1", "us-1", 9)])
             assert eu.send_data("us-1", b"load: 5")
@@ -438,10 +438,10 @@ def test_one_frame_for_one_turn(run: Callable[[Test], None]) -> None:
 def test_a_long_value(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1", answers=echo) as made:
-            answers: list[c.Response] = []
+            answers: list[c.PeerResponse] = []
             value = bytes(range(256)) * 100_000
             senders: set[str] = set()
-            made.nodes["eu-1"].on_slower = senders.add
+            made.nodes["eu-1"].on_bulk_frame = senders.add
             made.nodes["eu-1"].call("us-1", request(value), answers.append)
             made.nodes["eu-1"].flush()
             await until(lambda: answers)
@@ -472,7 +472,7 @@ def test_a_node_without_the_other(run: Callable[[Test], None], logged: list[Any]
         async with cluster("eu-1", "us-1") as made:
             made.close("us-1")
             eu = await made.start("eu-1")
-            answers: list[c.Response] = []
+            answers: list[c.PeerResponse] = []
             eu.send(1, [reply("eu-1", "us-1")])
             assert not eu.send_data("us-1", b"")
             eu.call("us-1", request(), answers.append)
@@ -518,7 +518,7 @@ def test_a_peer_that_is_started_again(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1") as made:
             eu, us = made.nodes["eu-1"], made.nodes["us-1"]
-            answers: list[c.Response] = []
+            answers: list[c.PeerResponse] = []
             eu.call("us-1", request(b"a"), answers.append)
             eu.flush()
             await until(lambda: made.requests["us-1"])
@@ -539,7 +539,7 @@ def test_a_peer_that_is_started_again(run: Callable[[Test], None]) -> None:
             await made.connected()
             assert not eu.draining("us-1")
             assert counters.connects == 2
-            made.requests["us-1"][0][2](c.Response(1, "done"))  # of the process that is gone
+            made.requests["us-1"][0][2](c.PeerResponse(1, "done"))  # of the process that is gone
             assert [entry for entry in made.seen if entry[0] == "eu-1"] == [
                 ("eu-1", "us-1", True),
                 ("eu-1", "us-1", False),
@@ -561,7 +561,7 @@ def test_responses_to_a_process_that_is_gone_are_dropped(run: Callable[[Test], N
             await made.start("eu-1")
             await made.connected()
             ((_, asked, respond),) = made.requests["us-1"]
-            respond(c.Response(asked.id, "done"))
+            respond(c.PeerResponse(asked.id, "done"))
             us.flush()
             assert us.counters("eu-1").responses_dropped == 1
 
@@ -572,7 +572,7 @@ def test_a_call_takes_no_longer_than_its_budget(run: Callable[[Test], None], fas
     async def test() -> None:
         async with cluster("+eu-1", "+us-1") as made:
             eu, us = made.nodes["eu-1"], made.nodes["us-1"]
-            answers: list[c.Response] = []
+            answers: list[c.PeerResponse] = []
             eu.call("us-1", request(b"a", budget_ms=100), answers.append)
             eu.flush()
             eu.call("us-1", request(b"b", budget_ms=100), answers.append)  # never flushed
@@ -580,7 +580,7 @@ def test_a_call_takes_no_longer_than_its_budget(run: Callable[[Test], None], fas
             assert {answer.status for answer in answers} == {"lost", "unsent"}
             eu.flush()
             ((_, asked, respond),) = made.requests["us-1"]
-            respond(c.Response(asked.id, "done"))
+            respond(c.PeerResponse(asked.id, "done"))
             us.flush()
             await until(lambda: eu.counters("us-1").responses_late == 1)
             assert len(answers) == 2
@@ -598,7 +598,7 @@ def test_responses_go_back_on_the_other_connection_if_need_be(run: Callable[[Tes
             eu = await made.start("eu-1")
             await until(lambda: eu.connected("us-1"))
             assert not us.connected("eu-1")
-            answers: list[c.Response] = []
+            answers: list[c.PeerResponse] = []
             eu.call("us-1", request(b"a"), answers.append)
             eu.flush()
             await until(lambda: answers)
@@ -614,9 +614,9 @@ def test_a_done_that_raises_keeps_nobody_from_hearing(run: Callable[[Test], None
             loop = asyncio.get_running_loop()
             before = loop.get_exception_handler()
             loop.set_exception_handler(lambda _, context: problems.append(context["exception"]))
-            answers: list[c.Response] = []
+            answers: list[c.PeerResponse] = []
 
-            def bad(response: c.Response) -> None:
+            def bad(response: c.PeerResponse) -> None:
                 raise ZeroDivisionError
 
             for done in (bad, answers.append):
@@ -648,7 +648,7 @@ def test_a_slow_peer_costs_no_more_than_the_limit(run: Callable[[Test], None]) -
             eu = await made.start("eu-1", queue_bytes_max=limit)
             await until(lambda: eu.connected("us-1"))
             block = Block.pack(8, 5, [b"x" * 500_000])
-            answers: list[c.Response] = []
+            answers: list[c.PeerResponse] = []
             for number in range(100):
                 eu.send(1, [AppendEntries("eu-1", "us-1", 5, 7, 5, 7, number, block)])
                 eu.flush()
@@ -682,14 +682,14 @@ def test_a_slow_peer_costs_no_more_than_the_limit(run: Callable[[Test], None]) -
 def test_requests_of_a_peer_that_takes_no_responses_are_refused(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(peers_module, "PEER_ANSWER_BYTES_MAX", 2_000_000)
+    monkeypatch.setattr(peers_module, "PEER_RESPONSE_BYTES_MAX", 2_000_000)
 
     async def test() -> None:
-        def large(request: c.Request) -> c.Response:
-            return c.Response(request.id, "done", bytes(100_000))
+        def large(request: c.PeerRequest) -> c.PeerResponse:
+            return c.PeerResponse(request.id, "done", bytes(100_000))
 
         def asked(start: int, count: int) -> bytes:
-            some = [c.Request(start + n, 0, "read", [b"GET"], 1000) for n in range(count)]
+            some = [c.PeerRequest(start + n, 0, "read", [b"GET"], 1000) for n in range(count)]
             return c.frame(c.REQUESTS, some)
 
         async with cluster("eu-1", "us-1") as made:
@@ -729,19 +729,19 @@ def test_requests_of_a_peer_that_takes_no_responses_are_refused(
 def test_long_responses_that_come_all_at_once(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(peers_module, "PEER_UNTAKEN_BYTES_MAX", 2_000_000)
-    monkeypatch.setattr(peer_module, "PEER_UNTAKEN_BYTES_MAX", 2_000_000)
+    monkeypatch.setattr(peers_module, "PEER_UNREAD_BYTES_MAX", 2_000_000)
+    monkeypatch.setattr(peer_module, "PEER_UNREAD_BYTES_MAX", 2_000_000)
 
     async def test() -> None:
         async with cluster("+eu-1", "+us-1") as made:
             eu, us = made.nodes["eu-1"], made.nodes["us-1"]
-            answers: list[c.Response] = []
+            answers: list[c.PeerResponse] = []
             for _ in range(100):
                 eu.call("us-1", request(), answers.append)
             eu.flush()
             await until(lambda: len(made.requests["us-1"]) == 100)
             for number, (_, asked, respond) in enumerate(made.requests["us-1"]):
-                respond(c.Response(asked.id, "done", bytes(100_000 if number % 2 else 10)))
+                respond(c.PeerResponse(asked.id, "done", bytes(100_000 if number % 2 else 10)))
             assert respond.is_full
             us.flush()
             await until(lambda: len(answers) == 100)
@@ -759,7 +759,7 @@ def test_one_turn_cannot_queue_without_bound(run: Callable[[Test], None]) -> Non
         async with cluster("+eu-1", "+us-1", queue_bytes_max=1_000_000) as made:
             eu = made.nodes["eu-1"]
             block = Block.pack(8, 5, [b"x" * 100_000])
-            answers: list[c.Response] = []
+            answers: list[c.PeerResponse] = []
             for number in range(100):
                 eu.send(1, [AppendEntries("eu-1", "us-1", 5, 7, 5, 7, number, block)])
                 eu.call("us-1", request(b"x" * 100_000), answers.append)
@@ -776,7 +776,7 @@ def test_calls_that_wait_are_bounded(
 
     async def test() -> None:
         async with cluster("+eu-1", "+us-1") as made:
-            answers: list[c.Response] = []
+            answers: list[c.PeerResponse] = []
             for _ in range(15):
                 made.nodes["eu-1"].call("us-1", request(), answers.append)
             await until(lambda: len(answers) == 5)
@@ -788,7 +788,7 @@ def test_calls_that_wait_are_bounded(
 def test_strangers_are_bounded(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch, fast: None
 ) -> None:
-    monkeypatch.setattr(dial_module, "PEER_STRANGERS_MAX", 3)
+    monkeypatch.setattr(dial_module, "PEER_UNAUTHENTICATED_MAX", 3)
 
     async def test() -> None:
         async with cluster("+eu-1", "us-1") as made:
@@ -816,14 +816,14 @@ def test_a_response_too_large_for_any_frame(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test() -> None:
-        def large(request: c.Request) -> c.Response:
-            return c.Response(request.id, "done", bytes(30_000))
+        def large(request: c.PeerRequest) -> c.PeerResponse:
+            return c.PeerResponse(request.id, "done", bytes(30_000))
 
         async with cluster("+eu-1", "+us-1", answers=large) as made:
             monkeypatch.setattr(c, "PEER_FRAME_BYTES", 10_000)
             monkeypatch.setattr(c, "PEER_FRAME_BYTES_MAX", 20_000)
             eu, us = made.nodes["eu-1"], made.nodes["us-1"]
-            answers: list[c.Response] = []
+            answers: list[c.PeerResponse] = []
             eu.call("us-1", request(bytes(40_000)), answers.append)
             eu.flush()
             await until(lambda: answers)
@@ -860,12 +860,12 @@ def test_a_level_is_heard_before_what_is_written_at_it(run: Callable[[Test], Non
             await until(lambda: made.messages["us-1"] and made.messages["ap-1"])
             assert told == {"us-1": 0, "ap-1": 0}
             await until(lambda: {a and a.level for a in eu.abouts().values()} == {2})
-            assert all(node.level.in_force == 2 for node in made.nodes.values())
+            assert all(node.level.active == 2 for node in made.nodes.values())
             # One that was away hears of it when it comes back.
             await made.nodes["us-1"].stop()
             us = await made.start("us-1", level=Level())
             await until(lambda: us.connected("eu-1"))
-            assert us.level.in_force == 2
+            assert us.level.active == 2
 
     run(test)
 
@@ -934,14 +934,16 @@ def test_a_release_without_levels_hears_one_hello(
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
             made.config().identity().claim(tmp_path, "eu-1")
-            disks = Disks(tmp_path, "eu-1", [("eu-1", "us-1")], Refetch(tmp_path), remembers=True)
+            disks = Disks(
+                tmp_path, "eu-1", [("eu-1", "us-1")], Refetch(tmp_path), has_all_records=True
+            )
             eu = await made.start("eu-1", disks=disks)
             async with ByHand.to(made.addresses["eu-1"]) as old:
                 old.hello()
                 first = await old.next()
                 assert first is not None
                 assert first[0] == c.HELLO
-                disks.join()  # what it says of itself changes
+                disks.admit()  # what it says of itself changes
                 eu.announce()
                 old.say(c.frame(c.PING, c.Ping(1, False)))
                 frame = await old.next()
@@ -957,13 +959,15 @@ def test_a_node_of_another_cluster_raises_no_level(
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
             made.config().identity().claim(tmp_path, "eu-1")
-            disks = Disks(tmp_path, "eu-1", [("eu-1", "us-1")], Refetch(tmp_path), remembers=True)
-            disks.hear("us-1", About(disk=b"o" * 16))
+            disks = Disks(
+                tmp_path, "eu-1", [("eu-1", "us-1")], Refetch(tmp_path), has_all_records=True
+            )
+            disks.record_hello("us-1", About(disk=b"o" * 16))
             eu = await made.start("eu-1", disks=disks)
             async with ByHand.to(made.addresses["eu-1"]) as other:
                 other.hello(about=About(NEWEST, NEWEST, disk=b"n" * 16))
                 assert (await other.bye()).reason == "disk"
-            assert eu.level.in_force == 1
+            assert eu.level.active == 1
 
     run(test)
 
@@ -980,7 +984,7 @@ def test_a_level_that_cannot_be_recorded_is_not_followed(run: Callable[[Test], N
                 bye = await us.bye()
                 assert bye.reason == "record"
                 assert "No space left" in bye.text
-            assert eu.level.in_force == 1
+            assert eu.level.active == 1
 
     run(test)
 
@@ -1027,7 +1031,7 @@ def test_a_hello_that_is_refused(
         (bytes(1000), "format"),
         (c.frame(c.PING, c.Ping(1)), "format"),
         (c.frame(c.BYE, c.Bye("x")), "format"),
-        (c.frame(c.REQUESTS, [c.Request(1, 1, "write", [], 1)]), "format"),
+        (c.frame(c.REQUESTS, [c.PeerRequest(1, 1, "write", [], 1)]), "format"),
         (struct.pack("<4sBBHIII", b"RLPF", 2, 1, 0, 10, 0, 0), "version"),
         (struct.pack("<4sBBHIII", b"RLPF", 1, 1, 0, 5000, 0, 0), "format"),
         (hello() + hello(incarnation=2), "format"),
@@ -1376,7 +1380,7 @@ def test_cut_and_heal(run: Callable[[Test], None], fast: None) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1", "+us-2", silent_seconds=1.0) as made:
             eu, us = made.nodes["eu-1"], made.nodes["us-1"]
-            answers: list[c.Response] = []
+            answers: list[c.PeerResponse] = []
             eu.cut(["us"])
             eu.send(1, [reply("eu-1", "us-1")])
             eu.call("us-1", request(), answers.append)
@@ -1471,7 +1475,7 @@ def test_whatever_happens(run: Callable[[Test], None], fast: None, seed: int) ->
         wan = {frozenset({"eu", "us"}): 10.0}
         async with cluster(*names, wan=wan, answers=echo, silent_seconds=0.1) as made:
             sent = 0
-            outcomes: dict[int, list[c.Response]] = {}
+            outcomes: dict[int, list[c.PeerResponse]] = {}
             for _ in range(150):
                 for name, node in made.nodes.items():
                     for peer in node.names:
@@ -1529,7 +1533,7 @@ def test_whatever_happens(run: Callable[[Test], None], fast: None, seed: int) ->
 def test_stop_amid_work(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1", "+ap-1", "gone-1", wan=WAN, answers=echo) as made:
-            answers: list[c.Response] = []
+            answers: list[c.PeerResponse] = []
             block = Block.pack(8, 5, [b"x" * 100_000])
             eu = made.nodes["eu-1"]
             for _ in range(20):
@@ -1639,7 +1643,7 @@ def test_mutual_tls(run: Callable[[Test], None], certificates: Path) -> None:
             await made.connected()
             eu = made.nodes["eu-1"]
             block = Block.pack(8, 5, [b"x" * 1_000_000] * 3)
-            answers: list[c.Response] = []
+            answers: list[c.PeerResponse] = []
             for peer in ("us-1", "ap-1"):
                 eu.send(1, [AppendEntries("eu-1", peer, 5, 7, 5, 7, 1, block)] * 5)
                 eu.call(peer, request(b"x" * 1_000_000), answers.append)
@@ -1663,13 +1667,13 @@ def test_strangers_before_their_handshake_are_bounded(
             await made.connected()
             eu, us = made.nodes["eu-1"], made.nodes["us-1"]
             silent = []
-            for _ in range(PEER_STRANGERS_MAX + 20):
+            for _ in range(PEER_UNAUTHENTICATED_MAX + 20):
                 _, writer = await asyncio.open_connection(*made.addresses["eu-1"])
                 silent.append(writer)
             await until(lambda: eu.refused["strangers"] >= 20)
             assert eu.refused["strangers"] == 20
             assert [each["reason"] for each in logged if "reason" in each] == ["strangers"]
-            answers: list[c.Response] = []
+            answers: list[c.PeerResponse] = []
             us.call("eu-1", request(b"x"), answers.append)
             us.flush()
             await until(lambda: bool(answers))

@@ -68,7 +68,7 @@ def _await_key(directory: Path) -> None:
     """A node writes its key soon after `upgrade --finish`, with the first map."""
     until = time.monotonic() + COORDINATOR_S
     while not (directory / admin.FILE_NAME).exists() and (directory / identity.FILE_NAME).exists():
-        if identity.level(directory).in_force < level.MAPPED:
+        if identity.level(directory).active < level.MAPPED:
             return
         if time.monotonic() > until:
             raise NotDoneError(f"{directory} has no {admin.FILE_NAME} yet: see `ringleader status`")

@@ -221,7 +221,7 @@ def _check_free(path: Path) -> None:
 def read_map(directory: Path) -> Known | None:
     """What a salvage needs of a directory's cluster map."""
     from ringleader.node.backup.salvage import Known
-    from ringleader.runtime.config.outline import Place
+    from ringleader.runtime.config.outline import GroupOutline
     from ringleader.runtime.datadir import identity, replica_ids
     from ringleader.runtime.membership.map import map_file
     from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
@@ -230,7 +230,7 @@ def read_map(directory: Path) -> Known | None:
         return None
     name = identity.read(directory)["node"]
     places = {
-        number: Place(
+        number: GroupOutline(
             tuple(each.member for each in it.replicas), (it.start, it.stop), it.generation
         )
         for number, it in map.groups.items()

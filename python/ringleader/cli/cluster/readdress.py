@@ -66,7 +66,7 @@ def readdress(words: Sequence[str], directory: Path, as_json: bool) -> None:
             "cannot read its new addresses"
         )
     name, log = identity.read(directory)["node"], directory / "log"
-    identity.born(directory).claim(directory, name)  # refuses the levels of newer releases
+    identity.read_cluster(directory).claim(directory, name)  # refuses the levels of newer releases
     may_run = log.is_dir() and not addresses.read(directory).is_waiting
     with locked(log) if may_run else contextlib.nullcontext():
         record, map = addresses.read(directory), last_map(directory)
@@ -84,7 +84,7 @@ def readdress(words: Sequence[str], directory: Path, as_json: bool) -> None:
                 for node, (h, p) in record.used.items()
             }
         used = record.used | {node: now[node] for node in given}
-        addresses.note(directory, used=used, overrides=overrides)
+        addresses.update(directory, used=used, overrides=overrides)
     if as_json:
         nodes = [
             {"name": node, "host": host, "peer_port": port, "given": node in given}

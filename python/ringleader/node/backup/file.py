@@ -18,7 +18,7 @@ from ringleader.consensus.ready import SnapshotSource
 from ringleader.errors import FormatError, StorageError, VersionError
 from ringleader.limits import BACKUP_MANIFEST_BYTES_MAX, BACKUP_PIECE_BYTES, CELL_GROUP, SHARDS_MAX
 from ringleader.runtime.config.layout import ShardLayout
-from ringleader.runtime.config.slots import shard_ranges, tiles
+from ringleader.runtime.config.slots import covers_all_slots, shard_ranges
 from ringleader.runtime.datadir.level import NEWEST
 from ringleader.services.locks.hosting.group import CellMachine
 from ringleader.services.store.machine.keys import sweeping
@@ -132,7 +132,7 @@ class Backup:
             start != end - size
             or groups not in (shards, [*shards, CELL_GROUP])
             or (head[-1] == VERSION) != bool(manifest.slots)
-            or not (len(ends) == len(shards) and tiles(self.slots.values()))
+            or not (len(ends) == len(shards) and covers_all_slots(self.slots.values()))
         ):
             raise FormatError(f"{path}: damaged: its manifest does not match its content")
 

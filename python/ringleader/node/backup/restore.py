@@ -67,7 +67,7 @@ def restore(
     log.mkdir(durable.DIRECTORY_MODE)  # of two restores at once, one fails here
     try:
         with Directory(log) as disk:
-            wal = Wal(disk, config.identity().of_log(name, 0))
+            wal = Wal(disk, config.identity().log_identity(name, 0))
             wal.load()
             for done, spec in enumerate(specs):
                 report("restoring", done, len(specs))

@@ -27,7 +27,7 @@ from ringleader.errors import (
 from ringleader.limits import CELL_GROUP, SHARDS_MAX
 from ringleader.node.backup.file import Backup, Report, Writer, machine_of, name_of
 from ringleader.node.backup.gather import Halves, from_backup
-from ringleader.runtime.config.outline import Place
+from ringleader.runtime.config.outline import GroupOutline
 from ringleader.runtime.config.slots import shard_ranges
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.datadir.refetch import Refetch
@@ -50,7 +50,7 @@ class Known(NamedTuple):
 
     epoch: int
     key: bytes
-    places: Mapping[int, Place]
+    places: Mapping[int, GroupOutline]
     coming: Mapping[int, Sequence[str]]
     members: Mapping[int, str]
 
@@ -71,7 +71,7 @@ class _Survivor:
         self.cluster = identity.Identity(fields["cluster"], fields["consensus"], len(sets), sets)
         self.cluster.claim(directory, self.name)  # refuses the levels of newer releases
         self.refetch = Refetch(directory)
-        owner = self.cluster.of_log(self.name, self.refetch.incarnation)
+        owner = self.cluster.log_identity(self.name, self.refetch.incarnation)
         recovery = Recovery(ExaminedDisk(directory / "log"), owner, shared=True, has_begun=True)
         with contextlib.ExitStack() as stack:
             try:
@@ -98,15 +98,15 @@ class _Survivor:
 
     def _as_born(self) -> Known:
         ends = [(first, last + 1) for first, last in shard_ranges(self.cluster.shards)]
-        places = dict(enumerate(map(Place, self.cluster.sets, ends)))
+        places = dict(enumerate(map(GroupOutline, self.cluster.sets, ends)))
         if identity.CELL in self.fields:
-            places[CELL_GROUP] = Place(tuple(self.fields[identity.CELL]))
+            places[CELL_GROUP] = GroupOutline(tuple(self.fields[identity.CELL]))
         whole = self.groups.keys() - self.refetch.shards
         return Known(0, b"", places, {}, dict.fromkeys(whole, self.name))
 
     def is_kin(self, other: _Survivor) -> bool:
         """Whether both have one history, as far as their identities tell."""
-        mine, theirs = (set(each.fields.get(identity.FOUNDERS, ())) for each in (self, other))
+        mine, theirs = (set(each.fields.get(identity.INITIAL_DISKS, ())) for each in (self, other))
         shares = any({self.name, other.name} <= set(names) for names in self.cluster.sets)
         return (
             self.cluster == other.cluster

@@ -10,7 +10,7 @@ from urllib.parse import unquote_to_bytes
 
 from ringleader.node.console.interfaces import Host
 from ringleader.runtime.monitor.health import Request
-from ringleader.runtime.net.listener import host_of, is_from_here
+from ringleader.runtime.net.listener import host_of, is_local_connection
 
 #: An address may guess so often at once, and then once in `GUESS_S`.
 GUESSES: Final = 5
@@ -81,7 +81,7 @@ class Access:
             return Verdict("closed", f"Open this page at the node's own address, {own.host}.")
         # A proxy on this machine must not make everybody local.
         is_relayed = not {"forwarded", "x-forwarded-for"}.isdisjoint(request.headers)
-        is_local = is_from_here(request.peer, request.local) and not is_relayed
+        is_local = is_local_connection(request.peer, request.local) and not is_relayed
         if config.tls.clients and not is_local:
             why = "Clients use TLS, and this port has none: it takes no password over the network."
             return Verdict("closed", f"{why} Use a tunnel: {tunnel}")

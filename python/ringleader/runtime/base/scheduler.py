@@ -1,7 +1,7 @@
 """Long work in short steps, with one time budget for the whole node.
 
 A *job* is a generator.  It yields None after about a millisecond of work, or a `Later` to sleep
-until that is resolved.  Jobs take turns, for `WORK_TURN_SECONDS` in each turn of the event loop.
+until that is resolved.  Jobs take turns, for `SCHEDULER_TURN_SECONDS` in each turn of the event loop.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Callable, Generator, Iterator
 from functools import partial
 from typing import Any, TypeAlias, TypeVar, final
 
-from ringleader.limits import WORK_LANE_JOBS_MAX, WORK_TURN_SECONDS
+from ringleader.limits import SCHEDULER_LANE_JOBS_MAX, SCHEDULER_TURN_SECONDS
 
 T = TypeVar("T")
 
@@ -76,7 +76,7 @@ class Work:
 
     def _run(self) -> None:
         jobs = self._jobs
-        ends_s = self.clock_s() + WORK_TURN_SECONDS
+        ends_s = self.clock_s() + SCHEDULER_TURN_SECONDS
         try:
             while jobs:
                 self._step(jobs.popleft())
@@ -112,7 +112,7 @@ class Lane:
         self._spent_s = 0.0
 
     def add(self, job: Iterator[None]) -> None:
-        if len(self._jobs) >= WORK_LANE_JOBS_MAX:
+        if len(self._jobs) >= SCHEDULER_LANE_JOBS_MAX:
             deque(self._jobs.popleft(), 0)  # slows down the sender
         if self._jobs:
             self._jobs.append(job)
@@ -121,7 +121,7 @@ class Lane:
         since_s = clock_s() - self._spent_s
         for _ in job:
             self._spent_s = clock_s() - since_s
-            if self._spent_s > WORK_TURN_SECONDS / 2:
+            if self._spent_s > SCHEDULER_TURN_SECONDS / 2:
                 self._spent_s = 0.0
                 self._jobs.append(job)
                 self._work.add(self._steps())
@@ -143,6 +143,6 @@ class Lane:
             except Exception:
                 self._work.add(self._steps())
                 raise
-            if clock_s() - since_s >= WORK_TURN_SECONDS / 4:
+            if clock_s() - since_s >= SCHEDULER_TURN_SECONDS / 4:
                 yield None
                 since_s = clock_s()

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, islice
 from typing import Final, Protocol, final
 
-from ringleader.limits import STREAM_PIECE_BYTES, STREAM_VALUE_BYTES, WORK_STEP_ITEMS
+from ringleader.limits import SCHEDULER_STEP_ITEMS, STREAM_PIECE_BYTES, STREAM_VALUE_BYTES
 from ringleader.runtime.base.replies import (
     CommandError,
     Reply,
@@ -144,8 +144,8 @@ class Joined(Stream):
 
 
 def _bulks(items: list[bytes]) -> Iterator[bytes]:
-    for at in range(0, len(items), WORK_STEP_ITEMS):
-        yield from in_pieces(_without_head(items[at : at + WORK_STEP_ITEMS], 2))
+    for at in range(0, len(items), SCHEDULER_STEP_ITEMS):
+        yield from in_pieces(_without_head(items[at : at + SCHEDULER_STEP_ITEMS], 2))
 
 
 def _without_head(items: list[Reply], protocol: int) -> list[bytes]:
@@ -167,7 +167,7 @@ def in_pieces(out: list[bytes]) -> Iterator[bytes]:
             yield out[0][at : at + STREAM_PIECE_BYTES]
 
 
-def room_after(reply: Reply, room: int = WORK_STEP_ITEMS) -> int:
+def room_after(reply: Reply, room: int = SCHEDULER_STEP_ITEMS) -> int:
     """`room` less the items of a reply, at all depths.  Below 0, it is too long for one step."""
     kind = reply.__class__
     if kind not in _NESTED:
@@ -202,7 +202,7 @@ def too_large(size: int, most: int) -> ReplyError:
     )
 
 
-def is_long(reply: Reply, items_max: int = WORK_STEP_ITEMS) -> bool:
+def is_long(reply: Reply, items_max: int = SCHEDULER_STEP_ITEMS) -> bool:
     """Whether a reply has too many items or bytes to be copied in one step."""
     return room_after(reply, items_max) < 0 or held_bytes(reply) > STREAM_VALUE_BYTES
 
@@ -213,10 +213,10 @@ def portions(items: Iterable[Reply]) -> Iterator[list[Reply]]:
     Each list is let go before the next is made.  So if the caller keeps no other reference to
     `items`, a long reply is also freed in steps.
     """
-    rest, count = deque(items), WORK_STEP_ITEMS
+    rest, count = deque(items), SCHEDULER_STEP_ITEMS
     del items
     while rest:
-        count = min(len(rest), 2 * count, WORK_STEP_ITEMS)
+        count = min(len(rest), 2 * count, SCHEDULER_STEP_ITEMS)
         while count > 1 and is_long(list(islice(rest, count))):
             count //= 2
         yield [rest.popleft() for _ in range(count)]

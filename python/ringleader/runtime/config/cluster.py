@@ -151,7 +151,7 @@ class NodeConfig:
 
 
 @dataclass(frozen=True, slots=True)
-class Mapped:
+class MapPlacement:
     """Where a cluster map puts the groups, and the identity that the cluster began with."""
 
     layout: Layout
@@ -220,7 +220,7 @@ class ClusterConfig:
     path: str = "cluster.toml"
     epoch: int = 0
     moved: str = "auto"
-    mapped: Mapped | None = field(default=None, repr=False)
+    mapped: MapPlacement | None = field(default=None, repr=False)
     is_local: bool = False
 
     # --- nodes ----------------------------------------------------------------------------------

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config, settings_lines
-from ringleader.runtime.config.tables import Faults, toml
+from ringleader.runtime.config.tables import ConfigErrors, toml
 from ringleader.storage import durable
 
 FILE_NAME: Final = "node.toml"
@@ -63,7 +63,7 @@ def copy(directory: Path, config: ClusterConfig, name: str) -> None:
     write(directory, with_password_files(config, *map(str, files)), config.node(name).bind)
 
 
-def parsed(
+def parse(
     given: Mapping[str, Any], path: Path, identity: Mapping[str, Any], *, secrets: bool = True
 ) -> ClusterConfig:
     """The settings of the node with these fields of `identity.json`.  Its nodes and shards stand
@@ -72,13 +72,13 @@ def parsed(
     Raises:
         ClusterFileError: as `parse.load_config`.
     """
-    faults = Faults(str(path))
+    errors = ConfigErrors(str(path))
     for key, advice in _NOT_HERE.items():
         if key in given:
-            faults.add(key, f"not allowed here: {advice}")
+            errors.add(key, f"not allowed here: {advice}")
     if isinstance(given.get("locks"), Mapping) and "replicas" in given["locks"]:
-        faults.add("locks.replicas", "not allowed here: use `ringleader cluster set lock-replicas`")
-    faults.raise_if_any()
+        errors.add("locks.replicas", "not allowed here: use `ringleader cluster set lock-replicas`")
+    errors.raise_if_any()
     node = {"name": identity["node"], "host": "localhost"}
     whole = {**given, "name": identity["cluster"], "consensus": identity["consensus"]}
     whole |= {"shards": 1, "replicas": 1, "nodes": [node]}
@@ -86,6 +86,6 @@ def parsed(
         node["bind"] = whole.pop("bind")
     config = parse_config(whole, path=str(path), secrets=secrets, is_local=True)
     for key in sorted(config.auto):
-        faults.add(f"timing.{key}", "must be a number here, the same as on the other nodes")
-    faults.raise_if_any()
+        errors.add(f"timing.{key}", "must be a number here, the same as on the other nodes")
+    errors.raise_if_any()
     return config

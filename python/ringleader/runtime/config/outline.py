@@ -11,12 +11,12 @@ import msgspec
 
 from ringleader.errors import FormatError
 from ringleader.limits import CELL_GROUP
-from ringleader.runtime.config.cluster import ClusterConfig, Mapped, NodeConfig
+from ringleader.runtime.config.cluster import ClusterConfig, MapPlacement, NodeConfig
 from ringleader.runtime.config.layout import Layout, ShardLayout
-from ringleader.runtime.config.slots import tiles
+from ringleader.runtime.config.slots import covers_all_slots
 
 
-class Place(msgspec.Struct, frozen=True):
+class GroupOutline(msgspec.Struct, frozen=True):
     """Of one group; the fields are those of `ShardLayout`."""
 
     replicas: tuple[str, ...]
@@ -35,20 +35,20 @@ class Outline(msgspec.Struct, frozen=True):
     cluster_id: bytes
     epoch: int
     nodes: tuple[NodeConfig, ...]
-    shards: tuple[Place, ...]
-    cell: Place | None
+    shards: tuple[GroupOutline, ...]
+    cell: GroupOutline | None
 
     def is_newer(self, config: ClusterConfig) -> bool:
         """Whether it describes this cluster at a later epoch."""
         return self.name == config.name and self.epoch > config.epoch
 
-    def applied(self, config: ClusterConfig) -> ClusterConfig:
+    def apply_to(self, config: ClusterConfig) -> ClusterConfig:
         """These settings, with the nodes and shards of the outline."""
         shards = tuple(it.spec(number) for number, it in enumerate(self.shards))
         cell = self.cell.spec(CELL_GROUP) if self.cell else None
         if not cell and config.cell and {*config.cell.replicas} <= {it.name for it in self.nodes}:
             cell = config.cell  # a map has it only some time after it has begun
-        mapped = Mapped(Layout.of_shards(shards), cell, config.identity())
+        mapped = MapPlacement(Layout.of_shards(shards), cell, config.identity())
         return replace(
             config, epoch=self.epoch, nodes=self.nodes, shards=len(shards), mapped=mapped
         )
@@ -56,10 +56,10 @@ class Outline(msgspec.Struct, frozen=True):
 
 def encode(config: ClusterConfig) -> bytes:
     shards = tuple(
-        Place(it.replicas, (it.slots.start, it.slots.stop), it.generation)
+        GroupOutline(it.replicas, (it.slots.start, it.slots.stop), it.generation)
         for it in config.layout.shards
     )
-    cell = Place(config.cell.replicas) if config.cell else None
+    cell = GroupOutline(config.cell.replicas) if config.cell else None
     cluster_id = config.identity().cluster_id
     return msgspec.json.encode(
         Outline(config.name, cluster_id, config.epoch, config.nodes, shards, cell)
@@ -76,6 +76,6 @@ def decode(data: bytes) -> Outline:
     places = filter(None, (*found.shards, found.cell))
     if not all(it.replicas and names.issuperset(it.replicas) for it in places):
         raise FormatError("invalid layout: a group has no nodes, or unknown ones")
-    if not tiles(range(*it.slots) for it in found.shards):
+    if not covers_all_slots(range(*it.slots) for it in found.shards):
         raise FormatError("invalid layout: its slots have a gap")
     return found

@@ -55,7 +55,7 @@ from ringleader.runtime.config.layout import Layout
 from ringleader.runtime.config.names import DC, DC_RULE, HOST, NAME, NAME_RULE, WEIGHT_MAX, is_host
 from ringleader.runtime.config.password import plain_text
 from ringleader.runtime.config.slots import SLOTS
-from ringleader.runtime.config.tables import Faults, Table, kind_of, listed, toml
+from ringleader.runtime.config.tables import ConfigErrors, TomlTable, kind_of, listed, toml
 from ringleader.runtime.config.timing import (
     FAR_ELECTION_MS,
     TICK_MS,
@@ -158,9 +158,9 @@ def parse_config(
     Raises:
         ClusterFileError: as `load_config`.
     """
-    faults = Faults(path)
-    made = _parsed(given, faults, path, secrets, is_local)
-    faults.raise_if_any()
+    errors = ConfigErrors(path)
+    made = _parsed(given, errors, path, secrets, is_local)
+    errors.raise_if_any()
     assert made is not None
     return made
 
@@ -222,10 +222,10 @@ def settings_lines(config: ClusterConfig) -> list[str]:
 
 
 def _parsed(
-    given: Mapping[str, Any], faults: Faults, path: str, secrets: bool, is_local: bool
+    given: Mapping[str, Any], errors: ConfigErrors, path: str, secrets: bool, is_local: bool
 ) -> ClusterConfig | None:
     folder = Path(path).absolute().parent
-    top = Table(given, "", faults)
+    top = TomlTable(given, "", errors)
     name = top.text(
         "name", "", needed='name the cluster, such as name = "orders"', pattern=NAME, of=NAME_RULE
     )
@@ -234,8 +234,8 @@ def _parsed(
         "shards", 1, 1, min(limits.SHARDS_MAX, SLOTS),
         needed="set it, for example to 12; shards can be split later, but not merged",
     )  # fmt: skip
-    nodes = _nodes(top.take("nodes", needed="add a [[nodes]] table for each node"), faults)
-    _check_distinct(nodes, faults, has_locks="locks" in given)
+    nodes = _nodes(top.take("nodes", needed="add a [[nodes]] table for each node"), errors)
+    _check_distinct(nodes, errors, has_locks="locks" in given)
     dcs = [] if is_local else list(dict.fromkeys(node.dc for node in nodes))
     replicas = _replicas(top, dcs)
     leaders = _leaders(top, dcs)
@@ -247,32 +247,32 @@ def _parsed(
     protected_mode = top.flag("protected_mode", True)
     if "password" in given:
         top.take("password")
-        top.fault("password", "not allowed here: use password_file or password_env")
-    timing = Table(top.take("timing", {}), "timing", faults)
-    round_trips = _pairs(top.take("round_trips", {}), "round_trips", dcs, faults)
-    wan = _pairs(top.take("wan", {}), "wan", dcs, faults)
+        top.error("password", "not allowed here: use password_file or password_env")
+    timing = TomlTable(top.take("timing", {}), "timing", errors)
+    round_trips = _pairs(top.take("round_trips", {}), "round_trips", dcs, errors)
+    wan = _pairs(top.take("wan", {}), "wan", dcs, errors)
     if wan and round_trips:
-        faults.add("wan", "cannot be combined with [round_trips]: remove one of them")
-    tls = _tls(Table(top.take("tls", {}), "tls", faults), folder, secrets)
-    bounds = _limits(Table(top.take("limits", {}), "limits", faults))
-    log = Table(top.take("log", {}), "log", faults)
+        errors.add("wan", "cannot be combined with [round_trips]: remove one of them")
+    tls = _tls(TomlTable(top.take("tls", {}), "tls", errors), folder, secrets)
+    bounds = _limits(TomlTable(top.take("limits", {}), "limits", errors))
+    log = TomlTable(top.take("log", {}), "log", errors)
     log_level = log.text("level", "info", among=LOG_LEVELS)
     log_format = log.text("format", "auto", among=LOG_FORMATS)
     log.done()
     password, second = _passwords(top, folder, password_file, password_env) if secrets else ("", "")
-    locks_table = Table(top.take("locks", {}), "locks", faults)
+    locks_table = TomlTable(top.take("locks", {}), "locks", errors)
     locks = _locks(locks_table, nodes) if "locks" in given else None
     supers = ("", "")
     if secrets and locks and locks.super_file:
         supers = _passwords_in(locks_table, "super_file", folder / locks.super_file)
     times, auto = _timing(timing)
     top.done()
-    layout = _layout(nodes, shards, replicas, leaders, faults)
+    layout = _layout(nodes, shards, replicas, leaders, errors)
     if layout is None:
         return None
-    tick, heartbeat, election = _settled(times, nodes, layout, round_trips or wan, faults)
+    tick, heartbeat, election = _settled(times, nodes, layout, round_trips or wan, errors)
     if bounds.patience_ms < _PATIENCE_TICKS_MIN * tick:
-        faults.add(
+        errors.add(
             "limits.patience_ms",
             f"{bounds.patience_ms} ms is less than {_PATIENCE_TICKS_MIN} ticks of {tick} ms: "
             "raise it, or lower timing.tick_ms",
@@ -290,26 +290,26 @@ def _parsed(
     )  # fmt: skip
 
 
-def _nodes(given: Any, faults: Faults) -> tuple[NodeConfig, ...]:
+def _nodes(given: Any, errors: ConfigErrors) -> tuple[NodeConfig, ...]:
     if given is None:
         return ()
     if not isinstance(given, list) or not given:
-        faults.add("nodes", "must be [[nodes]] tables, one for each node")
+        errors.add("nodes", "must be [[nodes]] tables, one for each node")
         return ()
     if len(given) > limits.CLUSTER_NODES_MAX:
-        faults.add("nodes", f"{len(given)} nodes: the maximum is {limits.CLUSTER_NODES_MAX}")
+        errors.add("nodes", f"{len(given)} nodes: the maximum is {limits.CLUSTER_NODES_MAX}")
         return ()
     nodes = []
     for number, each in enumerate(given):
         called = each.get("name") if isinstance(each, Mapping) else None
         where = f"nodes[{called if isinstance(called, str) and called else number}]"
-        table = Table(each, where, faults)
+        table = TomlTable(each, where, errors)
         port = table.number("port", 6379, 1, 65_535)
         peer_port = table.number("peer_port", port + PEER_PORT_OFFSET, 1, 65_535)
         http_port = table.number("http_port", port + HTTP_PORT_OFFSET, 1, 65_535)
         for key, value in (("peer_port", peer_port), ("http_port", http_port)):
             if value > 65_535:
-                table.fault(key, f"set it: its default, {value}, is not a valid port")
+                table.error(key, f"set it: its default, {value}, is not a valid port")
         nodes.append(
             NodeConfig(
                 name=table.text("name", "", needed="name the node", pattern=NAME, of=NAME_RULE),
@@ -330,20 +330,20 @@ def _nodes(given: Any, faults: Faults) -> tuple[NodeConfig, ...]:
         )  # fmt: skip
         for key in ("host", "bind"):
             if not is_host(host := getattr(nodes[-1], key)):
-                table.fault(key, f"invalid host name {host!r}: 1 to 63 characters between dots")
+                table.error(key, f"invalid host name {host!r}: 1 to 63 characters between dots")
         table.done()
     return tuple(nodes)
 
 
-def _check_distinct(nodes: Iterable[NodeConfig], faults: Faults, *, has_locks: bool) -> None:
+def _check_distinct(nodes: Iterable[NodeConfig], errors: ConfigErrors, *, has_locks: bool) -> None:
     names: set[str] = set()
     folded: dict[str, str] = {}
     ports: dict[tuple[str, int], str] = {}
     for node in nodes:
         if node.name and node.name in names:
-            faults.add("nodes", f"two nodes are named {node.name!r}: names must be unique")
+            errors.add("nodes", f"two nodes are named {node.name!r}: names must be unique")
         elif folded.setdefault(node.name.casefold(), node.name) != node.name:
-            faults.add(
+            errors.add(
                 "nodes", f"{node.name!r} and {folded[node.name.casefold()]!r} differ only in case: "
                 "some file systems would give both the same directory",
             )  # fmt: skip
@@ -353,59 +353,59 @@ def _check_distinct(nodes: Iterable[NodeConfig], faults: Faults, *, has_locks: b
             mine = f"{node.name}'s {kind}"
             other = ports.setdefault((node.host, getattr(node, kind)), mine)
             if other is not mine and node.host:
-                faults.add(
+                errors.add(
                     f"nodes[{node.name}].{kind}",
                     f"{node.host}:{getattr(node, kind)} is already {other}",
                 )
 
 
-def _replicas(top: Table, dcs: list[str]) -> int | Mapping[str, int]:
+def _replicas(top: TomlTable, dcs: list[str]) -> int | Mapping[str, int]:
     value = top.take("replicas", needed="set it, for example to 3 or { eu = 2, us = 2, ap = 1 }")
     if value is None:
         return 1
     if isinstance(value, Mapping):
         if not value:
-            top.fault("replicas", "the table is empty: give a number for each datacenter")
+            top.error("replicas", "the table is empty: give a number for each datacenter")
             return 1
-        table = Table(value, "replicas", top.faults)
+        table = TomlTable(value, "replicas", top.errors)
         counts = {}
         for dc in list(value):
             counts[dc] = table.number(dc, 1, 1, limits.VOTERS_MAX)
             if dcs and dc not in dcs:
-                top.fault(f"replicas.{dc}", f"unknown datacenter{nearest(dc, dcs)}: {_there(dcs)}")
+                top.error(f"replicas.{dc}", f"unknown datacenter{nearest(dc, dcs)}: {_there(dcs)}")
         if sum(counts.values()) > limits.VOTERS_MAX:
-            top.fault("replicas", f"the sum is more than {limits.VOTERS_MAX}")
+            top.error("replicas", f"the sum is more than {limits.VOTERS_MAX}")
         return MappingProxyType(counts)
     if isinstance(value, bool) or not isinstance(value, int):
-        top.fault("replicas", f"must be a number or a table, not {kind_of(value)}")
+        top.error("replicas", f"must be a number or a table, not {kind_of(value)}")
         return 1
     if not 1 <= value <= limits.VOTERS_MAX:
-        top.fault("replicas", f"{value} is not between 1 and {limits.VOTERS_MAX}")
+        top.error("replicas", f"{value} is not between 1 and {limits.VOTERS_MAX}")
         return 1
     return value
 
 
-def _leaders(top: Table, dcs: list[str]) -> tuple[str, ...]:
+def _leaders(top: TomlTable, dcs: list[str]) -> tuple[str, ...]:
     value = top.take("leaders", [])
     if not isinstance(value, list) or not all(isinstance(dc, str) for dc in value):
-        top.fault("leaders", 'must be a list of datacenters, such as ["eu", "us"]')
+        top.error("leaders", 'must be a list of datacenters, such as ["eu", "us"]')
         return ()
     for at, dc in enumerate(value):
         if dcs and dc not in dcs:
-            top.fault("leaders", f"unknown datacenter {dc!r}{nearest(dc, dcs)}: {_there(dcs)}")
+            top.error("leaders", f"unknown datacenter {dc!r}{nearest(dc, dcs)}: {_there(dcs)}")
         if dc in value[:at]:
-            top.fault("leaders", f"{dc!r} is listed twice")
+            top.error("leaders", f"{dc!r} is listed twice")
     return tuple(value)
 
 
 def _pairs(
-    given: Any, where: str, dcs: list[str], faults: Faults
+    given: Any, where: str, dcs: list[str], errors: ConfigErrors
 ) -> Mapping[frozenset[str], float]:
     """`eu.us = 80` as {frozenset({"eu", "us"}): 80.0}: each pair of datacenters once."""
-    table = Table(given, where, faults)
+    table = TomlTable(given, where, errors)
     pairs: dict[frozenset[str], float] = {}
     for one in list(given) if isinstance(given, Mapping) else []:
-        inner = Table(table.take(one), f"{where}.{one}", faults)
+        inner = TomlTable(table.take(one), f"{where}.{one}", errors)
         others = given[one]
         for other in list(others) if isinstance(others, Mapping) else []:
             value = inner.real(other, 0.0, 0.0, 60_000.0)
@@ -414,21 +414,21 @@ def _pairs(
             pair = frozenset((one, other))
             if unknown:
                 dc = unknown[0]
-                faults.add(key, f"unknown datacenter {dc!r}{nearest(dc, dcs)}: {_there(dcs)}")
+                errors.add(key, f"unknown datacenter {dc!r}{nearest(dc, dcs)}: {_there(dcs)}")
             elif len(pair) == 1:
-                faults.add(key, "name two different datacenters")
+                errors.add(key, "name two different datacenters")
             elif pairs.setdefault(pair, value) != value:
-                faults.add(key, f"the other direction says {pairs[pair]:g} ms: remove one")
+                errors.add(key, f"the other direction says {pairs[pair]:g} ms: remove one")
     if pairs:
         for one, other in combinations(dcs, 2):
             if frozenset((one, other)) not in pairs:
-                faults.add(
+                errors.add(
                     f"{where}.{one}.{other}", "is missing: give every pair a round trip in ms"
                 )
     return MappingProxyType(pairs)
 
 
-def _tls(table: Table, folder: Path, secrets: bool) -> Tls:
+def _tls(table: TomlTable, folder: Path, secrets: bool) -> Tls:
     files = {key: table.text(key) for key in ("cert", "key", "ca")}
     clients = table.flag("clients", False)
     peers = table.flag("peers", False)
@@ -439,25 +439,25 @@ def _tls(table: Table, folder: Path, secrets: bool) -> Tls:
             if secrets:
                 _check_readable(table, key, files[key])
         elif (clients or peers) and key != "ca":
-            table.fault(key, "is missing: name the PEM file")
+            table.error(key, "is missing: name the PEM file")
         elif peers:
-            table.fault(key, "is missing: nodes check each other's certificates against it")
+            table.error(key, "is missing: nodes check each other's certificates against it")
     if any(files.values()) and not (clients or peers):
-        table.fault("", "set clients or peers to true, or remove the files")
+        table.error("", "set clients or peers to true, or remove the files")
     return Tls(**files, clients=clients, peers=peers)
 
 
-def _check_readable(table: Table, key: str, path: str) -> bytes:
+def _check_readable(table: TomlTable, key: str, path: str) -> bytes:
     """The first bytes of a small file; reports an error if it cannot be read."""
     try:
         with open(path, "rb") as file:
             return file.read(limits.CLUSTER_FILE_BYTES_MAX)
     except OSError as error:
-        table.fault(key, f"{path}: {error.strerror}")
+        table.error(key, f"{path}: {error.strerror}")
         return b""
 
 
-def _limits(table: Table) -> Limits:
+def _limits(table: TomlTable) -> Limits:
     default = Limits()
     made = Limits(
         **{
@@ -468,13 +468,13 @@ def _limits(table: Table) -> Limits:
     table.done()
     needed = made.value_bytes_max + limits.STORE_KEY_BYTES_MAX
     if needed > made.command_bytes_max:
-        table.fault(
+        table.error(
             "command_bytes_max",
             f"{made.command_bytes_max} is less than {needed}, the largest key and value together: "
             "raise it, or lower value_bytes_max",
         )
     if made.clients_bytes_max < 2 * made.command_bytes_max:
-        table.fault(
+        table.error(
             "clients_bytes_max",
             f"{made.clients_bytes_max} is less than twice command_bytes_max: raise it, or lower "
             f"command_bytes_max, which is {made.command_bytes_max}",
@@ -482,7 +482,7 @@ def _limits(table: Table) -> Limits:
     return made
 
 
-def _locks(table: Table, nodes: tuple[NodeConfig, ...]) -> Locks:
+def _locks(table: TomlTable, nodes: tuple[NodeConfig, ...]) -> Locks:
     default = Locks()
     made = Locks(
         words=table.text("words", default.words, among=("few", "all")),
@@ -495,47 +495,47 @@ def _locks(table: Table, nodes: tuple[NodeConfig, ...]) -> Locks:
     table.done()
     count = sum(node.weight > 0 for node in nodes)
     if made.replicas and (made.replicas % 2 == 0 or made.replicas > count):
-        table.fault("replicas", f"must be odd, and at most {count}: the nodes that have a weight")
+        table.error("replicas", f"must be odd, and at most {count}: the nodes that have a weight")
     if made.timeout_ms_min > made.timeout_ms_max:
-        table.fault("timeout_ms_min", f"is above timeout_ms_max, {made.timeout_ms_max}")
+        table.error("timeout_ms_min", f"is above timeout_ms_max, {made.timeout_ms_max}")
     return made
 
 
-def _passwords(top: Table, folder: Path, file: str, env: str) -> tuple[str, str]:
+def _passwords(top: TomlTable, folder: Path, file: str, env: str) -> tuple[str, str]:
     if file and env:
-        top.fault("password_env", "cannot be combined with password_file: remove one of them")
+        top.error("password_env", "cannot be combined with password_file: remove one of them")
     elif env:
         if env not in os.environ:
-            top.fault("password_env", f"{env} is not set in the environment")
+            top.error("password_env", f"{env} is not set in the environment")
         return _checked_passwords(top, "password_env", os.environ.get(env, ""))
     elif file:
         return _passwords_in(top, "password_file", folder / file)
     return "", ""
 
 
-def _passwords_in(table: Table, key: str, path: Path) -> tuple[str, str]:
+def _passwords_in(table: TomlTable, key: str, path: Path) -> tuple[str, str]:
     found = _check_readable(table, key, str(path))
-    if not table.faults:
+    if not table.errors:
         try:
             return _checked_passwords(table, key, found.decode())
         except UnicodeDecodeError:
-            table.fault(key, "is not valid UTF-8")
+            table.error(key, "is not valid UTF-8")
     return "", ""
 
 
-def _checked_passwords(top: Table, key: str, given: str) -> tuple[str, str]:
+def _checked_passwords(top: TomlTable, key: str, given: str) -> tuple[str, str]:
     """The passwords on the first line and on the second, which may be missing."""
     first, _, second = plain_text(given).partition("\n")
     both = plain_text(first), plain_text(second)
     # A stray line of blanks must not become a password.
-    if not top.faults and (not both[0] or (second and not all(map(str.strip, both)))):
-        top.fault(key, "the password is empty")
+    if not top.errors and (not both[0] or (second and not all(map(str.strip, both)))):
+        top.error(key, "the password is empty")
     if any(len(each.encode(errors="surrogateescape")) > limits.PASSWORD_BYTES_MAX for each in both):
-        top.fault(key, f"the password is longer than {limits.PASSWORD_BYTES_MAX} bytes")
+        top.error(key, f"the password is longer than {limits.PASSWORD_BYTES_MAX} bytes")
     if "\n" in second:
-        top.fault(key, "has more than two lines: at most two passwords are valid at a time")
+        top.error(key, "has more than two lines: at most two passwords are valid at a time")
     if "\0" in given:
-        top.fault(key, "the password contains a NUL character")
+        top.error(key, "the password contains a NUL character")
     return both
 
 
@@ -544,21 +544,21 @@ def _layout(
     shards: int,
     replicas: int | Mapping[str, int],
     leaders: tuple[str, ...],
-    faults: Faults,
+    errors: ConfigErrors,
 ) -> Layout | None:
-    if faults:
+    if errors:
         return None
     try:
         return Layout.of_nodes([node.placed for node in nodes], shards, replicas, leaders)
     except RingleaderError as error:
-        faults.add("replicas", str(error))
+        errors.add("replicas", str(error))
         return None
 
 
 # --- timing -------------------------------------------------------------------------------------
 
 
-def _timing(table: Table) -> tuple[dict[str, int], frozenset[str]]:
+def _timing(table: TomlTable) -> tuple[dict[str, int], frozenset[str]]:
     """The times in the table, and the keys that are "auto"."""
     times = {}
     auto = set()
@@ -583,7 +583,7 @@ def _settled(
     nodes: tuple[NodeConfig, ...],
     layout: Layout,
     between: Mapping[frozenset[str], float],
-    faults: Faults,
+    errors: ConfigErrors,
 ) -> tuple[int, int, int]:
     """Tick, heartbeat and election timeout in ms, with "auto" replaced by its value."""
     tick = times.get("tick_ms", TICK_MS)
@@ -600,13 +600,13 @@ def _settled(
             election = advisable_election_ms(expected, tick, given)
         heartbeat = given or auto_heartbeat_ms(election, tick)
     if lease_ms(election, tick) <= heartbeat:
-        faults.add(
+        errors.add(
             "timing.heartbeat_ms",
             f"{heartbeat} ms is not shorter than a leader's lease, {lease_ms(election, tick)} ms "
             f'with election_ms={election} and tick_ms={tick}: lower it, or set it to "auto"',
         )
     elif election // tick > limits.TIMER_TICKS_MAX // 4:
-        faults.add("timing.election_ms", f"{election} is {election // tick} ticks: raise tick_ms")
+        errors.add("timing.election_ms", f"{election} is {election // tick} ticks: raise tick_ms")
     return tick, heartbeat, election
 
 

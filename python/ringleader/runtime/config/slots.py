@@ -32,7 +32,7 @@ def shard_ranges(shard_count: int) -> list[tuple[int, int]]:
     return [(first, end - 1) for first, end in pairwise(ends)]
 
 
-def tiles(ranges: Iterable[range]) -> bool:
+def covers_all_slots(ranges: Iterable[range]) -> bool:
     """Whether each slot is in exactly one of these ranges."""
     ends = sorted([(each.start, each.stop) for each in ranges])
     is_joined = [start for start, _ in ends] + [SLOTS] == [0] + [stop for _, stop in ends]

@@ -13,7 +13,7 @@ from ringleader.errors import ClusterFileError, nearest
 _BARE = re.compile(r"[A-Za-z0-9_-]+")
 
 
-class Faults:
+class ConfigErrors:
     """The errors of a file, collected so that all are reported at once."""
 
     def __init__(self, path: str) -> None:
@@ -29,30 +29,30 @@ class Faults:
     def raise_if_any(self) -> None:
         if not self._texts:
             return
-        shown = self._texts[: limits.CLUSTER_FILE_FAULTS_MAX]
+        shown = self._texts[: limits.CLUSTER_FILE_ERRORS_MAX]
         if more := len(self._texts) - len(shown):
             shown.append(f"{self._path}: and {more} more errors")
         raise ClusterFileError("\n".join(shown))
 
 
-class Table:
+class TomlTable:
     """One table of the file.  Each key is checked as it is taken out; the rest are unknown keys."""
 
-    def __init__(self, given: Any, where: str, faults: Faults) -> None:
+    def __init__(self, given: Any, where: str, errors: ConfigErrors) -> None:
         self._where = where
-        self.faults = faults
+        self.errors = errors
         self._known: list[str] = []
         self._left: dict[str, Any] = {}
         if isinstance(given, Mapping):
             self._left = dict(given)
         else:
-            self.fault("", f"must be a table, not {kind_of(given)}")
+            self.error("", f"must be a table, not {kind_of(given)}")
 
     def key(self, name: str) -> str:
         return f"{self._where}.{name}" if self._where and name else self._where or name
 
-    def fault(self, name: str, text: str) -> None:
-        self.faults.add(self.key(name), text)
+    def error(self, name: str, text: str) -> None:
+        self.errors.add(self.key(name), text)
 
     def peek(self, name: str, default: Any = None) -> Any:
         """The raw value, left in the table."""
@@ -64,7 +64,7 @@ class Table:
         if name in self._left:
             return self._left.pop(name)
         if needed:
-            self.fault(name, f"is missing: {needed}")
+            self.error(name, f"is missing: {needed}")
         return default
 
     def text(
@@ -82,17 +82,17 @@ class Table:
         if not there:
             return default
         if not isinstance(value, str):
-            self.fault(name, f"must be a string in quotes, not {kind_of(value)}")
+            self.error(name, f"must be a string in quotes, not {kind_of(value)}")
             return default
         if among and value not in among:
-            self.fault(name, f"{value!r} is not one of {listed(among)}{nearest(value, among)}")
+            self.error(name, f"{value!r} is not one of {listed(among)}{nearest(value, among)}")
             return default
         left_out = value == default and not needed  # an explicit default is always valid
         if pattern is not None and not left_out and not pattern.fullmatch(value):
-            self.fault(name, f"invalid value {value!r}: {of}")
+            self.error(name, f"invalid value {value!r}: {of}")
             return default
         if "\0" in value:
-            self.fault(name, "contains a NUL character")
+            self.error(name, "contains a NUL character")
             return default
         return value
 
@@ -104,27 +104,27 @@ class Table:
         if not there:
             return default
         if isinstance(value, bool) or not isinstance(value, int):
-            self.fault(name, f"must be a whole number, not {kind_of(value)}")
+            self.error(name, f"must be a whole number, not {kind_of(value)}")
             return default
         if not low <= value <= high:
-            self.fault(name, f"{value} is not between {low} and {high}{unit and f' {unit}'}")
+            self.error(name, f"{value} is not between {low} and {high}{unit and f' {unit}'}")
             return default
         return value
 
     def real(self, name: str, default: float, low: float, high: float) -> float:
         value = self.take(name, default)
         if isinstance(value, bool) or not isinstance(value, int | float):
-            self.fault(name, f"must be a number, not {kind_of(value)}")
+            self.error(name, f"must be a number, not {kind_of(value)}")
             return default
         if not low <= value <= high:  # rejects NaN, too
-            self.fault(name, f"{value} is not between {low:g} and {high:g}")
+            self.error(name, f"{value} is not between {low:g} and {high:g}")
             return default
         return float(value)
 
     def flag(self, name: str, default: bool) -> bool:
         value = self.take(name, default)
         if not isinstance(value, bool):
-            self.fault(name, f"must be true or false, not {kind_of(value)}")
+            self.error(name, f"must be true or false, not {kind_of(value)}")
             return default
         return value
 
@@ -133,7 +133,7 @@ class Table:
         for name in self._left:
             near = nearest(name, self._known)
             known = "" if near else f"; the keys are {listed(self._known)}"
-            self.fault(name, f"unknown key{near}{known}")
+            self.error(name, f"unknown key{near}{known}")
 
 
 def kind_of(value: object) -> str:

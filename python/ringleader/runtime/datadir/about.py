@@ -47,11 +47,13 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
     made_at: _Level = 1
     old: bool = False
     disk: bytes = b""
-    part: Annotated[str, Meta(max_length=32)] = "member"
+    state: Annotated[str, Meta(max_length=32)] = msgspec.field(name="part", default="member")
     refetched: bool = False
-    yours: bytes = b""
-    together: bool = False
-    founders: Annotated[tuple[bytes, ...], Meta(max_length=CLUSTER_NODES_MAX)] = ()
+    your_disk: bytes = msgspec.field(name="yours", default=b"")
+    new_together: bool = msgspec.field(name="together", default=False)
+    initial_disks: Annotated[tuple[bytes, ...], Meta(max_length=CLUSTER_NODES_MAX)] = msgspec.field(
+        name="founders", default=()
+    )
     cell: Annotated[bytes, Meta(max_length=16)] = b""
     has_cell: bool = False
     no_room: bool = False
@@ -63,5 +65,8 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
     def __post_init__(self) -> None:
         if self.level > self.knows:
             raise ValueError(f"level {self.level} in force, but the sender knows only {self.knows}")
-        if {len(self.disk), len(self.yours), *map(len, self.founders)} - {0, DISK_ID_BYTES}:
+        if {len(self.disk), len(self.your_disk), *map(len, self.initial_disks)} - {
+            0,
+            DISK_ID_BYTES,
+        }:
             raise ValueError(f"a disk id must have {DISK_ID_BYTES} bytes")

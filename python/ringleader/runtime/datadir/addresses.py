@@ -25,7 +25,7 @@ Address: TypeAlias = tuple[str, int]
 Overrides: TypeAlias = dict[str, dict[str, tuple[str | int, str | int]]]
 
 
-class Record(msgspec.Struct, frozen=True):
+class AddressRecord(msgspec.Struct, frozen=True):
     """The content of the file.
 
     Attributes:
@@ -42,7 +42,7 @@ class Record(msgspec.Struct, frozen=True):
     is_waiting: bool = False
 
 
-def read(directory: Path) -> Record:
+def read(directory: Path) -> AddressRecord:
     """Return the directory's record, which is empty if there is no file.
 
     Raises:
@@ -51,9 +51,9 @@ def read(directory: Path) -> Record:
     """
     path = directory / FILE_NAME
     try:
-        return msgspec.convert(checksummed.read(path), Record)
+        return msgspec.convert(checksummed.read(path), AddressRecord)
     except (FileNotFoundError, NotADirectoryError):
-        return Record()
+        return AddressRecord()
     except msgspec.ValidationError:
         raise IdentityError(
             f"{path}: damaged: delete the file.  If you have just run `ringleader readdress`, run "
@@ -61,7 +61,7 @@ def read(directory: Path) -> Record:
         ) from None
 
 
-def note(directory: Path, **changes: object) -> None:
+def update(directory: Path, **changes: object) -> None:
     """Change fields of the record durably.  Raises as `read`."""
     before = read(directory)
     if (after := msgspec.structs.replace(before, **changes)) != before:

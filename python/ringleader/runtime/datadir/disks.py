@@ -66,7 +66,7 @@ class _Word:
     """
 
     disk: bytes
-    yours: bytes
+    your_disk: bytes
     together: bool
 
 
@@ -79,7 +79,7 @@ class Disks:
         shards: for each shard of the node, the names of its replicas.
         refetch: the progress of fetching shards from other replicas.
         cell: the nodes of the lock service.
-        remembers: whether its records of other disks go back to its first start.
+        has_all_records: whether its records of other disks go back to its first start.
         is_new: the operator asserts that this name never held data.
         on_word: called after a statement of a peer that may change this node's part.
 
@@ -96,9 +96,9 @@ class Disks:
         refetch: Refetch,
         *,
         cell: Sequence[str] = (),
-        remembers: bool,
+        has_all_records: bool,
         is_new: bool = False,
-        on_word: Callable[[], None] = lambda: None,
+        on_report: Callable[[], None] = lambda: None,
     ) -> None:
         self.directory = directory
         self.name = name
@@ -106,44 +106,46 @@ class Disks:
         #: All that it votes in.  Founders are only those of shards: the cell may be added later.
         self.groups = [*shards, cell] if name in cell else shards
         self.refetch = refetch
-        self.remembers = remembers
+        self.has_all_records = has_all_records
         self.is_new = is_new
-        self.on_word = on_word
+        self.on_report = on_report
         fields = identity.read(directory)
         if identity.DISK not in fields:
-            fields = identity.note(directory, {identity.DISK: os.urandom(DISK_ID_BYTES).hex()})
+            fields = identity.update(directory, {identity.DISK: os.urandom(DISK_ID_BYTES).hex()})
         self.id = bytes.fromhex(fields[identity.DISK])
         #: See `About.restored`.
         self.restored = bytes.fromhex(fields.get(identity.RESTORED, ""))
-        self._part: str = fields.get(identity.PART, MEMBER)
+        self._state: str = fields.get(identity.STATE, MEMBER)
         #: The disk recorded for each peer's name.
         self.seen = {peer: bytes.fromhex(id) for peer, id in fields.get(identity.PEERS, {}).items()}
         #: Peers that were new at the same time as this node.
-        self._together = set(fields.get(identity.TOGETHER, ()))
+        self._together = set(fields.get(identity.NEW_TOGETHER, ()))
         #: The disks with which this node founded the cluster, including its own.
-        self._founders = tuple(bytes.fromhex(id) for id in fields.get(identity.FOUNDERS, ()))
+        self._initial_disks = tuple(
+            bytes.fromhex(id) for id in fields.get(identity.INITIAL_DISKS, ())
+        )
         self._words: dict[str, _Word] = {}
         #: Peers whose disk differs from the recorded one.
-        self.strangers: set[str] = set()
+        self.mismatched: set[str] = set()
         #: The disks of the peers by the cluster map.
         self._mapped: Mapping[str, bytes] = {}
         #: The nodes that by the map never get another disk.
-        self.fixed: set[str] = set()
+        self.pinned: set[str] = set()
         #: The others that share no shard and no cell with another.
-        self.loners: set[str] = set()
-        #: A lost node that shares no group acts as a member.  `join` makes that durable.
+        self.unrelated: set[str] = set()
+        #: A lost node that shares no group acts as a member.  `admit` makes that durable.
         self.is_resuming = False
 
     @property
-    def part(self) -> str:
+    def state(self) -> str:
         """This node's part in its shards; see the module docstring."""
         if self.refetch.shards:
             return REFETCHING
-        return MEMBER if self.refetch.incarnation or self.is_resuming else self._part
+        return MEMBER if self.refetch.incarnation or self.is_resuming else self._state
 
     # --- statements of peers ----------------------------------------------------------------------
 
-    def expect(self, mapped: Mapping[str, bytes]) -> None:
+    def use_map(self, mapped: Mapping[str, bytes]) -> None:
         """Take the peers and their disks from the cluster map; b"": it does not know the disk.
 
         Nodes that have left are forgotten, so that their names can be used again.
@@ -151,10 +153,10 @@ class Disks:
         news = {peer: id for peer, id in mapped.items() if id and id != self._mapped.get(peer)}
         self.seen = {peer: id for peer, id in self.seen.items() if peer in mapped} | news
         self._words = {peer: word for peer, word in self._words.items() if peer in mapped}
-        self.strangers &= mapped.keys() - news.keys()
+        self.mismatched &= mapped.keys() - news.keys()
         self._mapped = mapped
 
-    def hear(self, peer: str, about: About) -> str:
+    def record_hello(self, peer: str, about: About) -> str:
         """Record a peer's `About`.  Returns the reason to refuse the peer, or "".
 
         Raises:
@@ -163,23 +165,23 @@ class Disks:
         if self._is_of_another_cluster(peer, about):
             return OF_ANOTHER_CLUSTER
         disk = about.disk or UNKNOWN
-        takes_part = about.part not in (NEW, LOST)
+        takes_part = about.state not in (NEW, LOST)
         self._see(peer, disk, about, takes_part)
         word = self._words.pop(peer, None)
         if word is not None and word.disk != disk:
             word = None
-        if about.yours:
-            together = about.together or about.part == NEW
-            if word is not None and word.yours == about.yours:
+        if about.your_disk:
+            together = about.new_together or about.state == NEW
+            if word is not None and word.your_disk == about.your_disk:
                 together |= word.together
-            word = _Word(disk, about.yours, together)
+            word = _Word(disk, about.your_disk, together)
         if word is not None:
             self._words[peer] = word
-            if word.yours != self.id and self._part == NEW and not self.refetch.incarnation:
-                identity.note(self.directory, {identity.PART: LOST})
-                self._part = LOST
-        self.on_word()
-        if peer in self.strangers and takes_part and self._shares(peer):
+            if word.your_disk != self.id and self._state == NEW and not self.refetch.incarnation:
+                identity.update(self.directory, {identity.STATE: LOST})
+                self._state = LOST
+        self.on_report()
+        if peer in self.mismatched and takes_part and self._shares(peer):
             return (
                 "has another disk than this node recorded, and votes: acknowledged writes may be "
                 "lost"
@@ -189,35 +191,37 @@ class Disks:
     def _is_of_another_cluster(self, peer: str, about: About) -> bool:
         if about.disk and about.disk == self._mapped.get(peer):
             return False
-        mine = self.founders
+        mine = self.initial_disks
         shares = any(peer in replicas for replicas in self.shards)
-        return bool(mine and about.founders and shares) and set(mine).isdisjoint(about.founders)
+        return bool(mine and about.initial_disks and shares) and set(mine).isdisjoint(
+            about.initial_disks
+        )
 
     def _shares(self, peer: str) -> bool:
         """Whether the peer has a replica of one of this node's groups, or may get one."""
         if peer in self._mapped:
-            return peer not in self.loners
+            return peer not in self.unrelated
         return any(peer in replicas for replicas in self.groups)
 
     def _see(self, peer: str, disk: bytes, about: About, takes_part: bool) -> None:
         """Record the peer's disk, unless another one is recorded."""
         known = self.seen.get(peer)
-        self.strangers.discard(peer)
+        self.mismatched.discard(peer)
         if disk == UNKNOWN and known is not None:
             return  # the peer runs a release without disk ids for a while
         is_free = known is None or (known == UNKNOWN and takes_part)
-        if known != disk and not is_free and (peer in self.fixed or not about.refetched):
-            self.strangers.add(peer)
+        if known != disk and not is_free and (peer in self.pinned or not about.refetched):
+            self.mismatched.add(peer)
             if takes_part and not self._shares(peer):
                 # They share no shard, so accept the new disk.  Report it until the next start.
                 self._record({**self.seen, peer: disk}, self._together)
             return
-        if known is None and not takes_part and not (about.part == NEW and self.remembers):
+        if known is None and not takes_part and not (about.state == NEW and self.has_all_records):
             return  # this node cannot tell whether that name is new
         together = set(self._together)
         if known != disk:
             together.discard(peer)
-        if about.part == NEW and self.part == NEW:
+        if about.state == NEW and self.state == NEW:
             together.add(peer)
         seen = {**self.seen, peer: disk}
         if seen != self.seen or together != self._together:
@@ -226,8 +230,8 @@ class Disks:
 
     def _record(self, seen: Mapping[str, bytes], together: set[str]) -> None:
         peers = {name: id.hex() for name, id in seen.items()}
-        changes = {identity.PEERS: peers, identity.TOGETHER: sorted(together) or None}
-        identity.note(self.directory, changes)
+        changes = {identity.PEERS: peers, identity.NEW_TOGETHER: sorted(together) or None}
+        identity.update(self.directory, changes)
 
     # --- statements of this node ------------------------------------------------------------------
 
@@ -235,26 +239,28 @@ class Disks:
         """The fields of `About` for this peer that concern disks."""
         return {
             "disk": self.id,
-            "part": self.part,
+            "state": self.state,
             "refetched": self.refetch.incarnation > 0,
-            "yours": self.seen.get(peer, b""),
-            "together": peer in self._together,
-            "founders": self.founders,
+            "your_disk": self.seen.get(peer, b""),
+            "new_together": peer in self._together,
+            "initial_disks": self.initial_disks,
         }
 
     @property
-    def founders(self) -> tuple[bytes, ...]:
+    def initial_disks(self) -> tuple[bytes, ...]:
         """The disks with which this node founded the cluster; () if it joined or returned later."""
-        return () if self.refetch.incarnation else self._founders
+        return () if self.refetch.incarnation else self._initial_disks
 
     @property
-    def accusers(self) -> list[str]:
+    def disputing_peers(self) -> list[str]:
         """Peers that recorded another disk for this node's name."""
-        return sorted(name for name, word in self._words.items() if word.yours != self.id)
+        return sorted(name for name, word in self._words.items() if word.your_disk != self.id)
 
     # --- taking part ------------------------------------------------------------------------------
 
-    def doubts(self, peers: Mapping[str, About | None], tried: Callable[[str], bool]) -> list[str]:
+    def vote_blockers(
+        self, peers: Mapping[str, About | None], tried: Callable[[str], bool]
+    ) -> list[str]:
         """The reasons why a new node cannot take part yet; [] if it can.
 
         Args:
@@ -264,21 +270,21 @@ class Disks:
         others = dict.fromkeys(
             name for replicas in self.groups for name in replicas if name != self.name
         )
-        doubts = []
+        vote_blockers = []
         members, founders, silent = set(), {self.name}, set()
         for name in others:
             about, word = peers.get(name), self._words.get(name)
             if about is None:
                 if not tried(name):
-                    doubts.append(f"{name} was not reached yet")
-            elif about.part in (LOST, REFETCHING):
+                    vote_blockers.append(f"{name} was not reached yet")
+            elif about.state in (LOST, REFETCHING):
                 continue  # it knows no more than a node that is down
-            elif word is None or word.yours != self.id:
+            elif word is None or word.your_disk != self.id:
                 silent.add(name)
             else:
                 if word.together:
                     founders.add(name)
-                if about.part != NEW:
+                if about.state != NEW:
                     members.add(name)
 
         def suffice(replicas: Sequence[str]) -> bool:
@@ -289,52 +295,57 @@ class Disks:
                 return True
             return 2 * len(members.intersection(replicas)) > count - 1
 
-        if not doubts and not all(map(suffice, self.groups)):
-            doubts = [f"{name} cannot tell" for name in others if name in silent]
+        if not vote_blockers and not all(map(suffice, self.groups)):
+            vote_blockers = [f"{name} cannot tell" for name in others if name in silent]
             away = [name for name in others if name not in members | founders | silent]
-            doubts += [f"{name} cannot be asked" for name in away]
-            return doubts or ["too few of its peers had data at its first start"]
-        return doubts
+            vote_blockers += [f"{name} cannot be asked" for name in away]
+            return vote_blockers or ["too few of its peers had data at its first start"]
+        return vote_blockers
 
-    def why(self, doubts: Sequence[str], cure: str) -> str:
+    def explain(self, vote_blockers: Sequence[str], remedy: str) -> str:
         """Why this node does not take part in all its shards, and what to do.
 
         Args:
-            doubts: the result of `doubts()`.
+            doubts: the result of `vote_blockers()`.
             cure: what to do if the disk is lost for good.
         """
-        cure = cure[:1].lower() + cure[1:]
-        if self.part == REFETCHING:
+        remedy = remedy[:1].lower() + remedy[1:]
+        if self.state == REFETCHING:
             count = len(self.refetch.shards - {SHARDS_MAX})
             what = f"{count} shards" if count else "the cluster map"
             return f"it is fetching {what} from the other replicas"
-        if self.part == LOST:
-            who = " and ".join(self.accusers) or "a peer"
+        if self.state == LOST:
+            who = " and ".join(self.disputing_peers) or "a peer"
             return (
                 f"it lost its data: {who} saw another disk under the name {self.name}.  Mount that "
-                f"disk.  Only if the disk is lost for good: {cure}"
+                f"disk.  Only if the disk is lost for good: {remedy}"
             )
         return (
             f"its directory is new, and its peers have not confirmed that {self.name} never held "
-            f"data: {', '.join(doubts)}.  If it held data, mount its disk.  Only if the disk is "
-            f"lost for good: {cure}.  If it never held data, and those peers cannot be started: "
+            f"data: {', '.join(vote_blockers)}.  If it held data, mount its disk.  Only if the disk is "
+            f"lost for good: {remedy}.  If it never held data, and those peers cannot be started: "
             "start it with --new"
         )
 
-    def join(self) -> None:
+    def admit(self) -> None:
         """Make this node a member.
 
         Raises:
             IdentityError, OSError: this could not be made durable; nothing has changed.
         """
-        if self._part == MEMBER:
+        if self._state == MEMBER:
             return
-        together = {n for n, word in self._words.items() if word.together and word.yours == self.id}
+        together = {
+            n for n, word in self._words.items() if word.together and word.your_disk == self.id
+        }
         names = together | {self.name}
         founders: list[bytes] = []
         if all(2 * len(names.intersection(replicas)) > len(replicas) for replicas in self.shards):
             founders = [self.id, *(self._words[name].disk for name in sorted(together))]
-        changes = {identity.PART: None, identity.FOUNDERS: [id.hex() for id in founders] or None}
-        identity.note(self.directory, changes | {identity.EARLIER: None})
-        self._part, self.is_resuming = MEMBER, False
-        self._founders = tuple(founders)
+        changes = {
+            identity.STATE: None,
+            identity.INITIAL_DISKS: [id.hex() for id in founders] or None,
+        }
+        identity.update(self.directory, changes | {identity.PRIOR_CLUSTER: None})
+        self._state, self.is_resuming = MEMBER, False
+        self._initial_disks = tuple(founders)

@@ -40,10 +40,10 @@ _MADE_AT = "made_at"
 _OLD = "old"
 #: The fields of `runtime.datadir.disks`.
 DISK = "disk"
-PART = "part"
+STATE = "part"
 PEERS = "peers"
-TOGETHER = "together"
-FOUNDERS = "founders"
+NEW_TOGETHER = "together"
+INITIAL_DISKS = "founders"
 #: The nodes of the lock service (`services.locks.hosting.membership`).
 CELL = "cell"
 #: Identifies the restore that the cluster began with (`node.backup.restore`).
@@ -53,7 +53,7 @@ MAPPED = "mapped"
 #: The label of the secret with which the node joined (`runtime.membership.standalone`).
 JOINED = "joined"
 #: A sign that the cluster is older than this founder's directory (`runtime.datadir.prior_cluster`).
-EARLIER = "earlier"
+PRIOR_CLUSTER = "earlier"
 #: The part of a node whose directory was empty at its first start.
 NEW = "new"
 #: The incarnation of the newest log; missing until the first log has begun.
@@ -137,31 +137,31 @@ class Identity:
         fields |= {"format": LEVEL_FORMAT, _LEVEL: NEWEST}
         checksummed.write(folder / FILE_NAME, {**fields, CELL: sorted(cell)} if cell else fields)
 
-    def of_log(self, node: str, incarnation: int) -> LogIdentity:
+    def log_identity(self, node: str, incarnation: int) -> LogIdentity:
         """The owner that a node's log names."""
         words = f"{self.consensus}, {self.shards} shards, {self.digest}"
         return LogIdentity(self.cluster, node, incarnation=incarnation, layout=words)
 
 
 def _new_disk() -> dict[str, Any]:
-    return {_MADE_AT: NEWEST, DISK: os.urandom(DISK_ID_BYTES).hex(), PART: NEW}
+    return {_MADE_AT: NEWEST, DISK: os.urandom(DISK_ID_BYTES).hex(), STATE: NEW}
 
 
-def born(directory: Path) -> Identity:
+def read_cluster(directory: Path) -> Identity:
     """The identity that the directory's cluster began with.  Raises as `read`."""
     fields = read(directory)
     sets = tuple(tuple(names) for names in fields["sets"])
     return Identity(fields["cluster"], fields["consensus"], fields["shards"], sets)
 
 
-def heritage(directory: Path) -> dict[str, Any]:
+def shared_fields(directory: Path) -> dict[str, Any]:
     """The fields that a node that joins takes over from this one.  Raises as `read`."""
     shared = ("format", "layout", "cluster", "consensus", "shards", "sets", _LEVEL, RESTORED)
     fields = {key: value for key, value in read(directory).items() if key in shared}
     return fields | {_OLD: True} if level(directory).is_old else fields
 
 
-def inherit(directory: Path, fields: dict[str, Any]) -> None:
+def write_joined(directory: Path, fields: dict[str, Any]) -> None:
     """Give a directory to a node that has joined, durably.  Raises OSError."""
     checksummed.write(directory / FILE_NAME, {**fields, _MADE_AT: NEWEST})
 
@@ -175,7 +175,7 @@ def restored(directory: Path) -> bytes | None:
     """The mark of the restore that the node's cluster began with; b"" if it began empty; None if
     the directory belongs to no cluster yet.  Raises as `read`."""
     fields = read(directory)
-    if PART in fields and not fields.get(_LOG) and RESTORED not in fields:
+    if STATE in fields and not fields.get(_LOG) and RESTORED not in fields:
         return None
     return bytes.fromhex(fields.get(RESTORED, ""))
 
@@ -191,14 +191,14 @@ def log_incarnation(directory: Path) -> int | None:
     return int(found) if found is not None else None
 
 
-def note_log(directory: Path, incarnation: int) -> None:
+def record_log(directory: Path, incarnation: int) -> None:
     """Record durably that a log of this incarnation has begun.
 
     Raises:
         IdentityError: the file is damaged.
         OSError: the file cannot be read or written.
     """
-    note(directory, {_LOG: incarnation})
+    update(directory, {_LOG: incarnation})
 
 
 def level(directory: Path) -> Level:
@@ -211,24 +211,24 @@ def level(directory: Path) -> Level:
     fields = read(directory)
 
     def save(to: int) -> None:
-        note(directory, {"format": LEVEL_FORMAT, _LEVEL: to})
+        update(directory, {"format": LEVEL_FORMAT, _LEVEL: to})
 
     made_at = fields.get(_MADE_AT, FIRST)
     is_old = made_at == FIRST or _OLD in fields
     return Level(fields.get(_LEVEL, FIRST), made_at, save, is_old=is_old)
 
 
-def note_old(directory: Path) -> None:
+def record_old_cluster(directory: Path) -> None:
     """Put on record, durably, that the cluster began with a release that knows no levels.
 
     Raises:
         IdentityError: the file is damaged.
         OSError: it cannot be read or written.
     """
-    note(directory, {_OLD: True})
+    update(directory, {_OLD: True})
 
 
-def note(directory: Path, changes: dict[str, Any]) -> dict[str, Any]:
+def update(directory: Path, changes: dict[str, Any]) -> dict[str, Any]:
     """Change fields of a node's identity durably; None removes a field.  Returns all fields.
 
     Raises:

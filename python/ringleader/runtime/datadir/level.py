@@ -4,7 +4,7 @@ A release knows all levels up to `NEWEST`.  Everything that an older release can
 (log records, snapshots, messages, replicated commands) belongs to a level.  Nodes write and send it
 only if that level is in force:
 
-    if level.in_force >= 3: ...
+    if level.active >= 3: ...
 
 docs/formats/log.md, "Levels", lists the content of each level.  The level in force never falls.  It
 can rise only while all nodes of the cluster are connected and know the next level.  Then it rises
@@ -46,38 +46,38 @@ class Level:
         is_old: whether the cluster is known to have been created by a release without levels.
     """
 
-    __slots__ = ("_save", "in_force", "is_old", "made_at")
+    __slots__ = ("_save", "active", "is_old", "made_at")
 
     def __init__(
         self,
-        in_force: int = FIRST,
+        active: int = FIRST,
         made_at: int = FIRST,
         save: Callable[[int], None] = lambda level: None,
         *,
         is_old: bool = False,
     ) -> None:
-        self.in_force = in_force
+        self.active = active
         self.made_at = made_at
         self.is_old = is_old
         self._save = save
 
     def __repr__(self) -> str:
-        return f"Level({self.in_force})"
+        return f"Level({self.active})"
 
-    def rise(self, to: int) -> bool:
+    def raise_to(self, to: int) -> bool:
         """Make a higher level durable and put it in force.  Returns False if it was in force.
 
         Raises:
             RingleaderError, OSError: the level could not be made durable; nothing has changed.
         """
-        if to <= self.in_force:
+        if to <= self.active:
             return False
         self._save(to)
-        self.in_force = to
+        self.active = to
         return True
 
 
-def missing(to: int, peers: Mapping[str, About | None]) -> list[str]:
+def blockers(to: int, peers: Mapping[str, About | None]) -> list[str]:
     """The reasons why this level cannot be put in force yet; [] if it can.
 
     Args:
@@ -97,7 +97,7 @@ def is_new_cluster(own: Level, peers: Mapping[str, About | None]) -> bool:
     """Whether the cluster was created by a release that knows levels, as far as is known now.
 
     Args:
-        peers: as in `missing`.  The directory of a node that came back by --refetch is newer than
+        peers: as in `blockers`.  The directory of a node that came back by --refetch is newer than
             the cluster, so such a node knows the answer only from others, or not at all.
     """
     return not own.is_old and not any(
@@ -106,7 +106,7 @@ def is_new_cluster(own: Level, peers: Mapping[str, About | None]) -> bool:
     )
 
 
-def founding(own: Level, peers: Mapping[str, About | None]) -> int:
+def bootstrap_level(own: Level, peers: Mapping[str, About | None]) -> int:
     """The level that needs no operator: the highest one known to all the releases that made the
     cluster's directories."""
     return min([own.made_at, *(FIRST if each is None else each.made_at for each in peers.values())])

@@ -21,7 +21,7 @@ from ringleader.runtime.datadir import identity
 from ringleader.storage import durable
 
 #: In this time, every node that is up dials again.
-LISTENS_S: Final = 1.5 * PEER_RETRY_SECONDS_MAX
+LISTEN_S: Final = 1.5 * PEER_RETRY_SECONDS_MAX
 
 
 def _mark(directory: Path) -> Path:
@@ -32,7 +32,7 @@ def _content(cluster_id: bytes) -> bytes:
     return f"{cluster_id.hex()}\n".encode()
 
 
-def leave_mark(directory: Path, cluster_id: bytes) -> None:
+def write_marker(directory: Path, cluster_id: bytes) -> None:
     """Raises OSError."""
     if not _is_marked(directory, cluster_id):
         durable.replace(_mark(directory), _content(cluster_id))
@@ -46,19 +46,19 @@ def _is_marked(directory: Path, cluster_id: bytes) -> bool:
         return False
 
 
-def sign(directory: Path, cluster_id: bytes) -> str:
+def evidence(directory: Path, cluster_id: bytes) -> str:
     """What is known of an earlier cluster at a start, in words, or "".  Raises as `read`."""
     fields = identity.read(directory)
-    is_empty = identity.PART in fields and identity.RESTORED not in fields
+    is_empty = identity.STATE in fields and identity.RESTORED not in fields
     if is_empty and _is_marked(directory, cluster_id):
         return f"{_mark(directory)} says that it has grown"
-    return str(fields.get(identity.EARLIER, ""))
+    return str(fields.get(identity.PRIOR_CLUSTER, ""))
 
 
-def explained(name: str, sign: str) -> str:
+def explain(name: str, evidence: str) -> str:
     """With what to do."""
     return (
-        f"{name} began with an empty directory, but its cluster exists already: {sign}.  Mount its "
+        f"{name} began with an empty directory, but its cluster exists already: {evidence}.  Mount its "
         "disk.  If that is lost for good, start it on an empty directory while the others run; if "
         "it still says this, run `ringleader cluster replace` on another node.  To begin a new "
         "cluster instead, stop all nodes of the old one, and start with --new once"

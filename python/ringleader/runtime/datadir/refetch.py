@@ -32,7 +32,7 @@ class Refetch:
         OSError: the record cannot be read.
     """
 
-    def __init__(self, directory: Path, *, anew: bool = False) -> None:
+    def __init__(self, directory: Path, *, starts_over: bool = False) -> None:
         self.path = directory / FILE_NAME
         self.incarnation = 0
         self.shards: set[int] = set()
@@ -47,7 +47,7 @@ class Refetch:
                 why = "missing"
         if why is None and self.incarnation < begun:
             why = "older than the log"
-        if why is not None and not anew:
+        if why is not None and not starts_over:
             raise IdentityError(f"{self.path}: {why}; start the node with --refetch again")
         # Logs of all incarnations up to this one may exist.
         self.incarnation = max(self.incarnation, begun)
@@ -80,7 +80,7 @@ class Refetch:
         self.moves_log = True
         self._write()
 
-    def put_log_aside(self) -> Path | None:
+    def move_log_aside(self) -> Path | None:
         """Move the old log aside, if that is still to be done.  Returns its new path, or None.
 
         Raises:

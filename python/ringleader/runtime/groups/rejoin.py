@@ -36,7 +36,7 @@ from ringleader.errors import RingleaderError
 from ringleader.limits import CELL_GROUP, SHARDS_MAX
 from ringleader.runtime.base.replies import pack
 from ringleader.runtime.config.layout import ShardLayout
-from ringleader.runtime.peers.codec import Request, Response
+from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 
 if TYPE_CHECKING:
     from ringleader.runtime.groups.replica import Shard
@@ -88,8 +88,8 @@ def serve(
     shard: Shard | None,
     replicas: Iterable[str],
     name: str,
-    request: Request,
-    respond: Callable[[Response], None],
+    request: PeerRequest,
+    respond: Callable[[PeerResponse], None],
 ) -> None:
     """Answer a node's request of `REQUESTS`.
 
@@ -101,7 +101,7 @@ def serve(
 
     def refuse() -> None:
         leader = "" if shard is None or shard.leader is None else str(shard.leader)
-        respond(Response(request.id, "refused", b"", leader))
+        respond(PeerResponse(request.id, "refused", b"", leader))
 
     def answer(outcome: Outcome) -> None:
         assert shard is not None
@@ -111,7 +111,7 @@ def serve(
         reply = WAIT
         with contextlib.suppress(RingleaderError):  # another change is pending: the node asks again
             reply = grant(shard, name, request.args[0])
-        respond(Response(request.id, "done", pack(reply), ""))
+        respond(PeerResponse(request.id, "done", pack(reply), ""))
 
     if shard is None or name not in replicas:
         refuse()
@@ -181,7 +181,7 @@ class Rejoining:
         number: int,
         wish: bytes,
         others: Iterable[str],
-        call: Callable[[str, Request, Callable[[Response], None]], Any],
+        call: Callable[[str, PeerRequest, Callable[[PeerResponse], None]], Any],
         connected: Callable[[str], bool],
         on_left: Callable[[int], None],
         on_joined: Callable[[int], None],
@@ -206,9 +206,9 @@ class Rejoining:
             self._whom += 1
             return
         self._asking = True
-        self.call(whom, Request(0, self.number, "write", [self.wish], 2000), self._answered)
+        self.call(whom, PeerRequest(0, self.number, "write", [self.wish], 2000), self._answered)
 
-    def _answered(self, response: Response) -> None:
+    def _answered(self, response: PeerResponse) -> None:
         self._asking = False
         if response.status != "done":
             if response.leader in self.others:
@@ -242,7 +242,7 @@ class Pair:
         number: int,
         shard: Shard | None,
         other: str,
-        call: Callable[[str, Request, Callable[[Response], None]], Any],
+        call: Callable[[str, PeerRequest, Callable[[PeerResponse], None]], Any],
         is_whole: Callable[[str], bool],
         begin: Callable[[int], Shard],
         on_joined: Callable[[int], None],
@@ -263,12 +263,12 @@ class Pair:
             return
         self._asking = True
         if self.shard is None:
-            request = Request(0, self.number, "write", [LEAVE], 2000)
+            request = PeerRequest(0, self.number, "write", [LEAVE], 2000)
             self.call(self.other, request, self._answered)
         else:
             self.shard.driver.read(self._read)
 
-    def _answered(self, response: Response) -> None:
+    def _answered(self, response: PeerResponse) -> None:
         self._asking = False
         # A node that still leads assumes that this node has its old log, until it steps down.
         if self.shard is None and response.status == "refused" and not response.leader:

@@ -38,14 +38,14 @@ from ringleader.limits import (
     STREAM_PULLS_AHEAD,
     STREAM_VALUE_BYTES,
     STREAM_VALUES_BYTES_MAX,
-    STREAMS_LENT_MAX,
+    STREAMS_SERVED_MAX,
 )
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.replies import CommandError, Handle, Reply, ReplyError, Stream
 from ringleader.runtime.base.scheduler import Job, Later, Steps, Work
 from ringleader.runtime.base.streams import Value, held_bytes, in_pieces, is_long, portions
 from ringleader.runtime.datadir.level import FIRST, Level
-from ringleader.runtime.peers.codec import Request, Response
+from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.peer import Done, Responder
 
 #: The shard number of these requests.  No shard has it, so a refusal ends no shard's epoch.
@@ -60,7 +60,7 @@ _COUNT, _NEXT, _KEEP = b"STREAM.COUNT", b"STREAM.NEXT", b"STREAM.KEEP"
 #: The id, `Stream.count` or -1, and `Stream.kind`.
 _HANDLE: Final = struct.Struct("<16sqc")
 _LOST: Final = "TRYAGAIN the leader was lost before it answered this read"
-_TOO_MANY: Final = ReplyError(f"TRYAGAIN the leader has {STREAMS_LENT_MAX} long replies unread")
+_TOO_MANY: Final = ReplyError(f"TRYAGAIN the leader has {STREAMS_SERVED_MAX} long replies unread")
 
 
 def _held_bytes(stream: Stream) -> int:
@@ -80,7 +80,7 @@ class _Loan:
         self.wanted_s = now_s()
         self.is_done = False
         self.held_bytes = _held_bytes(stream)
-        self.pulls: deque[tuple[Request, Responder, float]] = deque()
+        self.pulls: deque[tuple[PeerRequest, Responder, float]] = deque()
         self._stream = stream
         self._counting = stream.counted()
         self._pieces = stream.pieces()
@@ -197,11 +197,11 @@ class RemoteWaiter:
     def resolve(self, reply: Any) -> None:
         is_long = reply.__class__ is bytes and len(reply) > PEER_LONG_REPLY_BYTES
         if is_long and self.respond.is_full:
-            self.respond(Response(self.id, "unknown"))  # not packed: the reply would be dropped
+            self.respond(PeerResponse(self.id, "unknown"))  # not packed: the reply would be dropped
         else:
             if is_long and len(reply) > STREAM_VALUE_BYTES:
                 reply = Value(reply)
-            self.respond(Response(self.id, "done", self.pack(reply), ""))
+            self.respond(PeerResponse(self.id, "done", self.pack(reply), ""))
 
 
 @final
@@ -210,7 +210,7 @@ class Relay:
 
     def __init__(
         self,
-        call: Callable[[str, Request, Done], bool],
+        call: Callable[[str, PeerRequest, Done], bool],
         connected: Callable[[str], bool],
         now_s: Callable[[], float],
         work: Work,
@@ -232,11 +232,11 @@ class Relay:
 
     def lend(self, stream: Stream) -> Reply:
         """What to send instead of a stream.  An older release needs all of it at once."""
-        if self.level.in_force < _LEVEL:
+        if self.level.active < _LEVEL:
             return stream.whole()
         if _held_bytes(stream) and not self._has_room:
             return stream.whole()
-        if len(self.loans) >= STREAMS_LENT_MAX:
+        if len(self.loans) >= STREAMS_SERVED_MAX:
             return _TOO_MANY
         id = os.urandom(16)  # means nothing after a restart
         self.loans[id] = loan = _Loan(stream, self._now_s)
@@ -246,7 +246,7 @@ class Relay:
     @property
     def _has_room(self) -> bool:
         """Whether a reply that could also be sent whole may be lent.  The others need room too."""
-        has_slot = len(self.loans) < STREAMS_LENT_MAX // 2
+        has_slot = len(self.loans) < STREAMS_SERVED_MAX // 2
         return has_slot and self._lent_bytes < STREAM_VALUES_BYTES_MAX
 
     def _end(self, id: bytes) -> None:
@@ -257,7 +257,7 @@ class Relay:
         """Pack a reply for another node.  What would take long is lent as a stream instead."""
         if (
             reply.__class__ is list
-            and self.level.in_force >= _ARRAYS_LEVEL
+            and self.level.active >= _ARRAYS_LEVEL
             and self._has_room
             and is_long(reply, STREAM_ARRAY_ITEMS)
         ):
@@ -319,24 +319,26 @@ class Relay:
             stream.pulls.append(self.ask(stream.peer, _NEXT, stream.id))
 
     def ask(self, peer: str, *args: bytes) -> Later:
-        """Send a request.  The result is resolved with its `Response`."""
+        """Send a request.  The result is resolved with its `PeerResponse`."""
         later = Later()
 
-        def done(response: Response) -> None:
+        def done(response: PeerResponse) -> None:
             self.asked[peer] -= 1
             later.resolve(response)
 
         self.asked[peer] += 1
-        self._call(peer, Request(0, NO_SHARD, "read", [*args], STREAM_IDLE_SECONDS * 1000), done)
+        self._call(
+            peer, PeerRequest(0, NO_SHARD, "read", [*args], STREAM_IDLE_SECONDS * 1000), done
+        )
         return later
 
-    def serve(self, request: Request, respond: Responder) -> None:
+    def serve(self, request: PeerRequest, respond: Responder) -> None:
         """Answer a request for `NO_SHARD`."""
         match request.args:
             case [name, *ids] if name == _KEEP:
                 for id in self.loans.keys() & ids:
                     self.loans[id].wanted_s = self._now_s()
-                respond(Response(request.id, "done", replies.pack(None)))
+                respond(PeerResponse(request.id, "done", replies.pack(None)))
             case [name, id] if name in (_COUNT, _NEXT) and id in self.loans:
                 loan = self.loans[id]
                 loan.wanted_s = self._now_s()
@@ -344,19 +346,19 @@ class Relay:
                 if len(loan.pulls) == 1:
                     self._work.add(self._send(id, loan))
             case _:
-                respond(Response(request.id, "unknown"))
+                respond(PeerResponse(request.id, "unknown"))
 
     def _send(self, id: bytes, loan: _Loan) -> Job:
         try:
             while loan.pulls:
                 request, respond, due_s = loan.pulls[0]
                 reply = yield from (loan.count if request.args[0] == _COUNT else loan.piece)(due_s)
-                respond(Response(request.id, "done", replies.pack(reply)))
+                respond(PeerResponse(request.id, "done", replies.pack(reply)))
                 loan.pulls.popleft()
         except CommandError:
             loan.is_done = True
             for request, respond, _ in loan.pulls:
-                respond(Response(request.id, "unknown"))
+                respond(PeerResponse(request.id, "unknown"))
         if loan.is_done:
             self._end(id)
 

@@ -47,7 +47,7 @@ class Repairs:
             self._look()
 
     def _look(self) -> None:
-        announces = self._level.in_force >= ANNOUNCED
+        announces = self._level.active >= ANNOUNCED
         before, self._seen = self._seen, {}
         lost: defaultdict[str, list[str]] = defaultdict(list)
         repaired: defaultdict[str, list[str]] = defaultdict(list)

@@ -9,7 +9,7 @@ before it answers:
                                     flight with it
     a write that may have been      -UNCERTAIN: never a false OK, never a false failure
 
-A command travels to another node as a `Request`.  The requests of one turn share a frame.
+A command travels to another node as a `PeerRequest`.  The requests of one turn share a frame.
 
 On each shard, the commands of one connection take effect in order, however often they are refused.
 A command is held back while an older one of its connection waits here, or is elsewhere and may be
@@ -30,7 +30,7 @@ from typing import Any, Literal, Protocol, TypeAlias
 
 from ringleader.consensus.constants import LEADER
 from ringleader.errors import FormatError
-from ringleader.limits import ERRANDS_MAX, WAITS_PERIOD_S
+from ringleader.limits import PENDING_COMMANDS_MAX, WAITS_PERIOD_S
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.replies import CommandError, ReplyError, Stream
 from ringleader.runtime.base.scheduler import Job, Work
@@ -40,7 +40,7 @@ from ringleader.runtime.groups.machine import Command, Commands
 from ringleader.runtime.groups.relay import ARRAY, NO_SHARD, Relay, RemoteWaiter
 from ringleader.runtime.groups.replica import BUSY, Args, Clock, Shard, Waiter
 from ringleader.runtime.groups.routing import PENDING, Gather, Origin
-from ringleader.runtime.peers.codec import Request, Response
+from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.peer import Responder
 
 Mode: TypeAlias = Literal["write", "read", "ordered"]
@@ -64,7 +64,9 @@ _GENERATION_SHIFT = 48
 class Calls(Protocol):
     """The router's interface to the connections between nodes."""
 
-    def call(self, peer: str, request: Request, done: Callable[[Response], None]) -> bool: ...
+    def call(
+        self, peer: str, request: PeerRequest, done: Callable[[PeerResponse], None]
+    ) -> bool: ...
     def connected(self, peer: str) -> bool: ...
     def silent(self, peer: str) -> bool: ...
 
@@ -124,7 +126,7 @@ class _Errand:
         """The local shard has executed the command."""
         self.waiter.resolve(reply)
 
-    def answered(self, attempt: int, response: Response) -> None:
+    def answered(self, attempt: int, response: PeerResponse) -> None:
         """Handle the leader's response, or a local "lost" or "unsent"."""
         router = self.router
         if not self.peer or attempt != self.attempt:
@@ -380,7 +382,7 @@ class Router:
                 if reply is PENDING and self.clock.now_s() - shard.fresh_s <= origin.lag_max_s:
                     origin.is_paused = True
                 return reply
-        if self._parked_count >= ERRANDS_MAX:
+        if self._parked_count >= PENDING_COMMANDS_MAX:
             return BUSY
         errand = _Errand(self, origin, command, args, number, waiter, self.clock.now_s())
         if number in self._parked:
@@ -463,7 +465,7 @@ class Router:
         errand.attempt += 1
         self.under_way.setdefault(leader, {})[errand.order] = errand
         epoch = self._generations[number] << _GENERATION_SHIFT | current
-        request = Request(0, number, mode, errand.args, budget_ms, epoch)
+        request = PeerRequest(0, number, mode, errand.args, budget_ms, epoch)
         if not self.peers.call(leader, request, partial(errand.answered, errand.attempt)):
             origin.remote[number] = under_way + 1, leader, _BROKEN  # until "unsent" is reported
 
@@ -514,7 +516,7 @@ class Router:
         """Give up requests to a silent node, if their shard has another leader by now."""
         for errand in list(errands.values()):
             if self.leader_of(errand.number) not in (None, peer):
-                errand.answered(errand.attempt, Response(0, "lost"))
+                errand.answered(errand.attempt, PeerResponse(0, "lost"))
 
     def _retry(self) -> None:
         now_s = self.clock.now_s()
@@ -667,7 +669,7 @@ class Router:
         for args, waiter in zip(commands, waiters, strict=True):
             command = self.commands.find(args[0])
             if type(waiter) is RemoteWaiter:
-                waiter.respond(Response(waiter.id, "unknown", b"", ""))
+                waiter.respond(PeerResponse(waiter.id, "unknown", b"", ""))
             elif command is None or command.is_write:
                 self.uncertain += 1
                 waiter.resolve(UNCERTAIN)
@@ -677,7 +679,7 @@ class Router:
 
     # --- commands of other nodes' clients -------------------------------------------------------
 
-    def serve(self, requests: Sequence[Request], respond: Responder) -> None:
+    def serve(self, requests: Sequence[PeerRequest], respond: Responder) -> None:
         """Execute forwarded commands, if this node leads their shards."""
         # If this node was stalled, the sender may have given up these requests already.
         stood_ms = max(self._stood_s, self.clock.now_s() - self._ticked_s) * 1000

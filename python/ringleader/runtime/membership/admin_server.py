@@ -34,8 +34,8 @@ from ringleader.runtime.membership.planner.validate import PORTS
 from ringleader.runtime.peers import admin
 from ringleader.runtime.peers.peer import PeerNode
 from ringleader.runtime.peers.peers import Peers
-from ringleader.runtime.peers.rpc import Office, Visit, visit
-from ringleader.runtime.peers.seal import Seal
+from ringleader.runtime.peers.rpc import RpcCall, RpcHandler, rpc_call
+from ringleader.runtime.peers.seal import RpcCipher
 
 _MAP: Final = "map"
 #: The pause between two visits to the same node.
@@ -89,7 +89,7 @@ class Door:
         self._swaps: dict[str, asyncio.Task[None]] = {}
         #: The admin key in force, after those that it has replaced within `_WATCH_S`.
         self._recent_keys: list[bytes] = []
-        Seal(_MAP, b"")  # the first one loads a library: that must not hold up a turn
+        RpcCipher(_MAP, b"")  # the first one loads a library: that must not hold up a turn
 
     def use(self, map: maps.Map, config: ClusterConfig) -> None:
         """Admit the holders of this map's keys."""
@@ -100,13 +100,15 @@ class Door:
             if self._recent_keys:
                 self._peers.loop.call_later(_WATCH_S, self._recent_keys.pop, 0)
             self._recent_keys += current
-        self._peers.on_estranged = self._on_estranged
-        self._peers.offices = {_MAP: Office(first, self._serve_map, _WRONG_KEY, is_for_peers=True)}
+        self._peers.on_map_mismatch = self._on_map_mismatch
+        self._peers.rpc_handlers = {
+            _MAP: RpcHandler(first, self._serve_map, _WRONG_KEY, is_for_peers=True)
+        }
         if self._peers.name in map.nodes:  # or the visitor should ask another node
-            self._peers.offices |= {
-                admin.PURPOSE: Office(current, self._serve_admin, _WRONG_KEY),
-                admin.WATCH: Office(self._recent_keys, self._serve_watch, _WRONG_KEY),
-                joining.PURPOSE: Office(self._invited, self._serve_join, _WRONG_SECRET),
+            self._peers.rpc_handlers |= {
+                admin.PURPOSE: RpcHandler(current, self._serve_admin, _WRONG_KEY),
+                admin.WATCH: RpcHandler(self._recent_keys, self._serve_watch, _WRONG_KEY),
+                joining.PURPOSE: RpcHandler(self._invited, self._serve_join, _WRONG_SECRET),
             }
 
     def close(self) -> None:
@@ -114,14 +116,14 @@ class Door:
         for task in self._swaps.values():
             task.cancel()
 
-    def _serve_admin(self, visit: Visit, request: bytes) -> None:
-        if (name := self._removed(visit)) and decoded(request, AdminEnvelope).request:
+    def _serve_admin(self, call: RpcCall, request: bytes) -> None:
+        if (name := self._removed(call)) and decoded(request, AdminEnvelope).request:
             why = f"{name} was removed, and its certificate changes nothing: use another node"
-            self._agent.host.log("refused a request", host=visit.host, why=why)
-            visit.reply(encode(AdminReply("refused", why, self._map.epoch)))
+            self._agent.host.log("refused a request", host=call.host, why=why)
+            call.reply(encode(AdminReply("refused", why, self._map.epoch)))
         else:
             self._enter()
-            self._agent.admin(self._with_rotations(request, visit.key), visit.reply)
+            self._agent.admin(self._with_rotations(request, call.key), call.reply)
 
     def _with_rotations(self, request: bytes, key: bytes) -> bytes:
         """Tell the coordinator which key was proved.  It may have changed since the knock."""
@@ -132,61 +134,59 @@ class Door:
             return request  # the agent refuses it, and says why
         return encode(replace(asked, rotations=head.rotations if key == head.key else -1))
 
-    def _serve_watch(self, visit: Visit, request: bytes) -> None:
+    def _serve_watch(self, call: RpcCall, request: bytes) -> None:
         self._enter()
-        self._agent.admin(encode(AdminEnvelope()), visit.reply)
+        self._agent.admin(encode(AdminEnvelope()), call.reply)
 
-    def _removed(self, visit: Visit) -> str:
+    def _removed(self, call: RpcCall) -> str:
         """The removed node that the visitor's certificate is for, or ""."""
-        if not visit.names or not visit.names.isdisjoint(self._map.nodes):
+        if not call.names or not call.names.isdisjoint(self._map.nodes):
             return ""
-        return min(visit.names.intersection(self._map.removed), default="")
+        return min(call.names.intersection(self._map.removed), default="")
 
     # --- newcomers ------------------------------------------------------------------------------
 
-    def _serve_join(self, visit: Visit, request: bytes) -> None:
-        name = self._invited.get(visit.key)
+    def _serve_join(self, call: RpcCall, request: bytes) -> None:
+        name = self._invited.get(call.key)
         if name is None:  # withdrawn since the knock
-            self._deny(visit, _WRONG_SECRET)
-        elif visit.names is not None and name not in visit.names:
-            self._deny(visit, f"the secret is for {name}: its certificate must have DNS:{name}")
+            self._deny(call, _WRONG_SECRET)
+        elif call.names is not None and name not in call.names:
+            self._deny(call, f"the secret is for {name}: its certificate must have DNS:{name}")
         elif request:
-            self._admit(visit, name, decoded(request, Application))
+            self._admit(call, name, decoded(request, Application))
         else:
             config = self._config
             own = config.node(self._peers.name)
             ports = {kind: port for kind in config.port_kinds if (port := getattr(own, kind))}
-            visit.reply(encode(Terms(name, visit.host, ports, config.tls.clients)))
+            call.reply(encode(Terms(name, call.host, ports, config.tls.clients)))
 
-    def _admit(self, visit: Visit, name: str, asked: Application) -> None:
+    def _admit(self, call: RpcCall, name: str, asked: Application) -> None:
         def done(reply: AdminReply) -> None:
             if reply.outcome == "refused":
-                self._deny(visit, reply.reason)
+                self._deny(call, reply.reason)
             elif reply.outcome == "later" or self._map.epoch < reply.epoch:
-                visit.reply(encode(Denial(reply.reason or "its map is behind", may_pass=True)))
+                call.reply(encode(Denial(reply.reason or "its map is behind", may_pass=True)))
             else:
-                visit.reply(encode(Welcome(maps.encode(self._map), self._settings())))
+                call.reply(encode(Welcome(maps.encode(self._map), self._settings())))
 
-        disk = joining.disk_of(asked.token, visit.key).hex()
+        disk = joining.disk_of(asked.token, call.key).hex()
         ports = {kind: asked.ports.get(kind, 0) for kind in PORTS}
         self._enter()
-        self._agent.submit(
-            Join(name, visit.key, disk, asked.host, knows=asked.knows, **ports), done
-        )
+        self._agent.submit(Join(name, call.key, disk, asked.host, knows=asked.knows, **ports), done)
 
-    def _deny(self, visit: Visit, why: str) -> None:
-        self._agent.host.log("refused a join", host=visit.host, why=why)
-        visit.reply(encode(Denial(why)))
+    def _deny(self, call: RpcCall, why: str) -> None:
+        self._agent.host.log("refused a join", host=call.host, why=why)
+        call.reply(encode(Denial(why)))
 
     # --- nodes with another map -----------------------------------------------------------------
 
     async def ask_around(self) -> None:
         """Swap maps with all nodes that answer.  It needs no port of this node."""
-        if self._peers.offices:
+        if self._peers.rpc_handlers:
             others = [node for node in self._config.nodes if node.name != self._peers.name]
             await asyncio.gather(*(self._swap(node, pause_s=0) for node in others))
 
-    def _on_estranged(self, node: PeerNode) -> None:
+    def _on_map_mismatch(self, node: PeerNode) -> None:
         if node.name not in self._swaps:
             task = self._swaps[node.name] = self._peers.loop.create_task(self._swap(node))
             task.add_done_callback(lambda _: self._swaps.pop(node.name))
@@ -195,7 +195,7 @@ class Door:
         async def offer(own: _Swap) -> _Swap:
             address, key = (node.host, node.peer_port), self._map.head.admin_key
             peer = self._peers.auth.peer_check(node.name)
-            reply = await visit(address, self._context, _MAP, key, encode(own), peer=peer)
+            reply = await rpc_call(address, self._context, _MAP, key, encode(own), peer=peer)
             return self._answer(reply)
 
         # The peers have logged the trouble, and report it again while it lasts.
@@ -205,15 +205,15 @@ class Door:
                 await offer(answer)
         await asyncio.sleep(pause_s)
 
-    def _serve_map(self, visit: Visit, request: bytes) -> None:
+    def _serve_map(self, call: RpcCall, request: bytes) -> None:
         other = decoded(request, _Swap)
-        if self._removed(visit):  # it only learns that it is out
+        if self._removed(call):  # it only learns that it is out
             request = encode(_Swap(other.epoch))
-        elif other.name and visit.names is not None and other.name not in visit.names:
+        elif other.name and call.names is not None and other.name not in call.names:
             raise FormatError(f"its certificate is not for {other.name!r}")
         elif other.map and self._may_be_of_a_copy(other.name, maps.decode(other.map)):
             request = encode(replace(other, map=b""))
-        visit.reply(encode(self._answer(request)))
+        call.reply(encode(self._answer(request)))
 
     def _may_be_of_a_copy(self, visitor: str, offered: maps.Map) -> bool:
         """A visitor is not called back, so its map counts only for a node that has no other source.

@@ -28,7 +28,7 @@ from ringleader.limits import DISK_ID_BYTES
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.datadir import checksummed, level
 from ringleader.runtime.net.tls import peer_dial
-from ringleader.runtime.peers.rpc import visit
+from ringleader.runtime.peers.rpc import rpc_call
 from ringleader.storage import durable
 
 PURPOSE: Final = "join"
@@ -125,7 +125,7 @@ def _option(kind: str) -> str:
 
 
 class Newcomer:
-    """Visits one node of a cluster.  Its methods raise as `visit`."""
+    """Visits one node of a cluster.  Its methods raise as `rpc_call`."""
 
     def __init__(self, address: tuple[str, int], key: bytes, tls: Tls) -> None:
         self._address = address
@@ -156,7 +156,7 @@ class Newcomer:
     ) -> _T:
         end_s = time.monotonic() + PATIENCE_S
         while True:
-            reply = asyncio.run(visit(self._address, self._context, PURPOSE, self._key, request))
+            reply = asyncio.run(rpc_call(self._address, self._context, PURPOSE, self._key, request))
             answer: _T | Denial = decoded(reply, kind | Denial)  # type: ignore[arg-type]
             if not isinstance(answer, Denial):
                 return answer

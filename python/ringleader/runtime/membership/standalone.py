@@ -47,7 +47,7 @@ def settings(config: ClusterConfig, directory: Path) -> bytes:
     source = config.password_file or config.password_env
     config = replace(config, password_file=source, password_env="", tls=Tls())
     text = node_file.text(node_file.with_password_files(config, *_PASSWORD_FILES))
-    return msgspec.msgpack.encode(_Settings(identity.heritage(directory), text, passwords))
+    return msgspec.msgpack.encode(_Settings(identity.shared_fields(directory), text, passwords))
 
 
 def has_joined(directory: Path, key: bytes) -> bool:
@@ -82,10 +82,12 @@ def settle(
     for file, content in zip(_PASSWORD_FILES, found.passwords, strict=True):
         if content:
             durable.replace(directory / file, content)
-    config = node_file.parsed(tomllib.loads(found.toml), directory / node_file.FILE_NAME, fields)
+    config = node_file.parse(tomllib.loads(found.toml), directory / node_file.FILE_NAME, fields)
     node_file.write(directory, replace(config, tls=tls), bind)
     map_file.write(directory, AgentState(map))
-    identity.inherit(directory, fields | {identity.MAPPED: True, identity.JOINED: label(key).hex()})
+    identity.write_joined(
+        directory, fields | {identity.MAPPED: True, identity.JOINED: label(key).hex()}
+    )
     (directory / joining.FILE_NAME).unlink()
 
 
@@ -107,7 +109,7 @@ def load(directory: Path, *, secrets: bool = True) -> tuple[ClusterConfig, str]:
     if last_map(directory) is None:
         raise IdentityError(f"{directory}: it has no cluster map yet: give --config and --node")
     path = directory / node_file.FILE_NAME
-    config = node_file.parsed(read_toml(path), path, fields, secrets=secrets)
+    config = node_file.parse(read_toml(path), path, fields, secrets=secrets)
     return at_start(config, fields["node"], directory), fields["node"]
 
 

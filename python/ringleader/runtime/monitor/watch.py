@@ -127,7 +127,7 @@ async def watch(
         try:
             _, page = await fetch(newest.host, newest.http_port, "/layout", seconds=seconds)
             if (found := outline.decode(page)).is_newer(config):
-                config = found.applied(config)
+                config = found.apply_to(config)
         except (OSError, ValueError) as error:
             answers[newest.name] = f"its layout cannot be read: {error}"
         await asyncio.gather(*map(hear, config.nodes))

@@ -1,8 +1,8 @@
 """TLS handshakes that fail with a reason on both sides.
 
 If a handshake fails, asyncio and uvloop close the connection before the TLS alert is sent.  The
-other side then does not learn that its certificate was refused.  With a `Context`, the alert is
-sent first, and `reasoned` raises the original error instead of a later one.
+other side then does not learn that its certificate was refused.  With a `TlsContext`, the alert is
+sent first, and `original_tls_errors` raises the original error instead of a later one.
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ class _Object(ssl.SSLObject):
             raise ssl.SSLWantReadError from error
 
 
-class Context(ssl.SSLContext):
-    """An `SSLContext` for `reasoned` handshakes."""
+class TlsContext(ssl.SSLContext):
+    """An `SSLContext` for `original_tls_errors` handshakes."""
 
     sslobject_class = _Object
     #: Makes new connections in its place.  A context cannot forget an authority, and a failed
     #: `load_cert_chain` leaves it unusable, so it is never changed.
-    successor: Context | None = None
+    successor: TlsContext | None = None
 
     def wrap_bio(
         self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *args: Any, **named: Any
@@ -56,7 +56,7 @@ class Context(ssl.SSLContext):
 
 
 @contextmanager
-def reasoned() -> Iterator[None]:
+def original_tls_errors() -> Iterator[None]:
     """Wrap the call that makes a connection and waits for its handshake.
 
     Raises:
@@ -74,7 +74,7 @@ def reasoned() -> Iterator[None]:
         _failures.reset(token)
 
 
-def verdict(error: BaseException | None) -> tuple[str, str]:
+def describe_failure(error: BaseException | None) -> tuple[str, str]:
     """Why a TLS handshake was refused: a reason as in `Peers`, and a sentence about the other side.
     If the connection ended for another reason, both are empty."""
     if isinstance(error, ssl.SSLCertVerificationError):
@@ -96,7 +96,7 @@ def verdict(error: BaseException | None) -> tuple[str, str]:
     return "by peer: format", f"it ends the TLS handshake: {alert}"
 
 
-def names_of(certificate: Any) -> set[str]:
+def certificate_names(certificate: Any) -> set[str]:
     """The names in a certificate from `SSLObject.getpeercert`.  The common name counts only if
     there is no subjectAltName, because many authorities do not check the common name."""
     if not certificate:

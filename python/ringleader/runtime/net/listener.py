@@ -21,12 +21,12 @@ from typing import Any
 from ringleader.limits import (
     ACCEPT_RETRY_SECONDS,
     CLIENT_KEEPALIVE_SECONDS,
+    TLS_HANDSHAKE_GRACE_SECONDS,
     TLS_HANDSHAKES_MAX,
     TLS_HANDSHAKES_TURN,
     TLS_HELLO_RETRY_SECONDS,
-    TLS_PATIENCE_SECONDS,
 )
-from ringleader.runtime.net.handshake import reasoned
+from ringleader.runtime.net.handshake import original_tls_errors
 
 #: A TLS handshake record: its type, header size and maximum size.
 _HANDSHAKE = 22
@@ -168,7 +168,7 @@ class TlsListener:
         for _ in range(min(TLS_HANDSHAKES_TURN, len(self._ready))):
             if len(self._handshakes) >= TLS_HANDSHAKES_MAX:
                 task, began_s = next(iter(self._handshakes.items()))
-                if now_s - began_s < TLS_PATIENCE_SECONDS:
+                if now_s - began_s < TLS_HANDSHAKE_GRACE_SECONDS:
                     self._loop.call_later(TLS_HELLO_RETRY_SECONDS, self._begin_soon)
                     return
                 del self._handshakes[task]
@@ -194,7 +194,7 @@ class TlsListener:
     async def _shake_hands(self, sock: socket.socket, address: object) -> None:
         self._fresh.discard(sock)
         try:
-            with reasoned():
+            with original_tls_errors():
                 await self._loop.connect_accepted_socket(
                     self._factory, sock, ssl=self._context, ssl_handshake_timeout=self._seconds
                 )
@@ -225,7 +225,7 @@ def host_of(name: object) -> str:
     return str(name[0]).removeprefix("::ffff:") if isinstance(name, tuple) else ""
 
 
-def is_from_here(peer: object, local: object) -> bool:
+def is_local_connection(peer: object, local: object) -> bool:
     """Whether a connection between these addresses comes from this machine."""
     host = host_of(peer)  # "" when it is gone already, though it may have sent something
     return host.startswith("127.") or host == "::1" or host == host_of(local) != ""

@@ -7,30 +7,30 @@ from typing import NamedTuple
 
 from ringleader.errors import ClusterFileError
 from ringleader.runtime.config.cluster import Tls
-from ringleader.runtime.net.handshake import Context
+from ringleader.runtime.net.handshake import TlsContext
 
 
-class Contexts(NamedTuple):
+class TlsContexts(NamedTuple):
     """All contexts of a node; None: no TLS there."""
 
-    clients: Context | None
-    locks: Context | None
-    peers: Context | None
-    dial: Context | None
+    clients: TlsContext | None
+    locks: TlsContext | None
+    peers: TlsContext | None
+    dial: TlsContext | None
 
     @classmethod
-    def of(cls, tls: Tls) -> Contexts:
+    def of(cls, tls: Tls) -> TlsContexts:
         """Read the files.  Raises as `peer_port`."""
         return cls(client_port(tls), locks_port(tls), peer_port(tls), peer_dial(tls))
 
-    def renew(self, newer: Contexts) -> None:
+    def renew(self, newer: TlsContexts) -> None:
         """Use `newer` for new connections.  Open ones stay."""
         for context, successor in zip(self, newer, strict=True):
             if context is not None:
                 context.successor = successor
 
 
-def client_port(tls: Tls) -> Context | None:
+def client_port(tls: Tls) -> TlsContext | None:
     """The context of the port for clients; None: no TLS.
 
     Raises:
@@ -39,7 +39,7 @@ def client_port(tls: Tls) -> Context | None:
     return any_port(tls) if tls.clients else None
 
 
-def locks_port(tls: Tls) -> Context | None:
+def locks_port(tls: Tls) -> TlsContext | None:
     """As `client_port`, but a client may show a certificate of the cluster's authority."""
     context = client_port(tls)
     if context is not None and tls.ca:
@@ -48,7 +48,7 @@ def locks_port(tls: Tls) -> Context | None:
     return context
 
 
-def peer_port(tls: Tls) -> Context | None:
+def peer_port(tls: Tls) -> TlsContext | None:
     """The context of the port for other nodes, which must show a certificate; None: no TLS.
 
     Raises:
@@ -62,7 +62,7 @@ def peer_port(tls: Tls) -> Context | None:
     return context
 
 
-def peer_dial(tls: Tls) -> Context | None:
+def peer_dial(tls: Tls) -> TlsContext | None:
     """The context of connections to other nodes; None: no TLS.
 
     Raises:
@@ -70,7 +70,7 @@ def peer_dial(tls: Tls) -> Context | None:
     """
     if not tls.peers:
         return None
-    context = Context(ssl.PROTOCOL_TLS_CLIENT)
+    context = TlsContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.check_hostname = False  # `Peers` checks the node's name instead
     _own(context, tls)
@@ -78,13 +78,13 @@ def peer_dial(tls: Tls) -> Context | None:
     return context
 
 
-def any_port(tls: Tls) -> Context:
+def any_port(tls: Tls) -> TlsContext:
     """The context of a port that shows the node's certificate, and asks clients for none.
 
     Raises:
         ClusterFileError: as `client_port`.
     """
-    context = Context(ssl.PROTOCOL_TLS_SERVER)
+    context = TlsContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     _own(context, tls)
     return context

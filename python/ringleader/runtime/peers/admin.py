@@ -21,7 +21,7 @@ from ringleader.limits import CLUSTER_FILE_BYTES_MAX
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.net.tls import peer_dial
-from ringleader.runtime.peers.rpc import visit
+from ringleader.runtime.peers.rpc import rpc_call
 from ringleader.storage import durable
 
 FILE_NAME: Final = "admin.key"
@@ -127,7 +127,7 @@ def _ask(file: _File, purpose: str, key: bytes, request: bytes, seconds: float) 
     refusals, failures = [], []
     for address in file.nodes:
         try:
-            return asyncio.run(visit(address, context, purpose, key, request, seconds))
+            return asyncio.run(rpc_call(address, context, purpose, key, request, seconds))
         except RefusedError as error:  # another cluster may have this address by now
             refusals.append(error)
         except UnreachableError as error:

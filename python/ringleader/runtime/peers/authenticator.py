@@ -68,9 +68,9 @@ class Authenticator:
         credentials, level = self.credentials, self._level
         if not credentials.passwords_count:
             return False
-        if level.in_force >= auth.LEVEL:
+        if level.active >= auth.LEVEL:
             return True
-        if not credentials.is_new or level.in_force > FIRST or level.is_old:
+        if not credentials.is_new or level.active > FIRST or level.is_old:
             return False
         if credentials.refetches and 2 * len(self._older) > len(self._peers()):
             return False
@@ -83,7 +83,7 @@ class Authenticator:
         A node that has missed the rise of the level learns of it only on a connection that it has
         dialled, because it calls every caller back.  So it also proves itself on demand.
         """
-        is_expected = self._level.in_force >= auth.LEVEL or name in self._insisting
+        is_expected = self._level.active >= auth.LEVEL or name in self._insisting
         return (is_expected and bool(self.credentials.generators)) or self.needs_proof
 
     def trusts(self, link: Link[Peer]) -> bool:
@@ -96,7 +96,7 @@ class Authenticator:
         handshake = auth.Handshake(self.credentials, name) if challenges else None
         return PeerCheck(name, handshake, self.needs_proof)
 
-    def missing(self, level: int) -> list[str]:
+    def level_blockers(self, level: int) -> list[str]:
         """Name the connected peers that this level would shut out, with the remedy."""
         if level < auth.LEVEL or not self.credentials.passwords_count:
             return []

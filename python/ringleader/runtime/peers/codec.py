@@ -56,8 +56,8 @@ from ringleader.limits import (
     PEER_HELLO_BYTES_MAX,
     PEER_READ_BYTES,
     PEER_REQUESTS_MAX,
+    PEER_RPC_BYTES_MAX,
     PEER_SECRETS_MAX,
-    PEER_VISIT_BYTES_MAX,
     REQUEST_ARGS_MAX,
 )
 from ringleader.runtime.datadir.about import About
@@ -81,11 +81,11 @@ __all__ = [
     "Frames",
     "Hello",
     "MessagesWriter",
+    "PeerRequest",
+    "PeerResponse",
     "Ping",
     "Pong",
-    "Request",
-    "Response",
-    "Status",
+    "ResponseStatus",
     "frame",
     "frames",
 ]
@@ -136,7 +136,7 @@ _NODE_DATA = 0
 _HAS_LIVES = 1 << 62
 _GROUP_BITS = 62 - 2 * LIFE_BITS
 
-Status = Literal["done", "refused", "unknown", "lost", "unsent"]
+ResponseStatus = Literal["done", "refused", "unknown", "lost", "unsent"]
 #: Outcomes that only the caller's own node may report.
 _LOCAL = frozenset({"lost", "unsent"})
 
@@ -217,7 +217,7 @@ class Challenge(msgspec.Struct, array_like=True, frozen=True):
     tags: Annotated[list[_Tag], Meta(max_length=PEER_SECRETS_MAX**2)] = []
 
 
-class Request(msgspec.Struct, array_like=True, gc=False):
+class PeerRequest(msgspec.Struct, array_like=True, gc=False):
     """A command for the leader of a shard.
 
     Attributes:
@@ -238,7 +238,7 @@ class Request(msgspec.Struct, array_like=True, gc=False):
     epoch: _Natural = 0
 
 
-class Response(msgspec.Struct, array_like=True, gc=False):
+class PeerResponse(msgspec.Struct, array_like=True, gc=False):
     """The outcome of a request.
 
     Attributes:
@@ -251,7 +251,7 @@ class Response(msgspec.Struct, array_like=True, gc=False):
     """
 
     id: _Natural
-    status: Status
+    status: ResponseStatus
     reply: bytes = b""
     leader: Annotated[str, Meta(max_length=NODE_ID_BYTES_MAX)] = ""
 
@@ -261,10 +261,10 @@ _decode_ints = msgspec.msgpack.Decoder(list[_Int64]).decode
 _DECODE: dict[int, Callable[[Any], Any]] = {
     HELLO: msgspec.msgpack.Decoder(Hello).decode,
     REQUESTS: msgspec.msgpack.Decoder(
-        Annotated[list[Request], Meta(max_length=PEER_REQUESTS_MAX)]
+        Annotated[list[PeerRequest], Meta(max_length=PEER_REQUESTS_MAX)]
     ).decode,
     RESPONSES: msgspec.msgpack.Decoder(
-        Annotated[list[Response], Meta(max_length=PEER_REQUESTS_MAX)]
+        Annotated[list[PeerResponse], Meta(max_length=PEER_REQUESTS_MAX)]
     ).decode,
     PING: msgspec.msgpack.Decoder(Ping).decode,
     PONG: msgspec.msgpack.Decoder(Pong).decode,
@@ -286,7 +286,14 @@ def _head(kind: int, control: bytes, tail_bytes: int) -> bytes:
 
 def frame(
     kind: int,
-    value: Hello | Ping | Pong | Bye | Knock | Challenge | bytes | Sequence[Request | Response],
+    value: Hello
+    | Ping
+    | Pong
+    | Bye
+    | Knock
+    | Challenge
+    | bytes
+    | Sequence[PeerRequest | PeerResponse],
 ) -> bytes:
     """One frame of any kind but MESSAGES.
 
@@ -681,7 +688,7 @@ class Frames:
 
     def trust(self) -> None:
         """From now on, the large frames of a visit are allowed."""
-        self._bytes_max = PEER_VISIT_BYTES_MAX
+        self._bytes_max = PEER_RPC_BYTES_MAX
 
     @property
     def wanted_bytes(self) -> int:

@@ -9,7 +9,7 @@ The refusal is sent as a `codec.Bye` with the reason, logged and counted.  Such 
 slowly.  A caller must also answer at the address of its node (`callback.py`).
 
 With a cluster map, `use` changes the peers.  Two nodes whose maps differ may refuse each other, or
-know no address of each other.  `on_estranged` reports that, and a visit (`visit.py`) mends it.
+know no address of each other.  `on_map_mismatch` reports that, and a visit (`rpc.py`) mends it.
 """
 
 from __future__ import annotations
@@ -41,22 +41,26 @@ from ringleader.limits import (
     PEER_REFUSED_SECONDS,
     PEER_RETRY_SECONDS_MAX,
     PEER_RETRY_SECONDS_MIN,
-    PEER_STRANGERS_MAX,
+    PEER_UNAUTHENTICATED_MAX,
 )
 from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.disks import OF_ANOTHER_CLUSTER, UNKNOWN, Disks
 from ringleader.runtime.datadir.identity import Identity
 from ringleader.runtime.datadir.level import FIRST, NEWEST, Level
-from ringleader.runtime.net.handshake import names_of, reasoned, verdict
+from ringleader.runtime.net.handshake import (
+    certificate_names,
+    describe_failure,
+    original_tls_errors,
+)
 from ringleader.runtime.net.listener import TlsListener
 from ringleader.runtime.peers import auth
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.authenticator import Authenticator
-from ringleader.runtime.peers.callback import Callback
+from ringleader.runtime.peers.dial_back import DialBack
 from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.peer import Peer, PeerNode
-from ringleader.runtime.peers.rpc import Office, Visit
+from ringleader.runtime.peers.rpc import RpcCall, RpcHandler
 from ringleader.runtime.peers.seal import label
 from ringleader.services.locks.hosting.membership import LockMembership
 
@@ -144,21 +148,21 @@ class Connections(ABC):
         #: The epoch of the cluster map in use; 0: the cluster file rules.
         self.epoch = 0
         #: Who serves visits, by purpose.
-        self.offices: dict[str, Office] = {}
+        self.rpc_handlers: dict[str, RpcHandler] = {}
         #: Called, again and again, with a node that listens but may have another map.
-        self.on_estranged: Callable[[PeerNode], None] = lambda node: None
+        self.on_map_mismatch: Callable[[PeerNode], None] = lambda node: None
         #: Called with a sign of an earlier cluster (`runtime.datadir.prior_cluster`), and whether a
         #: peer
         #: gave it.  True: this node stops, so it must not connect.
-        self.on_earlier: Callable[[str, bool], bool] = lambda sign, is_peer: False
+        self.on_prior_cluster: Callable[[str, bool], bool] = lambda sign, is_peer: False
         #: Whether a caller must answer at the address of its node.  Set it before `start`.
-        self.calls_back = False
+        self.dials_back = False
         #: Whether this node dials a peer only to call it back.  Set it before `start`.
-        self.only_calls_back = False
-        self._callback = Callback(lambda link, text: self._refuse(link, "address", text))
+        self.only_dials_back = False
+        self._dial_back = DialBack(lambda link, text: self._refuse(link, "address", text))
         self._map_label = b""
         self._removed: Collection[str] = ()
-        self._visits: dict[Link[Peer], Visit] = {}
+        self._rpc_calls: dict[Link[Peer], RpcCall] = {}
         self._own = own
         self._codec = CODECS[config.consensus]
         self._server_ssl = server_ssl
@@ -217,7 +221,7 @@ class Connections(ABC):
             if self._listen is not None:
                 listener.listen_on(self._listen)
             else:
-                await listener.listen(host, port, PEER_STRANGERS_MAX)
+                await listener.listen(host, port, PEER_UNAUTHENTICATED_MAX)
         elif self._listen is not None:
             self._server = await self.loop.create_server(accept, sock=self._listen)
         else:
@@ -279,7 +283,7 @@ class Connections(ABC):
             nodes = {}
         self._own = nodes.get(self.name, self._own)
         if self.disks is not None:
-            self.disks.expect({name: disks.get(name, b"") for name in nodes if name != self.name})
+            self.disks.use_map({name: disks.get(name, b"") for name in nodes if name != self.name})
         gone = [peer for peer in self._peers.values() if peer.name not in nodes]
         # A new table, since the caller may be inside a loop over the old one.
         self._peers = {name: peer for name, peer in self._peers.items() if name in nodes}
@@ -336,7 +340,7 @@ class Connections(ABC):
         """Keeps one connection to `peer` open, until cancelled."""
         wait_seconds = PEER_RETRY_SECONDS_MIN
         while True:
-            if self.only_calls_back:
+            if self.only_dials_back:
                 await peer.wake.wait()
             peer.wake.clear()
             link = await self._connect(peer)
@@ -371,7 +375,7 @@ class Connections(ABC):
             }
         link = Link(self, self._codec, peer)
         try:
-            with reasoned():
+            with original_tls_errors():
                 async with asyncio.timeout(PEER_HANDSHAKE_SECONDS):
                     await self.loop.create_connection(
                         lambda: link, peer.node.host, peer.node.peer_port, **tls
@@ -401,13 +405,13 @@ class Connections(ABC):
             assert link.peer is not None
             self.auth.on_dialled(link.peer, link)
             return
-        if len(self._strangers) > PEER_STRANGERS_MAX:
+        if len(self._strangers) > PEER_UNAUTHENTICATED_MAX:
             link = next(iter(self._strangers))  # silent connections must not keep peers out
             self._refuse(link, "strangers", _STRANGERS)
 
     def _admits(self, handshakes_count: int) -> bool:
         """Whether one more unidentified connection is allowed."""
-        if len(self._strangers) + handshakes_count < PEER_STRANGERS_MAX:
+        if len(self._strangers) + handshakes_count < PEER_UNAUTHENTICATED_MAX:
             return True
         self.refused["strangers"] += 1
         self._complain("the port", "strangers", _STRANGERS)
@@ -416,7 +420,7 @@ class Connections(ABC):
     def on_link_lost(self, link: Link[Peer], error: Exception | None) -> None:
         """A connection is gone."""
         self._links.discard(link)
-        self._visits.pop(link, None)
+        self._rpc_calls.pop(link, None)
         why = str(error) if error is not None else "closed by the other side"
         peer = link.peer
         if link.dialled and peer is not None and not (link.was_ready or link.ended):
@@ -431,8 +435,8 @@ class Connections(ABC):
         self._judge(f"{address[0]} port {address[1]}", error)
 
     def _judge(self, where: str, error: Exception | None) -> tuple[str, str]:
-        """Returns `verdict(error)`, and counts and logs it as a refusal."""
-        reason, text = verdict(error)
+        """Returns `describe_failure(error)`, and counts and logs it as a refusal."""
+        reason, text = describe_failure(error)
         if reason:
             self.refused["by peer" if reason.startswith("by peer") else reason] += 1
             self._complain(where, reason, text)
@@ -445,7 +449,7 @@ class Connections(ABC):
         link.ended = True
         peer = link.peer
         self._strangers.pop(link, None)
-        self._callback.forget(link)
+        self._dial_back.forget(link)
         if peer is None:
             return
         if peer.answering is link:
@@ -489,7 +493,7 @@ class Connections(ABC):
         if self.clock is not None:
             more["ahead_ms"] = self.clock.tell()
         return About(
-            level.in_force, NEWEST, level.made_at, level.is_old, restored=self.restored, **more
+            level.active, NEWEST, level.made_at, level.is_old, restored=self.restored, **more
         )
 
     def _say_hello(self, peer: Peer, link: Link[Peer]) -> None:
@@ -518,9 +522,9 @@ class Connections(ABC):
                     self._say_hello(peer, link)
 
     def _on_first_frame(self, link: Link[Peer], kind: int, value: Any) -> None:
-        if link in self._visits or (kind == c.KNOCK and not link.dialled):
+        if link in self._rpc_calls or (kind == c.KNOCK and not link.dialled):
             try:
-                self._on_visitor(link, kind, value)
+                self._on_rpc_frame(link, kind, value)
             except FormatError as error:
                 self.on_bad_bytes(link, error)
         elif kind in (c.CHALLENGE, c.PROOF):
@@ -528,7 +532,7 @@ class Connections(ABC):
         elif kind == c.HELLO and not self.auth.trusts(link):
             self._refuse(link, "password", auth.NOT_OFFERED)
         elif kind == c.HELLO:
-            released = self._callback.released(link, value)
+            released = self._dial_back.released(link, value)
             for each, hello in [(link, value), *released]:
                 self._on_hello(each, hello)
         elif kind == c.BYE and (link.dialled or link.handshake is not None):
@@ -536,18 +540,18 @@ class Connections(ABC):
         else:
             self._refuse(link, "format", f"the first frame is of kind {kind}, not a HELLO")
 
-    def _on_visitor(self, link: Link[Peer], kind: int, value: Any) -> None:
+    def _on_rpc_frame(self, link: Link[Peer], kind: int, value: Any) -> None:
         """A visitor counts as a stranger to the end, so their number is bounded."""
-        if link in self._visits:
-            self._visits[link].receive(kind, value)
-        elif (office := self.offices.get(value.purpose)) is None:
+        if link in self._rpc_calls:
+            self._rpc_calls[link].receive(kind, value)
+        elif (office := self.rpc_handlers.get(value.purpose)) is None:
             self._refuse(link, "early", "this node has no cluster map in use")
         elif office.is_for_peers and not self.auth.trusts(link):
             self._refuse(link, "password", auth.NOT_OFFERED)
         elif (key := office.key_for(value)) is None:
             self._refuse(link, "secret", office.wrong_key)
         else:
-            self._visits[link] = Visit(link, value, office, key)
+            self._rpc_calls[link] = RpcCall(link, value, office, key)
 
     def _on_hello(self, link: Link[Peer], hello: c.Hello) -> None:
         peer = self._peers.get(hello.name)
@@ -556,7 +560,7 @@ class Connections(ABC):
             reason, text = "disk", f"{hello.name!r} {OF_ANOTHER_CLUSTER}"
         if not reason:
             assert peer is not None
-            if self.calls_back and self._callback.holds(link, peer, hello):
+            if self.dials_back and self._dial_back.holds(link, peer, hello):
                 self._say_hello(peer, link)  # the caller may be waiting to check this node
                 return
             reason, text = self._heed(peer, hello.about)
@@ -614,16 +618,16 @@ class Connections(ABC):
         about = hello.about
         if self.disks is None or hello.to != self.name or about.map in (b"", self._map_label):
             return False
-        if about.yours in (b"", UNKNOWN, self.disks.id):
+        if about.your_disk in (b"", UNKNOWN, self.disks.id):
             return False
         if self.restored and about.restored != self.restored:
             return False  # a restore is meant to replace the earlier cluster
-        names = names_of(link.transport.get_extra_info("peercert"))
+        names = certificate_names(link.transport.get_extra_info("peercert"))
         if self._verify_names and hello.name not in names:
             return False
         sign = f"{c.printable(hello.name)} saw another disk under its name"
         is_peer = hello.name in self._peers and about.restored == self.restored
-        return self.on_earlier(sign, is_peer)
+        return self.on_prior_cluster(sign, is_peer)
 
     def _heed(self, peer: Peer, about: About) -> tuple[str, str]:
         """Record a peer's `About` durably, before anything else is read from it.  Returns a reason
@@ -639,7 +643,7 @@ class Connections(ABC):
             return "disk", f"{peer.name!r} {OF_ANOTHER_CLUSTER}"
         peer.about = about
         try:
-            problem = self.disks.hear(peer.name, about) if self.disks is not None else ""
+            problem = self.disks.record_hello(peer.name, about) if self.disks is not None else ""
             if not problem:  # a level is for good, so a node of another cluster must not raise it
                 self.raise_level(about.level)
         except (OSError, RingleaderError) as error:
@@ -655,7 +659,7 @@ class Connections(ABC):
         Raises:
             RingleaderError, OSError: it could not be made durable; nothing has changed.
         """
-        if not self.level.rise(to):
+        if not self.level.raise_to(to):
             return
         self._log.info("a higher level is in force", in_force=to)
         for peer in self._peers.values():
@@ -667,7 +671,7 @@ class Connections(ABC):
         self.announce()
 
     def _outdated(self, name: str, about: About) -> str:
-        level = self.level.in_force
+        level = self.level.active
         return f"{name!r} knows levels up to {about.knows}, and {level} is in force: upgrade it"
 
     def _problem(self, link: Link[Peer], hello: c.Hello, peer: Peer | None) -> tuple[str, str]:
@@ -690,14 +694,14 @@ class Connections(ABC):
         if hello.to != self.name:
             return "misdirected", f"expects {hello.to!r} at this address"
         if self._verify_names:
-            names = names_of(link.transport.get_extra_info("peercert"))
+            names = certificate_names(link.transport.get_extra_info("peercert"))
             if hello.name not in names:
                 listed = ", ".join(sorted(names)) or "no name"
                 return "certificate", f"{hello.name!r} has a certificate for {listed}"
         alive = peer.incoming or peer.out
         if alive is not None and not link.ready and hello.incarnation != peer.incarnation:
             return "duplicate", f"another process is still connected as {hello.name!r}"
-        if hello.about.knows < self.level.in_force:
+        if hello.about.knows < self.level.active:
             return "version", self._outdated(hello.name, hello.about)
         if hello.about.level > NEWEST:
             known = f"this node knows levels up to {NEWEST}: upgrade it"
@@ -734,9 +738,9 @@ class Connections(ABC):
                 self.refused["by peer"] += 1
                 self._complain(peer.name, f"by peer: {reason}", text)
                 if is_trusted and reason == "removed" and not (self.epoch or self.restored):
-                    self.on_earlier(f"{peer.name} says that it was removed", False)
+                    self.on_prior_cluster(f"{peer.name} says that it was removed", False)
             if is_trusted and peer is not None and reason in _OF_THE_MAP:
-                self.on_estranged(peer.node)
+                self.on_map_mismatch(peer.node)
         link.close()
         self._end(link, why)
 

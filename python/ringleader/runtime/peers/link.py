@@ -36,7 +36,7 @@ _IGNORED_BYTES = 2**14
 P = TypeVar("P")
 
 
-class Owner(Protocol[P]):
+class LinkOwner(Protocol[P]):
     """The node that a link belongs to, and its callbacks."""
 
     name: str
@@ -65,7 +65,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         handshake: the authentication of the other end, once one has begun.
     """
 
-    def __init__(self, owner: Owner[P], codec: Codec, dialled: P | None) -> None:
+    def __init__(self, owner: LinkOwner[P], codec: Codec, dialled: P | None) -> None:
         self.owner = owner
         self.peer = dialled
         self.dialled = dialled is not None

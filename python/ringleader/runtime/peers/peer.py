@@ -9,18 +9,18 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from ringleader.limits import (
-    PEER_UNTAKEN_BYTES_MAX,
+    PEER_UNREAD_BYTES_MAX,
     SHARDS_MAX,
 )
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.peers import codec as c
-from ringleader.runtime.peers.codec import Request, Response
+from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.link import Link
 
 #: Number of round trips kept for each peer.
 _ROUND_TRIPS = 32
 
-Done = Callable[[Response], None]
+Done = Callable[[PeerResponse], None]
 
 
 class PeerNode(Protocol):
@@ -41,7 +41,7 @@ class PeerNode(Protocol):
 
 
 @dataclass(slots=True)
-class Counters:
+class PeerCounters:
     """Totals for one peer since the start.  They only grow."""
 
     bytes_in: int = 0
@@ -75,7 +75,7 @@ class Peer:
         self.name = node.name
         self.delay_seconds = delay_seconds
         self.writer = writer
-        self.counters = Counters()
+        self.counters = PeerCounters()
         #: The connection that this node dialled, after both HELLOs.
         self.out: Link[Peer] | None = None
         #: The connection that the peer dialled.
@@ -85,8 +85,8 @@ class Peer:
         #: The `About` in its last HELLO.
         self.about = About()
         self.respond: Responder | None = None
-        self.requests: list[Request] = []
-        self.responses: list[Response] = []
+        self.requests: list[PeerRequest] = []
+        self.responses: list[PeerResponse] = []
         #: Unanswered requests: id -> (callback, deadline).
         self.calls: dict[int, tuple[Done, float]] = {}
         #: Bytes that may still be queued, as of the last check; 0: not connected.
@@ -149,7 +149,7 @@ class Responder:
     __slots__ = ("_incarnation", "_peer", "_refused", "_respond")
 
     def __init__(
-        self, respond: Callable[[Peer, int, Response], None], peer: Peer, incarnation: int
+        self, respond: Callable[[Peer, int, PeerResponse], None], peer: Peer, incarnation: int
     ) -> None:
         #: Shard -> the last epoch with a refused request.
         self._refused: dict[int, int] = {}
@@ -157,7 +157,7 @@ class Responder:
         self._peer = peer
         self._incarnation = incarnation
 
-    def __call__(self, response: Response) -> None:
+    def __call__(self, response: PeerResponse) -> None:
         """Queues a response.  While `is_full`, a reply longer than `limits.PEER_LONG_REPLY_BYTES`
         is replaced by the status "unknown"."""
         self._respond(self._peer, self._incarnation, response)
@@ -166,7 +166,7 @@ class Responder:
         """Queues the response that a request was not executed."""
         if epoch > self._refused.get(shard, -1) and shard < SHARDS_MAX:
             self._refused[shard] = epoch
-        self(Response(id, "refused", b"", leader))
+        self(PeerResponse(id, "refused", b"", leader))
 
     def refuses(self, shard: int, epoch: int) -> bool:
         """Whether a request must be refused because an earlier one was."""
@@ -176,4 +176,4 @@ class Responder:
     def is_full(self) -> bool:
         """Whether the peer has so many unread responses that long ones are dropped.  Callers can
         check this to avoid encoding them."""
-        return self._peer.answer_bytes() > PEER_UNTAKEN_BYTES_MAX
+        return self._peer.answer_bytes() > PEER_UNREAD_BYTES_MAX

@@ -29,7 +29,6 @@ from ringleader.errors import (
 )
 from ringleader.limits import (
     CLOCK_SKEW_MS_MAX,
-    PEER_ANSWER_BYTES_MAX,
     PEER_BULK_BYTES_PER_MS,
     PEER_BULK_SECONDS,
     PEER_CALLS_MAX,
@@ -37,9 +36,10 @@ from ringleader.limits import (
     PEER_PING_SECONDS,
     PEER_QUEUE_BYTES_MAX,
     PEER_QUIET_TICKS,
-    PEER_REQUESTS_TOGETHER,
+    PEER_RESPONSE_BYTES_MAX,
     PEER_SILENT_SECONDS,
-    PEER_UNTAKEN_BYTES_MAX,
+    PEER_STEP_REQUESTS,
+    PEER_UNREAD_BYTES_MAX,
 )
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.scheduler import Lane, Work
@@ -49,10 +49,10 @@ from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.datadir.replica_ids import node_of
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.auth import Credentials
-from ringleader.runtime.peers.codec import Request, Response
+from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.dial import Connections, PeerConfig
 from ringleader.runtime.peers.link import Link
-from ringleader.runtime.peers.peer import Counters, Done, Peer, Responder
+from ringleader.runtime.peers.peer import Done, Peer, PeerCounters, Responder
 
 __all__ = ["Peers"]
 
@@ -114,7 +114,7 @@ class Peers(Connections):
         name: str,
         loop: asyncio.AbstractEventLoop,
         on_messages: Callable[[str, list[tuple[int, Message]]], None],
-        on_requests: Callable[[str, list[Request], Responder], None],
+        on_requests: Callable[[str, list[PeerRequest], Responder], None],
         *,
         on_data: Callable[[str, bytes], None] = lambda name, data: None,
         on_peer: Callable[[str, bool], None] = lambda name, connected: None,
@@ -157,9 +157,9 @@ class Peers(Connections):
         self._queue_bytes_max = queue_bytes_max
         self._quiet_ticks_max = max(2, round(silent_seconds / PEER_PING_SECONDS))
         #: Called with the sender of a very large frame; within `flush` with "".
-        self.on_slower: Callable[[str], None] = lambda sender: None
+        self.on_bulk_frame: Callable[[str], None] = lambda sender: None
         #: Is offered each piece of a snapshot for a later life.  True: it has taken the piece.
-        self.holds: Callable[[int, SnapshotChunk], bool] = lambda group, chunk: False
+        self.defer_chunk: Callable[[int, SnapshotChunk], bool] = lambda group, chunk: False
         #: Stands for all nodes that the map does not have: it is never connected.
         self._nobody = Peer(self._own, 0.0, c.MessagesWriter(self._codec))
         self._nobody.trouble = "is not in the cluster map"
@@ -205,7 +205,7 @@ class Peers(Connections):
         """Queues the messages of one group, each for the node of the member that it names.
 
         If that node is not connected or its queue is full, the message is dropped and counted.
-        Without `may_wait`, none is offered to `holds`.
+        Without `may_wait`, none is offered to `defer_chunk`.
         """
         for message in messages:
             peer = self._peers.get(message.to)
@@ -217,7 +217,11 @@ class Peers(Connections):
                         why = "it is not in the cluster"
                         self._complain(str(message.to), "unknown", why, _DROPPED)
                     continue
-                if may_wait and isinstance(message, SnapshotChunk) and self.holds(group, message):
+                if (
+                    may_wait
+                    and isinstance(message, SnapshotChunk)
+                    and self.defer_chunk(group, message)
+                ):
                     continue
                 number += c.lives_bits(message.sender, message.to)
             writer = peer.writer
@@ -249,7 +253,7 @@ class Peers(Connections):
         self._mark(peer)
         return True
 
-    def call(self, peer_name: str, request: Request, done: Done) -> bool:
+    def call(self, peer_name: str, request: PeerRequest, done: Done) -> bool:
         """Queues a request and sets `request.id`.  Returns False if it cannot be queued.
 
         `done` is called exactly once, in a later turn of the loop, with the peer's response.  If
@@ -265,7 +269,7 @@ class Peers(Connections):
         has_room = peer.request_bytes < peer.room or self._find_room(peer)
         if not has_room or len(peer.calls) >= PEER_CALLS_MAX:
             peer.counters.requests_unsent += 1
-            self.loop.call_soon(done, Response(request.id, "unsent"))
+            self.loop.call_soon(done, PeerResponse(request.id, "unsent"))
             return False
         peer.calls[request.id] = done, self.loop.time() + request.budget_ms / 1000
         peer.requests.append(request)
@@ -318,7 +322,7 @@ class Peers(Connections):
             self._complain(peer.name, "response", "it is too large for any frame", _DROPPED)
             # Send an error, so that the caller neither waits nor retries.
             more, _ = c.frames(
-                c.RESPONSES, [Response(each.id, "done", _TOO_LARGE) for each in too_large]
+                c.RESPONSES, [PeerResponse(each.id, "done", _TOO_LARGE) for each in too_large]
             )
             made += more
         peer.counters.responses_out += len(responses) - len(too_large)
@@ -345,7 +349,7 @@ class Peers(Connections):
         peer.room = self._queue_bytes_max - peer.out.queued_bytes()
         return max(peer.writer.bytes, peer.request_bytes) < peer.room
 
-    def _respond(self, peer: Peer, incarnation: int, response: Response) -> None:
+    def _respond(self, peer: Peer, incarnation: int, response: PeerResponse) -> None:
         link = peer.answering
         if (
             peer.incarnation != incarnation
@@ -355,24 +359,24 @@ class Peers(Connections):
             peer.counters.responses_dropped += 1
             return
         is_long = len(response.reply) > PEER_LONG_REPLY_BYTES
-        if is_long and peer.answer_bytes() > PEER_UNTAKEN_BYTES_MAX:
+        if is_long and peer.answer_bytes() > PEER_UNREAD_BYTES_MAX:
             # Replies from the log come in bursts, long after `_serve` admitted their requests.
             peer.counters.responses_dropped += 1
-            response = Response(response.id, "unknown")
+            response = PeerResponse(response.id, "unknown")
         peer.responses.append(response)
         peer.response_bytes += len(response.reply) + _REQUEST_BYTES
         self._mark(peer)
 
     def _serve(
-        self, peer: Peer, respond: Responder, requests: list[Request], came_s: float
+        self, peer: Peer, respond: Responder, requests: list[PeerRequest], came_s: float
     ) -> Iterator[None]:
         """Passes requests to `on_requests`, as long as the peer reads the responses."""
-        for start in range(0, len(requests), PEER_REQUESTS_TOGETHER):
-            some = requests[start : start + PEER_REQUESTS_TOGETHER]
+        for start in range(0, len(requests), PEER_STEP_REQUESTS):
+            some = requests[start : start + PEER_STEP_REQUESTS]
             if (waited_s := self.loop.time() - came_s) > PEER_PING_SECONDS:
                 for request in some:
                     request.budget_ms -= int(waited_s * 1000)
-            if peer.answer_bytes() > PEER_ANSWER_BYTES_MAX:
+            if peer.answer_bytes() > PEER_RESPONSE_BYTES_MAX:
                 peer.counters.requests_refused += len(some)
                 for request in some:
                     respond.refuse(request.id, request.shard, request.epoch)
@@ -430,17 +434,17 @@ class Peers(Connections):
             peer.name: None if peer.out is None else peer.about for peer in self._peers.values()
         }
 
-    def is_whole(self, peer_name: str) -> bool:
+    def has_data(self, peer_name: str) -> bool:
         """Whether the peer is connected and says that it has its data."""
         peer = self._peer(peer_name)
-        return peer.out is not None and peer.about.part == MEMBER
+        return peer.out is not None and peer.about.state == MEMBER
 
     def tried(self, peer_name: str) -> bool:
         """Whether this peer is connected, or an attempt to connect has failed."""
         peer = self._peer(peer_name)
         return peer.out is not None or bool(peer.trouble)
 
-    def counters(self, peer_name: str) -> Counters:
+    def counters(self, peer_name: str) -> PeerCounters:
         """The totals for this peer."""
         return self._peer(peer_name).counters
 
@@ -528,7 +532,7 @@ class Peers(Connections):
         if bulk_ms >= self.bulk_ms:
             self._bulk_ms = bulk_ms
             self._bulk_until_s = self.loop.time() + PEER_BULK_SECONDS + bulk_ms / 1000
-        self.on_slower(source.peer.name if source and source.peer else "")
+        self.on_bulk_frame(source.peer.name if source and source.peer else "")
 
     def _on_incarnation(self, peer: Peer) -> None:
         peer.respond = Responder(self._respond, peer, peer.incarnation)
@@ -569,7 +573,7 @@ class Peers(Connections):
                 self._ping(peer, link)
                 peer.one_way_ticks = peer.one_way_ticks + 1 if peer.incoming is None else 0
                 if peer.one_way_ticks >= _ONE_WAY_TICKS:
-                    self.on_estranged(peer.node)
+                    self.on_map_mismatch(peer.node)
         for peer in self._peers.values():
             late = [number for number, (_, until) in peer.calls.items() if until < now]
             if late:
@@ -607,9 +611,9 @@ class Peers(Connections):
 
     # --- outcomes -------------------------------------------------------------------------------
 
-    def _tell(self, outcomes: list[tuple[Done, Response]]) -> Iterator[None]:
-        for start in range(0, len(outcomes), PEER_REQUESTS_TOGETHER):
-            for done, response in outcomes[start : start + PEER_REQUESTS_TOGETHER]:
+    def _tell(self, outcomes: list[tuple[Done, PeerResponse]]) -> Iterator[None]:
+        for start in range(0, len(outcomes), PEER_STEP_REQUESTS):
+            for done, response in outcomes[start : start + PEER_STEP_REQUESTS]:
                 try:
                     done(response)
                 except Exception as error:  # the other callbacks must still run
@@ -618,7 +622,7 @@ class Peers(Connections):
                     )
             yield None
 
-    def _settle(self, peer: Peer, number: int, status: c.Status) -> None:
+    def _settle(self, peer: Peer, number: int, status: c.ResponseStatus) -> None:
         call = peer.calls.pop(number, None)
         if call is None:
             return
@@ -626,12 +630,12 @@ class Peers(Connections):
             peer.counters.requests_unsent += 1
         else:
             peer.counters.requests_lost += 1
-        self._outcomes.add(self._tell([(call[0], Response(number, status))]))
+        self._outcomes.add(self._tell([(call[0], PeerResponse(number, status))]))
         if status == "unsent":
             # Until the caller knows, its later requests could overtake this one on a new link.
             self._outcomes.finish()
 
-    def _settle_soon(self, peer: Peer, number: int, status: c.Status) -> None:
+    def _settle_soon(self, peer: Peer, number: int, status: c.ResponseStatus) -> None:
         self.loop.call_soon(self._settle, peer, number, status)
 
     def _lose_calls(self, peer: Peer) -> None:

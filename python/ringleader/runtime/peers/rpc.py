@@ -22,29 +22,33 @@ from typing import Any, NamedTuple
 
 from ringleader.consensus.raft.wire import CODEC
 from ringleader.errors import FormatError, RefusedError, UnreachableError
-from ringleader.limits import PEER_HANDSHAKE_SECONDS, PEER_READ_BYTES, PEER_VISIT_SECONDS
-from ringleader.runtime.net.handshake import names_of, reasoned, verdict
+from ringleader.limits import PEER_HANDSHAKE_SECONDS, PEER_READ_BYTES, PEER_RPC_SECONDS
+from ringleader.runtime.net.handshake import (
+    certificate_names,
+    describe_failure,
+    original_tls_errors,
+)
 from ringleader.runtime.peers import auth
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.link import Link
-from ringleader.runtime.peers.seal import Seal, label
+from ringleader.runtime.peers.seal import RpcCipher, label
 
 #: Reasons of a BYE that another try may not meet.
 _PASSING = frozenset({"early", "strangers", "timeout"})
 
 
-class Office(NamedTuple):
+class RpcHandler(NamedTuple):
     """Serves the visits of one purpose.
 
     Attributes:
         keys: the keys that are valid now.
-        serve: takes a request, and calls `Visit.reply` now or later.  May raise `FormatError`.
+        serve: takes a request, and calls `RpcCall.reply` now or later.  May raise `FormatError`.
         wrong_key: what a visitor with another key is told.
         is_for_peers: if peers have to authenticate, so have these visitors.
     """
 
     keys: Collection[bytes]
-    serve: Callable[[Visit, bytes], None]
+    serve: Callable[[RpcCall, bytes], None]
     wrong_key: str
     is_for_peers: bool = False
 
@@ -66,20 +70,20 @@ class PeerCheck(NamedTuple):
     needs_proof: bool
 
 
-class Visit:
-    """The node's side.  It answers the knock at once.  Raises as `Seal.meet`."""
+class RpcCall:
+    """The node's side.  It answers the knock at once.  Raises as `RpcCipher.meet`."""
 
-    def __init__(self, link: Link[Any], knock: c.Knock, office: Office, key: bytes) -> None:
+    def __init__(self, link: Link[Any], knock: c.Knock, office: RpcHandler, key: bytes) -> None:
         self.key = key
         self.host: str = (link.transport.get_extra_info("peername") or [""])[0]
         certificate = link.transport.get_extra_info("peercert")
         #: The names in the visitor's certificate; None without TLS.
-        self.names = names_of(certificate) if certificate else None
+        self.names = certificate_names(certificate) if certificate else None
         self._link = link
         self._office = office
         self._texts_count = 0
-        self._seal = Seal(knock.purpose, key)
-        self._seal.meet(knock, is_visitor=False)
+        self._seal = RpcCipher(knock.purpose, key)
+        self._seal.derive_keys(knock, is_client=False)
         link.write([c.frame(c.KNOCK, self._seal.knock)])
 
     def receive(self, kind: int, value: Any) -> None:
@@ -90,25 +94,25 @@ class Visit:
         """
         if kind != c.SEALED or self._texts_count == 2:
             raise FormatError(f"a frame of kind {kind} is no part of this visit")
-        text = self._seal.open(value)
+        text = self._seal.decrypt(value)
         self._texts_count += 1
         if self._texts_count == 1:
-            self._link.trust(PEER_VISIT_SECONDS)
+            self._link.trust(PEER_RPC_SECONDS)
         else:
             self._office.serve(self, text)
 
     def reply(self, text: bytes) -> None:
         """Does nothing if the visitor has gone."""
-        self._link.write([c.frame(c.SEALED, self._seal.close(text))])
+        self._link.write([c.frame(c.SEALED, self._seal.encrypt(text))])
 
 
-async def visit(
+async def rpc_call(
     address: tuple[str, int],
     context: ssl.SSLContext | None,
     purpose: str,
     key: bytes,
     request: bytes,
-    seconds: float = PEER_VISIT_SECONDS,
+    seconds: float = PEER_RPC_SECONDS,
     *,
     peer: PeerCheck | None = None,
 ) -> bytes:
@@ -122,18 +126,18 @@ async def visit(
     try:
         async with asyncio.timeout(min(seconds, PEER_HANDSHAKE_SECONDS)) as limit:
             end_s = asyncio.get_running_loop().time() + seconds
-            with reasoned():
+            with original_tls_errors():
                 reader, writer = await asyncio.open_connection(*address, ssl=context)
             try:
-                seal, frames = Seal(purpose, key), c.Frames(CODEC)
+                seal, frames = RpcCipher(purpose, key), c.Frames(CODEC)
                 if peer is not None:
                     await _check(peer, reader, writer, frames)
                 writer.write(c.frame(c.KNOCK, seal.knock))
-                seal.meet(await _next(reader, frames, c.KNOCK), is_visitor=True)
+                seal.derive_keys(await _next(reader, frames, c.KNOCK), is_client=True)
                 limit.reschedule(end_s)
                 frames.trust()
-                writer.writelines(c.frame(c.SEALED, seal.close(text)) for text in (b"", request))
-                return seal.open(await _next(reader, frames, c.SEALED))
+                writer.writelines(c.frame(c.SEALED, seal.encrypt(text)) for text in (b"", request))
+                return seal.decrypt(await _next(reader, frames, c.SEALED))
             finally:
                 writer.transport.abort()
     except (RefusedError, UnreachableError) as error:
@@ -143,7 +147,7 @@ async def visit(
     except OSError as error:
         if getattr(error, "reason", "") == "WRONG_VERSION_NUMBER":
             raise RefusedError(f"{where} speaks no TLS: name no authority") from error
-        if text := verdict(error)[1]:
+        if text := describe_failure(error)[1]:
             raise RefusedError(f"{where}: {text}") from error
         why = os.strerror(error.errno or 0) if isinstance(error, ConnectionRefusedError) else error
         raise UnreachableError(f"{where}: {str(why) or 'no answer in time'}") from error
@@ -153,7 +157,7 @@ async def _check(
     peer: PeerCheck, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, frames: c.Frames
 ) -> None:
     certificate = writer.get_extra_info("peercert")
-    if certificate and peer.name not in names_of(certificate):
+    if certificate and peer.name not in certificate_names(certificate):
         raise RefusedError(f"its certificate is not for {peer.name}")
     if (handshake := peer.handshake) is not None:
         writer.write(handshake.challenge())

@@ -33,8 +33,8 @@ def label(key: bytes) -> bytes:
     return hmac.digest(key, b"ringleader label 1", "sha256")[:16]
 
 
-class Seal:
-    """One side of a conversation.  Send `knock`, and pass the other side's to `meet`."""
+class RpcCipher:
+    """One side of a conversation.  Send `knock`, and pass the other side's to `derive_keys`."""
 
     def __init__(self, purpose: str, key: bytes) -> None:
         self._key = key
@@ -42,7 +42,7 @@ class Seal:
         self._sent, self._received = count(), count()
         self.knock = Knock(purpose, label(key), self._private.public_key().public_bytes_raw())
 
-    def meet(self, other: Knock, *, is_visitor: bool) -> None:
+    def derive_keys(self, other: Knock, *, is_client: bool) -> None:
         """Derive the keys.
 
         Raises:
@@ -52,17 +52,17 @@ class Seal:
             shared = self._private.exchange(X25519PublicKey.from_public_bytes(other.public))
         except ValueError as error:
             raise FormatError("an impossible public key") from error
-        visitor, node = (self.knock, other) if is_visitor else (other, self.knock)
+        visitor, node = (self.knock, other) if is_client else (other, self.knock)
         info = b"ringleader visit 1" + visitor.public + node.public + visitor.purpose.encode()
         keys = HKDF(SHA256(), 2 * _KEY_BYTES, self._key, info).derive(shared)
         there, back = ChaCha20Poly1305(keys[:_KEY_BYTES]), ChaCha20Poly1305(keys[_KEY_BYTES:])
-        self._out, self._in = (there, back) if is_visitor else (back, there)
+        self._out, self._in = (there, back) if is_client else (back, there)
 
-    def close(self, text: bytes) -> bytes:
+    def encrypt(self, text: bytes) -> bytes:
         """Encrypt the next text."""
         return self._out.encrypt(next(self._sent).to_bytes(_NONCE_BYTES), text, None)
 
-    def open(self, sealed: bytes) -> bytes:
+    def decrypt(self, sealed: bytes) -> bytes:
         """Decrypt the other side's next text.
 
         Raises:

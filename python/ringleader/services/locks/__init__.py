@@ -22,5 +22,5 @@ S6  Order of sight.  A session's requests take effect in order, and what it sees
     An event comes before any reply that shows its change.  No reply overtakes that to a ping.
 S7  Sync.  `sync` waits until the replica has all that the leader had after the request arrived.
 S8  Waits end.  A connection's oldest request is answered, or the connection is closed: a greeting
-    within `CELL_GREETING_S`, a write within the patience plus `cache_ms`, all else by S5.
+    within `CELL_HANDSHAKE_S`, a write within the patience plus `cache_ms`, all else by S5.
 """

@@ -6,11 +6,11 @@ from dataclasses import replace
 from itertools import islice
 
 from ringleader.limits import (
-    CELL_NEWS_S,
+    CELL_HEARTBEAT_S,
     CELL_PIECE_ITEMS,
     CELL_SESSIONS_SHARE,
-    CELL_STRANGERS_MAX,
     CELL_TURN_S,
+    CELL_UNAUTHENTICATED_MAX,
 )
 from ringleader.locks.jute import CONFIG, Event
 from ringleader.services.locks import commands as c
@@ -55,7 +55,9 @@ class Cell(Observer):
     def make_room(self, clients_max: int) -> bool:
         """Whether another connection fits.  If need be, the oldest stranger is closed."""
         speakers, strangers = self.floor.speakers, self.floor.strangers
-        if strangers and (len(strangers) >= CELL_STRANGERS_MAX or len(speakers) >= clients_max):
+        if strangers and (
+            len(strangers) >= CELL_UNAUTHENTICATED_MAX or len(speakers) >= clients_max
+        ):
             next(iter(strangers)).close("not authenticated")
         return len(speakers) < clients_max
 
@@ -107,7 +109,7 @@ class Cell(Observer):
         if self.floor.busy:
             self._serve(now_s + CELL_TURN_S)
         if now_s >= self._poll_due_s:
-            self._poll_due_s = now_s + CELL_NEWS_S
+            self._poll_due_s = now_s + CELL_HEARTBEAT_S
             self._poll(now_s)
         self.group.admit()
         self.courier.send()

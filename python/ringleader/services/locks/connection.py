@@ -109,7 +109,7 @@ class Speaker:
         self.session = self.attachment = self.timeout_ms = 0
         self.address = address
         self.received = self.sent = self._hurried = 0
-        self.pings = Pings(floor.group.now_s() + limits.CELL_GREETING_S)
+        self.pings = Pings(floor.group.now_s() + limits.CELL_HANDSHAKE_S)
         self.login_s = float("inf")
         self._is_admitted = not floor.settings.password
         #: The connect request.

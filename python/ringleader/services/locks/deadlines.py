@@ -27,7 +27,7 @@ import math
 from collections.abc import Iterable, Mapping
 from itertools import islice
 
-from ringleader.limits import CELL_CHECKPOINT_ITEMS, CELL_CHECKPOINT_S, CELL_NEWS_S
+from ringleader.limits import CELL_CHECKPOINT_ITEMS, CELL_CHECKPOINT_S, CELL_HEARTBEAT_S
 from ringleader.services.locks import commands as c
 from ringleader.services.locks.machine import Machine, Session
 
@@ -68,13 +68,13 @@ class Deadlines:
     # --- the clock ------------------------------------------------------------------------------
 
     def advance(self, now_s: float) -> None:
-        """The leader is about to confirm news.  Its own comes every `CELL_NEWS_S`."""
+        """The leader is about to confirm news.  Its own comes every `CELL_HEARTBEAT_S`."""
         passed_s, self._confirmed_s = now_s - self._confirmed_s, now_s
         if self.pending and self.pending.number <= self.machine.recorded.number:
             self.pending = None
         if self.pending and now_s - self._proposed_s > self._stall_s:
             return  # while the log is stuck, no client can reconnect or have its deadline removed
-        self.uptime_s += CELL_NEWS_S if passed_s > self._stall_s else passed_s
+        self.uptime_s += CELL_HEARTBEAT_S if passed_s > self._stall_s else passed_s
 
     def latest_s(self, now_s: float) -> float:
         """The most that the uptime can be now, between two confirmations."""

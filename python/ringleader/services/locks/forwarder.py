@@ -144,7 +144,7 @@ class Courier:
             self._begin_round(self._urgent)
 
     def poll(self, *, has_clients: bool) -> None:
-        """Send the news, and commands that may have been lost.  Called every `CELL_NEWS_S`."""
+        """Send the news, and commands that may have been lost.  Called every `CELL_HEARTBEAT_S`."""
         now_s, election_s = self.group.now_s(), self.settings.election_s
         self._has_clients = has_clients
         for client, parcel in list(self._parcels.items()):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ringleader.limits import CELL_NEWS_S, CELL_PENDING_MAX
+from ringleader.limits import CELL_HEARTBEAT_S, CELL_PENDING_MAX
 
 #: Shares of the session's timeout, counted from its last confirmed news.  A node that cannot have
 #: a client's news confirmed closes it early, which leaves it time to find another node.  A silent
@@ -10,7 +10,7 @@ from ringleader.limits import CELL_NEWS_S, CELL_PENDING_MAX
 _UNCONFIRMED, _SILENT = 2 / 3, 9 / 10
 #: The share for which news may wait for its confirmation, and a ping for earlier replies.
 _WAIT = 1 / 6
-_URGENT_S = 4 * CELL_NEWS_S
+_URGENT_S = 4 * CELL_HEARTBEAT_S
 
 
 class Pings:
@@ -39,7 +39,7 @@ class Pings:
         """The leader has confirmed news that left at `sent_s`, after so many pings."""
         self.confirmed = max(self.confirmed, count)
         self.alive_s = max(self.alive_s, sent_s)
-        silent_s = self.timeout_s * _SILENT - 2 * CELL_NEWS_S  # a node looks only so often
+        silent_s = self.timeout_s * _SILENT - 2 * CELL_HEARTBEAT_S  # a node looks only so often
         self.until_s = self.alive_s + max(silent_s, self.timeout_s * _UNCONFIRMED)
 
     def expect(self, now_s: float) -> bool:

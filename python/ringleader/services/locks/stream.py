@@ -7,7 +7,7 @@ from typing import Protocol
 
 from ringleader.errors import FormatError
 from ringleader.limits import (
-    CELL_GREETING_BYTES_MAX,
+    CELL_HANDSHAKE_BYTES_MAX,
     CELL_OUTPUT_BYTES_MAX,
     CELL_REQUEST_BYTES_MAX,
     CELL_WATCH_BYTES_MAX,
@@ -57,7 +57,7 @@ class Stream:
         if len(received) < INT.size:
             return None
         (size,) = INT.unpack_from(received)
-        most = CELL_REQUEST_BYTES_MAX if is_trusted else CELL_GREETING_BYTES_MAX
+        most = CELL_REQUEST_BYTES_MAX if is_trusted else CELL_HANDSHAKE_BYTES_MAX
         if size > most and is_trusted and (len(received) < 12 or received[8:12] in _LONG_OPS):
             most = CELL_WATCH_BYTES_MAX
         if not 0 <= size <= most:

@@ -1,7 +1,7 @@
 """Lets commands into the log no faster than short turns can apply them.
 
 A replica applies all that is committed in one turn.  So the leader keeps the work in flight within
-`CELL_FLIGHT_OPERATIONS`, or to one command.  Connections that have to wait take turns.
+`CELL_INFLIGHT_OPERATIONS`, or to one command.  Connections that have to wait take turns.
 
 A node repeats an unanswered `Attach` or `Open`.  The copy is dropped while the first is in flight.
 Otherwise clients that reconnect because the log is slow would make it slower still.
@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable
 
-from ringleader.limits import CELL_FLIGHT_OPERATIONS, SHARD_QUEUE_COMMANDS_MAX
+from ringleader.limits import CELL_INFLIGHT_OPERATIONS, SHARD_QUEUE_COMMANDS_MAX
 from ringleader.services.locks import commands as c
 from ringleader.services.locks.machine import Machine
 
@@ -73,7 +73,7 @@ class Gate:
         if connect in self._connects:
             return True
         operations = self._weigh(command)
-        if self._flight and self._operations + operations > CELL_FLIGHT_OPERATIONS:
+        if self._flight and self._operations + operations > CELL_INFLIGHT_OPERATIONS:
             return False
         self._operations += operations
         number = self._enqueue(command)

@@ -87,7 +87,7 @@ class Tracker:
                 self.group.propose([checkpoint])
 
     def poll(self) -> None:
-        """Propose what is due.  Called every `CELL_NEWS_S`."""
+        """Propose what is due.  Called every `CELL_HEARTBEAT_S`."""
         self._find_delays(now_s := self.group.now_s())
         if self._is_in_office():
             self._deadlines.review(now_s)

@@ -115,7 +115,7 @@ class TestLevel:
         node = Elsewhere("e1", "eu", FIRST)
         node.level = Level(2)
         reasons = ["e2 is not connected", "u1 knows levels up to 1"]
-        node.raise_level = lambda to: [] if node.level.rise(to) else reasons
+        node.raise_level = lambda to: [] if node.level.raise_to(to) else reasons
         talk = Talk(node)
         assert talk.line("CLUSTER LEVEL") == 2
         assert talk.line("CLUSTER LEVEL 3") == b"OK"
@@ -128,7 +128,7 @@ class TestLevel:
             ("CLUSTER LEVEL 1 2", "ERR wrong number of arguments for 'cluster|level' command"),
         ):
             assert str(talk.line(line)) == error
-        assert node.level.in_force == 3
+        assert node.level.active == 3
 
 
 class TestRest:

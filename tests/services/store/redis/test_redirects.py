@@ -34,7 +34,7 @@ class Client(Talk):
         found = outline.decode(outline.encode(config))
         for name in names[:2]:
             shards = replace(found.shards[0], replicas=(name,)), *found.shards[1:]
-            now = replace(found, epoch=1, shards=shards).applied(config)
+            now = replace(found, epoch=1, shards=shards).apply_to(config)
             self.service.redirects.use(dataclasses.replace(now, moved=mode))
 
 

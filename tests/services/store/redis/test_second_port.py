@@ -38,7 +38,9 @@ def test_tls_and_passwords(tmp_path: Path) -> None:
 
 
 def test_protected_mode(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ringleader.services.store.redis.server.is_from_here", lambda *_: False)
+    monkeypatch.setattr(
+        "ringleader.services.store.redis.server.is_local_connection", lambda *_: False
+    )
 
     async def main() -> None:
         async with serving(is_protected=lambda: True) as server:

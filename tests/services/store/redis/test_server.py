@@ -834,7 +834,7 @@ class TestTls:
     ) -> None:
         context, trusting = contexts(tmp_path)
         monkeypatch.setattr("ringleader.runtime.net.listener.TLS_HANDSHAKES_MAX", 2)
-        monkeypatch.setattr("ringleader.runtime.net.listener.TLS_PATIENCE_SECONDS", 0.2)
+        monkeypatch.setattr("ringleader.runtime.net.listener.TLS_HANDSHAKE_GRACE_SECONDS", 0.2)
         incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         with contextlib.suppress(ssl.SSLWantReadError):
             trusting.wrap_bio(incoming, outgoing, server_hostname="127.0.0.1").do_handshake()

@@ -40,7 +40,7 @@ def test_they_reach_the_shard_of_their_key() -> None:
 @pytest.mark.parametrize("line", ["MEMORY USAGE k", "OBJECT ENCODING k"])
 def test_the_first_release_is_never_sent_one(line: str) -> None:
     talk = Talk()
-    talk.router.level.in_force = 1
+    talk.router.level.active = 1
     assert "needs level 3" in talk.line(line)
     talk.line("MULTI")
     assert "needs level 3" in talk.line(line)

@@ -11,12 +11,12 @@ from node.fake_router import FakeRouter
 from support.resp import encoded
 
 from ringleader.limits import (
-    CLIENT_PORTION_COMMANDS,
+    CLIENT_PREAUTH_SLICE_SECONDS,
+    CLIENT_PREAUTH_TURN_SLICES,
     CLIENT_SLICE_SECONDS,
-    CLIENT_STRANGER_SLICE_SECONDS,
-    CLIENT_STRANGERS_TURN_SLICES,
+    CLIENT_STEP_COMMANDS,
+    CLIENTS_CHECKED_PER_TURN,
     CLIENTS_FRESH_SECONDS,
-    CLIENTS_LOOKED_AT,
     CLIENTS_TURN_BYTES,
     CLIENTS_TURN_SECONDS,
     CLIENTS_UNTIMED_BYTES,
@@ -87,9 +87,9 @@ class TestTurn:
         assert not turn.is_over()
 
     def test_strangers_have_few_and_short_ones(self, turn: Turn, clock: Clock) -> None:
-        for _ in range(CLIENT_STRANGERS_TURN_SLICES):
+        for _ in range(CLIENT_PREAUTH_TURN_SLICES):
             assert turn.begin(is_stranger=True)
-            clock.now_s += 1.1 * CLIENT_STRANGER_SLICE_SECONDS
+            clock.now_s += 1.1 * CLIENT_PREAUTH_SLICE_SECONDS
             assert turn.is_over()
         assert not turn.begin(is_stranger=True)
         assert turn.begin()
@@ -154,7 +154,7 @@ class Crowd:
 
 
 #: In a turn of so many looks at the clock, a portion between any two.
-MOST = 10 * CLIENT_PORTION_COMMANDS * round(CLIENTS_TURN_SECONDS / CLIENT_SLICE_SECONDS)
+MOST = 10 * CLIENT_STEP_COMMANDS * round(CLIENTS_TURN_SECONDS / CLIENT_SLICE_SECONDS)
 
 
 class TestFloods:
@@ -163,7 +163,7 @@ class TestFloods:
         client = crowd.client()
         count = 20_000
         client.send(encoded("PING") * count)
-        slice_max = 12 * CLIENT_PORTION_COMMANDS
+        slice_max = 12 * CLIENT_STEP_COMMANDS
         assert client.session.taken_count <= slice_max
         assert not client.transport.reading
         taken = [counts[0] for counts in crowd.turns([client])]
@@ -197,7 +197,7 @@ class TestFloods:
         assert sum(counts) <= MOST
         for _ in turns:
             had = [client.session.taken_count for client in clients]
-            assert max(had) - min(had) <= 4 * 12 * CLIENT_PORTION_COMMANDS
+            assert max(had) - min(had) <= 4 * 12 * CLIENT_STEP_COMMANDS
         assert [client.session.taken_count for client in clients] == [5000] * 30
 
     def test_strangers_get_little_of_a_turn(self) -> None:
@@ -211,7 +211,7 @@ class TestFloods:
         turns = crowd.turns([*strangers, friend])
         for _ in range(100):
             *counts, _ = next(turns)
-            assert sum(counts) <= 2 * CLIENT_STRANGERS_TURN_SLICES
+            assert sum(counts) <= 2 * CLIENT_PREAUTH_TURN_SLICES
         assert friend.read() == b"+OK\r\n+PONG\r\n"
         strangers[-1].send(encoded("AUTH", "p"))
         for _ in turns:
@@ -220,7 +220,7 @@ class TestFloods:
 
     def test_many_clients_are_looked_at_in_several_turns(self, monkeypatch: Any) -> None:
         crowd = Crowd(idle_s_max=10)
-        clients = [crowd.client() for _ in range(3 * CLIENTS_LOOKED_AT)]
+        clients = [crowd.client() for _ in range(3 * CLIENTS_CHECKED_PER_TURN)]
         for client in clients:
             client.send(b"*2\r\n$4\r\nECHO\r\n$1000\r\n" + b"x" * 500)
         checked: list[Connection] = []
@@ -230,11 +230,11 @@ class TestFloods:
         )
         for _ in range(5):
             crowd.server._sweep()
-            assert len(checked) <= CLIENTS_LOOKED_AT
+            assert len(checked) <= CLIENTS_CHECKED_PER_TURN
             while crowd.loop.soon:
                 before = len(checked)
                 crowd.loop.turn()
-                assert len(checked) - before <= CLIENTS_LOOKED_AT
+                assert len(checked) - before <= CLIENTS_CHECKED_PER_TURN
             assert checked == [client.connection for client in clients]
             checked.clear()
         assert crowd.server.service.held_bytes > 500 * len(clients)

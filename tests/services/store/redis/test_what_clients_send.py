@@ -105,7 +105,7 @@ class TestFlush:
     ],
 )
 def test_older_replicas_get_nothing_new(talk: Talk, text: str, error: str) -> None:
-    talk.router.level.in_force = 2
+    talk.router.level.active = 2
     talk.line("SET a 1 PX 100")
     assert error in talk.line(text)
     assert error in str(piped(talk, f"MULTI;INCR a;{text};EXEC"))
@@ -161,7 +161,7 @@ class TestCursors:
         keys = fill(talk, 600, "MSET")
         cursor, found = b"0", []
         for call in range(2000):
-            talk.router.level.in_force = 2 if call < old_calls else 3
+            talk.router.level.active = 2 if call < old_calls else 3
             cursor, some = talk.ask("SCAN", cursor, "COUNT", 1)
             found += some
             assert call < old_calls or int(cursor) < 2**53

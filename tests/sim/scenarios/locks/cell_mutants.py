@@ -229,7 +229,7 @@ MUTANTS = {
     "restore-forgets-deadlines": Mutant(
         MIRROR, Machine.restoring, "new.recorded.deadlines |= deadlines", "pass"),
     "let-go-at-whole-timeout": Mutant(
-        "S5", Pings.confirm, " * _SILENT - 2 * CELL_NEWS_S", ""),
+        "S5", Pings.confirm, " * _SILENT - 2 * CELL_HEARTBEAT_S", ""),
     "silent-clients-stay": Mutant(
         "S5", Cell._poll, 'each.close("no confirmed news")', "pass"),
     "replies-first": Mutant(

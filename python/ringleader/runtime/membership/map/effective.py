@@ -16,7 +16,13 @@ from typing import Final
 
 from ringleader.errors import IdentityError
 from ringleader.limits import CELL_GROUP, SHARDS_MAX
-from ringleader.runtime.config.cluster import LOCKS_PORT, ClusterConfig, Locks, Mapped, NodeConfig
+from ringleader.runtime.config.cluster import (
+    LOCKS_PORT,
+    ClusterConfig,
+    Locks,
+    MapPlacement,
+    NodeConfig,
+)
 from ringleader.runtime.config.layout import Layout, ShardLayout
 from ringleader.runtime.datadir import addresses, identity
 from ringleader.runtime.datadir.identity import Identity
@@ -52,7 +58,7 @@ def effective(
         locks=config.locks or (Locks() if cell else None),
         epoch=map.epoch,
         moved=map.policy.moved,
-        mapped=Mapped(Layout.of_shards(shards), cell, born or config.identity()),
+        mapped=MapPlacement(Layout.of_shards(shards), cell, born or config.identity()),
     )
 
 
@@ -99,7 +105,7 @@ def at_start(
     map = last_map(directory, refetch=refetch and not config.is_local)
     if map is None:
         return config
-    born = identity.born(directory) if config.is_local else config.identity()
+    born = identity.read_cluster(directory) if config.is_local else config.identity()
     born.claim(directory, name)
     fields = identity.read(directory)
     if not map.has(name, fields[identity.DISK]):

@@ -25,7 +25,7 @@ class Valve:
         self._write_counts = write_counts
         self._is_due = False
         self._observed_s = 0.0
-        peers.holds = self._holds
+        peers.defer_chunk = self._holds
 
     def use(self, map: Map) -> None:
         """As `Pace.use`."""

@@ -78,7 +78,7 @@ class LockMembership:
         elif any(each and each.has_cell and each.cell != self.id for each in peers.values()):
             fresh = -1  # this node once agreed to that cell
         if fresh != self._fresh:
-            identity.note(self.directory, {_FRESH: fresh})
+            identity.update(self.directory, {_FRESH: fresh})
             self._fresh = fresh
 
     def doubts(self, in_force: int, peers: Mapping[str, About | None]) -> list[str]:
@@ -111,5 +111,5 @@ class LockMembership:
         Raises:
             IdentityError, OSError: that failed; nothing has changed.
         """
-        identity.note(self.directory, {identity.CELL: self.replicas, _FRESH: None})
+        identity.update(self.directory, {identity.CELL: self.replicas, _FRESH: None})
         self.is_founded = True

@@ -8,9 +8,9 @@ import ssl
 from collections import Counter
 from typing import Any, cast
 
-from ringleader.limits import CELL_STRANGERS_MAX, CLIENT_BACKLOG_MAX, CLIENT_TLS_SECONDS
+from ringleader.limits import CELL_UNAUTHENTICATED_MAX, CLIENT_BACKLOG_MAX, CLIENT_TLS_SECONDS
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.net.listener import TlsListener, host_of, is_from_here
+from ringleader.runtime.net.listener import TlsListener, host_of, is_local_connection
 from ringleader.services.locks.cell import Cell
 from ringleader.services.locks.connection import Speaker
 
@@ -70,7 +70,7 @@ class LockListener:
                 lambda: _Connection(self),
                 context,
                 seconds=CLIENT_TLS_SECONDS,
-                admits=lambda count: count < min(CELL_STRANGERS_MAX, self.clients_max),
+                admits=lambda count: count < min(CELL_UNAUTHENTICATED_MAX, self.clients_max),
             )
             await listener.listen(host, port, CLIENT_BACKLOG_MAX)
             self._listener = listener
@@ -88,7 +88,7 @@ class LockListener:
         is_protected = config.protected_mode and not config.password
         if cell is None:
             reason = "not ready"
-        elif is_protected and not is_from_here(about("peername"), about("sockname")):
+        elif is_protected and not is_local_connection(about("peername"), about("sockname")):
             reason = "protected mode"
         elif not cell.make_room(self.clients_max):
             reason = "locks.clients_max"

@@ -147,7 +147,7 @@ class LockService:
         """Why the cell is not founded yet."""
         if self.lock_membership.is_founded or not self.lock_membership.replicas:
             return None
-        doubts = self.lock_membership.doubts(self.peers.level.in_force, self.peers.abouts())
+        doubts = self.lock_membership.doubts(self.peers.level.active, self.peers.abouts())
         return "; ".join(doubts) or None
 
     def found(self, refetch: Refetch) -> bool:
@@ -177,7 +177,7 @@ class LockService:
             watches_max=locks.watches_max,
             clients_bytes_max=self.config.limits.clients_bytes_max,
             all_words=locks.words == "all",
-            level=lambda: self.peers.level.in_force,
+            level=lambda: self.peers.level.active,
             measure=self._measure,
         )
         self.shard = shard

@@ -9,14 +9,14 @@ from operator import xor
 from typing import Final
 
 from ringleader.kernels import keyspace
-from ringleader.limits import PATTERN_BYTES_MAX, PATTERNS_KEPT_MAX
+from ringleader.limits import PATTERN_BYTES_MAX, PATTERNS_CACHED_MAX
 from ringleader.runtime.base.replies import CommandError
 
 #: A set of bytes is a number with a bit for each.
 _ANY: Final = 2**256 - 1
 
 
-@lru_cache(PATTERNS_KEPT_MAX)
+@lru_cache(PATTERNS_CACHED_MAX)
 def matcher(pattern: bytes) -> Callable[[bytes], object]:
     """A function that tests whether a key matches the whole of `pattern`.
 

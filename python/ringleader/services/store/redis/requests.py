@@ -28,9 +28,9 @@ from ringleader.limits import (
     CLIENT_COMMAND_BYTES_MAX,
     CLIENT_INLINE_BYTES_MAX,
     CLIENT_LENGTH_MAX,
-    CLIENT_PORTION_COMMANDS,
-    CLIENT_STRANGER_ARGUMENTS_MAX,
-    CLIENT_STRANGER_BULK_BYTES_MAX,
+    CLIENT_PREAUTH_ARGUMENTS_MAX,
+    CLIENT_PREAUTH_BULK_BYTES_MAX,
+    CLIENT_STEP_COMMANDS,
     STORE_KEY_BYTES_MAX,
 )
 
@@ -42,9 +42,9 @@ _cut_arguments = kernels.requests.cut_arguments
 #: Limits before authentication: commands, arguments, bytes of an argument, bytes of a command.
 _STRANGERS_PORTION: Final = (
     1,
-    CLIENT_STRANGER_ARGUMENTS_MAX,
-    CLIENT_STRANGER_BULK_BYTES_MAX,
-    CLIENT_STRANGER_ARGUMENTS_MAX * CLIENT_STRANGER_BULK_BYTES_MAX,
+    CLIENT_PREAUTH_ARGUMENTS_MAX,
+    CLIENT_PREAUTH_BULK_BYTES_MAX,
+    CLIENT_PREAUTH_ARGUMENTS_MAX * CLIENT_PREAUTH_BULK_BYTES_MAX,
 )
 
 
@@ -104,7 +104,7 @@ class RequestParser:
     def __init__(self, limits: RequestLimits | None = None, trusted: bool = True) -> None:
         self.limits = limits if limits is not None else RequestLimits()
         self._portion = (
-            CLIENT_PORTION_COMMANDS,
+            CLIENT_STEP_COMMANDS,
             self.limits.arguments_max,
             self.limits.bulk_bytes_max,
             self.limits.command_bytes_max,
@@ -166,7 +166,7 @@ class RequestParser:
     def take(self) -> list[list[bytes]]:
         """The next commands from the buffer; none after an `error`.
 
-        Parses at most `limits.CLIENT_PORTION_COMMANDS` at a time, so `more` may be true even if the
+        Parses at most `limits.CLIENT_STEP_COMMANDS` at a time, so `more` may be true even if the
         result is empty.  Arguments are copied once.
         """
         self.large = False
@@ -188,7 +188,7 @@ class RequestParser:
         buffer = self._buffer
         size = len(buffer)
         position = 0
-        steps_left = CLIENT_PORTION_COMMANDS
+        steps_left = CLIENT_STEP_COMMANDS
         self.more = False
         try:
             while position < size:
@@ -266,7 +266,7 @@ class RequestParser:
         _, _, bulk_max, _ = self._portion if self.trusted else _STRANGERS_PORTION
         room = self.limits.command_bytes_max - self._consumed
         known = len(self._args)
-        count = min(self._missing, CLIENT_PORTION_COMMANDS)
+        count = min(self._missing, CLIENT_STEP_COMMANDS)
         end = _cut_arguments(self._buffer, position, self._args, count, bulk_max, room)
         self._missing -= len(self._args) - known
         self._consumed += end - position
@@ -298,7 +298,7 @@ class RequestParser:
         length = _number(digits)
         if length is None or length > CLIENT_LENGTH_MAX:
             raise ProtocolError("invalid multibulk length")
-        if length > CLIENT_STRANGER_ARGUMENTS_MAX and not self.trusted:
+        if length > CLIENT_PREAUTH_ARGUMENTS_MAX and not self.trusted:
             raise ProtocolError("unauthenticated multibulk length")
         return max(length, 0)
 
@@ -306,7 +306,7 @@ class RequestParser:
         length = _number(digits)
         if length is None or not 0 <= length <= CLIENT_LENGTH_MAX:
             raise ProtocolError("invalid bulk length")
-        if length > CLIENT_STRANGER_BULK_BYTES_MAX and not self.trusted:
+        if length > CLIENT_PREAUTH_BULK_BYTES_MAX and not self.trusted:
             raise ProtocolError("unauthenticated bulk length")
         return length
 

@@ -36,20 +36,20 @@ from ringleader.limits import (
     CLIENT_OUTPUT_PAUSE_BYTES,
     CLIENT_PARTIAL_BYTES_PER_SECOND,
     CLIENT_PARTIAL_SECONDS,
+    CLIENT_PREAUTH_READ_BYTES,
     CLIENT_SHORT_BYTES,
     CLIENT_STALLED_SECONDS,
-    CLIENT_STRANGER_READ_BYTES,
-    CLIENT_STRANGERS_MAX,
     CLIENT_SWEEP_SECONDS,
     CLIENT_TLS_SECONDS,
     CLIENT_UNANSWERED_MAX,
+    CLIENT_UNAUTHENTICATED_MAX,
     CLIENTS_BYTES_MAX,
-    CLIENTS_CROWDED_SECONDS,
-    CLIENTS_LOOKED_AT,
+    CLIENTS_CHECKED_PER_TURN,
     CLIENTS_MAX,
+    CLIENTS_OVER_LIMIT_CHECK_SECONDS,
 )
 from ringleader.runtime.groups.routing import Cluster, Router
-from ringleader.runtime.net.listener import TlsListener, is_from_here, keep_alive
+from ringleader.runtime.net.listener import TlsListener, is_local_connection, keep_alive
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.session import Session
 from ringleader.services.store.redis.state import Service
@@ -111,7 +111,7 @@ class ClientSettings:
     tls: ssl.SSLContext | None = None
     readonly_lag_s: float = 5.0
     clients_max: int = CLIENTS_MAX
-    strangers_max: int = CLIENT_STRANGERS_MAX
+    strangers_max: int = CLIENT_UNAUTHENTICATED_MAX
     clients_bytes_max: int = CLIENTS_BYTES_MAX
     unanswered_max: int = CLIENT_UNANSWERED_MAX
     output_bytes_max: int = CLIENT_OUTPUT_BYTES_MAX
@@ -526,7 +526,7 @@ class _Crowd:
             share_bytes = max(0, limit_bytes - self._left_bytes) // (len(server.connections) or 1)
             for _, waiting_bytes, working_bytes, connection in held:
                 connection.hold_up(working_bytes + waiting_bytes > share_bytes)
-            self._timer = server.loop.call_later(CLIENTS_CROWDED_SECONDS, self.look)
+            self._timer = server.loop.call_later(CLIENTS_OVER_LIMIT_CHECK_SECONDS, self.look)
         elif was_crowded:
             server.say("client memory is below the limit again", held_bytes=held_bytes)
             for *_, connection in held:
@@ -595,7 +595,7 @@ class Server:
         self._short: deque[Connection] = deque()
         self._long: deque[Connection] = deque()
         self._goes_on = False
-        self._door_buffer = memoryview(bytearray(CLIENT_STRANGER_READ_BYTES))
+        self._door_buffer = memoryview(bytearray(CLIENT_PREAUTH_READ_BYTES))
         self._crowd = _Crowd(self)
         self._sweeps_count = 0
         self._woken: list[Connection] = []
@@ -664,7 +664,7 @@ class Server:
         """Whether protected mode refuses a client from this address."""
         if self.service.has_password:
             return False
-        return not is_from_here(peer, local) and self.settings.is_protected()
+        return not is_local_connection(peer, local) and self.settings.is_protected()
 
     def has_room(self) -> bool:
         """Whether another client is allowed.  At a limit, closes the oldest stranger."""
@@ -789,7 +789,7 @@ class Server:
 
 def _some_of(rest: deque[Connection]) -> Iterator[Connection]:
     """Pop the connections to check in one turn."""
-    for _ in range(min(len(rest), CLIENTS_LOOKED_AT)):
+    for _ in range(min(len(rest), CLIENTS_CHECKED_PER_TURN)):
         yield rest.popleft()
 
 

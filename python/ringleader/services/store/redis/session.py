@@ -37,11 +37,11 @@ from typing import TYPE_CHECKING, Final, final
 from ringleader.errors import MisuseError
 from ringleader.limits import (
     CLIENT_OUTPUT_TURN_BYTES,
-    CLIENT_PORTION_COMMANDS,
-    CLIENT_READS_BYTES_AIM,
+    CLIENT_READS_BYTES_TARGET,
     CLIENT_READS_FIRST,
     CLIENT_READS_MAX,
     CLIENT_READS_MIN,
+    CLIENT_STEP_COMMANDS,
     CLIENT_UNANSWERED_BYTES_MAX,
     SLOWLOG_SECONDS,
 )
@@ -303,7 +303,7 @@ class Session:
         backlog = self._backlog
         is_over = False
         while backlog and self._has_room and not is_over:
-            count = min(len(backlog), CLIENT_PORTION_COMMANDS)
+            count = min(len(backlog), CLIENT_STEP_COMMANDS)
             left = self._run([backlog.popleft() for _ in range(count)])
             backlog.extendleft(reversed(left))
             is_over = bool(left) or self.service.turn.is_over()
@@ -529,7 +529,7 @@ class Session:
             last_s = now_s
             if self.closing or self._reads_left <= 0 or self._out_bytes > CLIENT_OUTPUT_TURN_BYTES:
                 break
-            if is_slow or reply.__class__ in _MANY or len(args) > CLIENT_PORTION_COMMANDS:
+            if is_slow or reply.__class__ in _MANY or len(args) > CLIENT_STEP_COMMANDS:
                 is_slow = False
                 if self.service.turn.is_over():
                     break
@@ -571,7 +571,7 @@ class Session:
         if self.origin.is_paused and self._pending:
             return
         self.origin.is_paused = False
-        aim = CLIENT_READS_BYTES_AIM * answered // (size + 1)
+        aim = CLIENT_READS_BYTES_TARGET * answered // (size + 1)
         widest = min(self._reads_max + answered, aim, CLIENT_READS_MAX)
         self._reads_max = max(widest, CLIENT_READS_MIN)
         left = self._reads_left + answered if self._pending else self._reads_max

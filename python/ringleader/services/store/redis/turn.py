@@ -20,9 +20,9 @@ from collections.abc import Callable
 from typing import Any, final
 
 from ringleader.limits import (
+    CLIENT_PREAUTH_SLICE_SECONDS,
+    CLIENT_PREAUTH_TURN_SLICES,
     CLIENT_SLICE_SECONDS,
-    CLIENT_STRANGER_SLICE_SECONDS,
-    CLIENT_STRANGERS_TURN_SLICES,
     CLIENTS_FRESH_SECONDS,
     CLIENTS_TURN_BYTES,
     CLIENTS_TURN_SECONDS,
@@ -83,7 +83,7 @@ class Turn:
             self._is_timed = True
             self.untimed_bytes = min(self.untimed_bytes, -1)
             self._ends_s = now_s + CLIENTS_TURN_SECONDS
-            self._strangers_left = CLIENT_STRANGERS_TURN_SLICES
+            self._strangers_left = CLIENT_PREAUTH_TURN_SLICES
             self._call_soon(self._next)
         may = is_due or (
             now_s < self._ends_s - CLIENTS_FRESH_SECONDS * is_late
@@ -92,7 +92,7 @@ class Turn:
         if is_stranger:
             may = may and self._strangers_left > 0
             self._strangers_left -= may
-        length_s = CLIENT_STRANGER_SLICE_SECONDS if is_stranger else CLIENT_SLICE_SECONDS
+        length_s = CLIENT_PREAUTH_SLICE_SECONDS if is_stranger else CLIENT_SLICE_SECONDS
         self._slice_ends_s = now_s + length_s * may
         return may
 

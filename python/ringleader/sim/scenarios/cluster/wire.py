@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
-from ringleader.runtime.peers.codec import Request, Response
+from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.peer import Responder
 from ringleader.sim.scenarios.cluster.computer import Computer
 
@@ -71,7 +71,7 @@ class Wire:
         self.heard_us: dict[str, int] = {}
         self.frames: dict[str, Frame] = {}
         self._pipes: dict[str, _Pipe] = {}
-        self._calls: dict[int, tuple[Callable[[Response], None], str, int]] = {}
+        self._calls: dict[int, tuple[Callable[[PeerResponse], None], str, int]] = {}
         self._count = 0
 
     def frame(self, to: str) -> Frame:
@@ -102,7 +102,7 @@ class Wire:
     def connected(self, peer: str) -> bool:
         return peer in self.heard_us and self.clock.now_us - self.heard_us[peer] < 2 * SILENT_US
 
-    def call(self, peer: str, request: Request, done: Callable[[Response], None]) -> bool:
+    def call(self, peer: str, request: PeerRequest, done: Callable[[PeerResponse], None]) -> bool:
         other = self.computer.site.nodes[peer]
         if peer not in self._pipes or self._pipes[peer].life != other.life:
             self._pipes[peer] = self._connect(other)
@@ -118,7 +118,7 @@ class Wire:
         router = other.process.router
         return _Pipe(self.computer, other, lambda request: router.serve([request], respond))
 
-    def _answer(self, response: Response) -> None:
+    def _answer(self, response: PeerResponse) -> None:
         if call := self._calls.pop(response.id, None):
             call[0](response)
 
@@ -126,4 +126,4 @@ class Wire:
         """End the calls that will get no answer."""
         for id, (_, peer, due_us) in [*self._calls.items()]:
             if due_us < self.clock.now_us or not self.connected(peer):
-                self._answer(Response(id, "lost"))
+                self._answer(PeerResponse(id, "lost"))

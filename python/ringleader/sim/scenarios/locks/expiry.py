@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from ringleader.limits import CELL_CHECKPOINT_S, CELL_NEWS_S, CELL_STALL_S
+from ringleader.limits import CELL_CHECKPOINT_S, CELL_HEARTBEAT_S, CELL_STALL_S
 from ringleader.services.locks import commands as c
 from ringleader.sim.cluster import Cluster
 from ringleader.sim.scenarios.locks.mirror import Mirror
@@ -46,7 +46,7 @@ class Expiry:
         self._confirmed_us = self._led_us = self._applied = self._proposed = self._proposed_us = 0
 
     def _renew(self, allowance: _Allowance, *, is_confirmed: bool = True) -> None:
-        allowance.most_s = (allowance.timeout_s + self._stall_s + 3 * CELL_NEWS_S) * _DRIFT
+        allowance.most_s = (allowance.timeout_s + self._stall_s + 3 * CELL_HEARTBEAT_S) * _DRIFT
         allowance.has_met_election = False
         if is_confirmed:
             allowance.least_s = allowance.timeout_s / _DRIFT
@@ -89,7 +89,7 @@ class Expiry:
             if self._led_us < self.level_us:
                 self._renew(allowance, is_confirmed=False)
                 continue
-            lost_s = 2 * self._stall_s + CELL_CHECKPOINT_S + 2 * CELL_NEWS_S
+            lost_s = 2 * self._stall_s + CELL_CHECKPOINT_S + 2 * CELL_HEARTBEAT_S
             lost_s += 0 if allowance.has_met_election else 0.4 * allowance.timeout_s
             allowance.most_s += lost_s * _DRIFT
             allowance.has_met_election = True

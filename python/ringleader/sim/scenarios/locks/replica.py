@@ -11,7 +11,12 @@ from typing import Any, Final, NamedTuple
 
 from ringleader.consensus.log import Entries
 from ringleader.consensus.ready import BytesSource, SnapshotSource
-from ringleader.limits import CELL_CHECKPOINT_LEVEL, CELL_GREETING_S, CELL_NEWS_S, SHARD_GATHER_S
+from ringleader.limits import (
+    CELL_CHECKPOINT_LEVEL,
+    CELL_HANDSHAKE_S,
+    CELL_HEARTBEAT_S,
+    SHARD_GATHER_S,
+)
 from ringleader.locks.jute import Xid
 from ringleader.runtime.groups.replica import Clock, Shard
 from ringleader.services.locks import commands as c
@@ -286,9 +291,9 @@ class Socket:
         truth, settings = self.replica.truth, self.replica.cell.settings
         self._waited_us += TURN_US
         write_s = settings.patience_s + truth.mirror.cache_ms / 1000
-        most_s = max(write_s, self.speaker.timeout_ms / 1000) if self._owed[0] else CELL_GREETING_S
+        most_s = max(write_s, self.speaker.timeout_ms / 1000) if self._owed[0] else CELL_HANDSHAKE_S
         waited_s = self._waited_us / 1e6 * (1 - truth.cluster.faults.clock.drift_ppm_max / PPM)
-        if waited_s > most_s + 4 * CELL_NEWS_S:
+        if waited_s > most_s + 4 * CELL_HEARTBEAT_S:
             truth.violate("S8", f"request {self._owed[0]} still waits after {waited_s:.3f} s")
 
     @property

@@ -273,12 +273,12 @@ def level(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     """Return the level in force, or raise it.  `ringleader cluster upgrade` uses this."""
     cluster = session.service.cluster
     if len(args) == 2:
-        return cluster.level.in_force
+        return cluster.level.active
     if len(args) > 3:
         raise wrong_arity(b"cluster|level")
     to = integer(args[2])
-    if to < cluster.level.in_force:
-        raise CommandError(f"ERR level {cluster.level.in_force} is in force, and never goes back")
+    if to < cluster.level.active:
+        raise CommandError(f"ERR level {cluster.level.active} is in force, and never goes back")
     if reasons := cluster.raise_level(to):
         raise CommandError(f"NOTYET {'; '.join(reasons)}")
     return OK

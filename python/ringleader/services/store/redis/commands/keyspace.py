@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from ringleader.limits import WORK_STEP_ITEMS, WORK_WAVE_ARGS
+from ringleader.limits import FAN_OUT_ARGS_MAX, SCHEDULER_STEP_ITEMS
 from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
 from ringleader.runtime.base.scheduler import Job, Later, Steps
 from ringleader.runtime.config.slots import slot_of
@@ -48,8 +48,8 @@ def _long_reply(session: Session, command: Command, args: list[bytes]) -> Steps[
     parts: dict[int, list[bytes]] = defaultdict(lambda: args[:1])
     order = []
     shard_count = session.service.router.shard_count
-    for start in range(1, len(args), WORK_STEP_ITEMS):
-        some = args[start : start + WORK_STEP_ITEMS]
+    for start in range(1, len(args), SCHEDULER_STEP_ITEMS):
+        some = args[start : start + SCHEDULER_STEP_ITEMS]
         check_sizes(command, args[:1] + some)  # the parser has checked the total
         numbers = [shards[slot_of(key)] for key in some[::step]]
         for at, number in enumerate(numbers):
@@ -84,7 +84,7 @@ def _in_waves(
             later.resolve(reply)
         yield None
         count += len(part)
-        if count >= WORK_WAVE_ARGS or len(replies) + len(wave) == len(parts):
+        if count >= FAN_OUT_ARGS_MAX or len(replies) + len(wave) == len(parts):
             yield from wave
             replies += [each.reply for each in wave]
             wave, count = [], 0
@@ -101,7 +101,7 @@ def _splitter(name: bytes) -> Run:
     def run(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
         if step == 2 and len(args) % 2 == 0:
             raise wrong_arity(args[0])
-        if len(args) > 2 * WORK_STEP_ITEMS:
+        if len(args) > 2 * SCHEDULER_STEP_ITEMS:
             return session.run_alone(_long(session, command, args, waiter))
         shards = session.service.router.shard_of_slot
         keys = args[1::step]
@@ -148,7 +148,7 @@ def flush(session: Session, args: list[bytes]) -> Plan:
     if len(args) > 2 or (len(args) == 2 and args[1].upper() not in (b"ASYNC", b"SYNC")):
         raise CommandError("ERR syntax error")
     command = INTERNAL[b"FLUSHDB"]
-    check_level(command, session.service.cluster.level.in_force)
+    check_level(command, session.service.cluster.level.active)
     return Plan(command, [command.name], _all(session), merge_of(command.name, args))
 
 
@@ -158,7 +158,7 @@ def scan(session: Session, args: list[bytes]) -> Plan:
     if not cursor and not _listed(session):
         return Plan(DATA[b"SCAN"], args, (), lambda _: [b"0", []])
     shards = session.service.router.shard_of_slot
-    level = session.service.cluster.level.in_force
+    level = session.service.cluster.level.active
     number, position = cursors.decode(cursor, shards, level)
 
     def merge(replies: list[Reply]) -> Reply:

@@ -112,7 +112,7 @@ def translate(args: list[bytes], level: int) -> tuple[Command, list[bytes]]:
 
 
 def eval_(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    command, translated = translate(args, session.service.cluster.level.in_force)
+    command, translated = translate(args, session.service.cluster.level.active)
     if command.name.startswith(b"INCRBY"):
         mapped = Mapped(waiter, _counted)
         return mapped.answer(session.route(command, translated, mapped))

@@ -337,7 +337,7 @@ def time(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
 
 def about_key(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     data = INTERNAL[args[0].upper()]
-    check_level(data, session.service.cluster.level.in_force)
+    check_level(data, session.service.cluster.level.active)
     return session.route(data, args, waiter)
 
 

@@ -112,7 +112,7 @@ class Transaction:
                 f"ERR the transaction is too large: at most {TRANSACTION_COMMANDS_MAX} commands "
                 f"and {TRANSACTION_BYTES_MAX} bytes"
             )
-        level = self._session.service.cluster.level.in_force
+        level = self._session.service.cluster.level.active
         if local is not None and local.is_alone:
             if local.name in (b"FLUSHDB", b"FLUSHALL"):  # or the rest would run without it
                 check_level(INTERNAL[b"FLUSHDB"], level)

@@ -24,13 +24,13 @@ from runtime.peers.test_peers import (  # noqa: F401
 
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.level import NEWEST
-from ringleader.runtime.peers import callback
 from ringleader.runtime.peers import codec as c
+from ringleader.runtime.peers import dial_back
 
 
 async def start(made: Cluster, name: str, **settings: Any) -> CutPeers:
     node = await made.start(name, **settings)
-    node.calls_back = True
+    node.dials_back = True
     return node
 
 
@@ -49,7 +49,7 @@ def test_two_nodes_that_call_each_other_back_connect_without_a_refusal(run: Any)
 
 
 def test_a_copy_of_a_stopped_node_changes_nothing(run: Any, monkeypatch: Any) -> None:
-    monkeypatch.setattr(callback, "PEER_CALLBACK_SECONDS", 0.05)
+    monkeypatch.setattr(dial_back, "PEER_DIAL_BACK_SECONDS", 0.05)
 
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
@@ -62,7 +62,7 @@ def test_a_copy_of_a_stopped_node_changes_nothing(run: Any, monkeypatch: Any) ->
                 bye = await copy.bye()
             assert bye.reason == "address"
             assert f"port {made.addresses['us-1'][1]}" in bye.text
-            assert (made.requests["eu-1"], eu.level.in_force) == ([], 1)
+            assert (made.requests["eu-1"], eu.level.active) == ([], 1)
 
     run(test)
 

@@ -12,13 +12,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ringleader.limits import PEER_CALLBACK_SECONDS
+from ringleader.limits import PEER_DIAL_BACK_SECONDS
 from ringleader.runtime.peers.codec import Hello
 from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.peer import Peer
 
 
-class Callback:
+class DialBack:
     """The callers that wait for this node to dial them back.
 
     Args:
@@ -39,7 +39,7 @@ class Callback:
         link.transport.pause_reading()
         if link.deadline is not None:
             link.deadline.cancel()
-        link.deadline = link.loop.call_later(PEER_CALLBACK_SECONDS, self._give_up, link, peer)
+        link.deadline = link.loop.call_later(PEER_DIAL_BACK_SECONDS, self._give_up, link, peer)
         peer.wake.set()
         return True
 
