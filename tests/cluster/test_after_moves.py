@@ -20,7 +20,7 @@ from support.ports import free_ports
 from ringleader import locks
 from ringleader.cli.app import app
 from ringleader.node import local
-from ringleader.node.backup.file import Writer
+from ringleader.node.backup.file import BackupWriter
 
 pytestmark = pytest.mark.soak
 
@@ -115,11 +115,11 @@ def test_cluster_clients_and_backups_follow(
 
         def end_and_split(*args: Any) -> None:
             monkeypatch.undo()
-            Writer.end(*args)
+            BackupWriter.end(*args)
             with ThreadPoolExecutor() as pool:  # this thread has an event loop
                 pool.submit(admin, cluster, "split", "--shards", 8).result()
 
-        monkeypatch.setattr(Writer, "end", end_and_split)
+        monkeypatch.setattr(BackupWriter, "end", end_and_split)
         made = run("backup", tmp_path / "b", "--config", file, "--prefer", "eu-3")
         assert (made["shards"], made["keys"]) == (8, len(KEYS))
     dirs = [f"--from-dir={cluster.config.directory(name)}" for name in cluster.names]

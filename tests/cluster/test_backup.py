@@ -18,7 +18,7 @@ from support.certificates import Authority
 
 from ringleader.cli.app import app
 from ringleader.limits import BACKUPS_MAX
-from ringleader.node.backup.file import Writer
+from ringleader.node.backup.file import BackupWriter
 
 SETTINGS = {"shards": 2, "locks": {}}
 DATA = {f"k{number}": b"%d" % number * 10_000 for number in range(150)}
@@ -66,8 +66,8 @@ def test_a_backup_survives_a_leader_and_opens_elsewhere(
         client.create("/kept", b"data")
         held = client.take("/lock")
         with monkeypatch.context() as patch:
-            add = Writer.add
-            patch.setattr(Writer, "add", lambda *args: (add(*args), old.kill(leader)))
+            add = BackupWriter.add
+            patch.setattr(BackupWriter, "add", lambda *args: (add(*args), old.kill(leader)))
             made = run("backup", file, "--config", old.config, "--prefer", leader)
         assert made["keys"] == len(DATA) + 1
         assert {part["node"] for part in made["parts"]} <= set(others)

@@ -15,7 +15,7 @@ from ringleader.consensus.ready import BytesSource, HardState
 from ringleader.errors import FormatError, IdentityError, OutputExists, SettingError
 from ringleader.limits import CELL_GROUP
 from ringleader.node.backup.file import Backup
-from ringleader.node.backup.restore import renewed_cell, restore
+from ringleader.node.backup.restore import cell_without_sessions, restore
 from ringleader.node.backup.salvage import replay, salvage
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
@@ -94,11 +94,11 @@ def test_fencing_tokens_rise_from_restore_to_restore() -> None:
     saved, now = Backup(FROZEN).sources[CELL_GROUP], int(time.time())
     zxids = []
     for seconds, source in enumerate((saved, saved, None)):
-        (machine := Machine()).restore(BytesSource(renewed_cell(source, now + seconds)))
+        (machine := Machine()).restore(BytesSource(cell_without_sessions(source, now + seconds)))
         zxids.append(machine.tree.zxid - seconds * 10**6)  # less the writes in between
     assert zxids == sorted(zxids)
     with pytest.raises(SettingError, match="last restore"):
-        renewed_cell(BytesSource(machine.snapshot()), now)
+        cell_without_sessions(BytesSource(machine.snapshot()), now)
 
 
 def test_a_shard_without_survivors_is_never_dropped_silently(tmp_path: Path) -> None:

@@ -16,14 +16,14 @@ from node.test_backup_file import FROZEN, config, quiet
 from ringleader.cli.cluster.backup import writing
 from ringleader.errors import FormatError, SettingError
 from ringleader.node.backup.file import Backup
-from ringleader.node.backup.gather import Halves
+from ringleader.node.backup.gather import PendingSplits
 from ringleader.node.backup.restore import restore
-from ringleader.node.backup.salvage import Known, salvage
+from ringleader.node.backup.salvage import KnownLayout, salvage
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.outline import GroupOutline
 from ringleader.runtime.config.slots import slot_of
-from ringleader.services.store.machine import halves
-from ringleader.services.store.machine.snapshots import State
+from ringleader.services.store.machine import split_entries
+from ringleader.services.store.machine.snapshots import StoreState
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.split_log import SplitLog
 from ringleader.storage.directory import Directory
@@ -85,11 +85,11 @@ def test_a_child_without_its_first_snapshot_is_no_empty_shard(restored: Path) ->
         wal = Wal(disk, config(3).identity().log_identity("a", 0))
         wal.load()
         stopped: Any = SimpleNamespace(soon=lambda call: None)
-        SplitLog(Store(), wal.group(3), stopped, "raft").finish(State(), ["a#1"], pytest.fail)
+        SplitLog(Store(), wal.group(3), stopped, "raft").finish(StoreState(), ["a#1"], pytest.fail)
         while not wal.group(3).idle:
             disk.wait()
     assert within(range(*places[3].slots))
-    known = Known(2, b"key", places, {}, {})
+    known = KnownLayout(2, b"key", places, {}, {})
     assert salvaged(restored, "ab", read_map=lambda _: known).parts[3].node == "(before a split)"
 
 
@@ -101,11 +101,11 @@ def test_only_the_members_of_the_newest_map_are_a_quorum(restored: Path) -> None
         3: GroupOutline(("c#1",), (3000, born[0].slots[1]), 1),
     }
 
-    def read_map(directory: Path) -> Known:
+    def read_map(directory: Path) -> KnownLayout:
         members = dict.fromkeys(born, directory.name)
         if directory.name == "a":
-            return Known(1, b"key", born, {}, members)
-        return Known(2, b"key", places, {2: ["c#1"]}, members)
+            return KnownLayout(1, b"key", born, {}, members)
+        return KnownLayout(2, b"key", places, {2: ["c#1"]}, members)
 
     assert salvaged(restored, "ab", read_map=read_map).manifest.doubtful == [1, 2, 3]
 
@@ -113,9 +113,9 @@ def test_only_the_members_of_the_newest_map_are_a_quorum(restored: Path) -> None
 def test_a_seed_is_salvaged_with_the_map_from_before_or_after_it() -> None:
     store, lower, upper = Store(), range(8192), range(8192, 16384)
     store.apply([(1, store.encode(1, [[b"SET", key, b""] for key in KEYS]))])
-    store.apply([(2, halves.split_entry(store, 0, lower, upper))])
-    assert keys(Halves(1).own(GroupOutline((), (0, 16384)).spec(0), store)) == set(KEYS)
-    spare = Halves(1)
+    store.apply([(2, split_entries.split_entry(store, 0, lower, upper))])
+    assert keys(PendingSplits(1).own(GroupOutline((), (0, 16384)).spec(0), store)) == set(KEYS)
+    spare = PendingSplits(1)
     assert keys(spare.own(GroupOutline((), (0, 8192), 1).spec(0), store)) == within(lower)
     assert keys(spare.of(GroupOutline((), (8192, 16384), 1).spec(1))) == within(upper)
 

@@ -283,9 +283,9 @@ def _scenario(machine: str) -> Subject | None:
         from ringleader.sim.scenarios.cluster.scenario import Elastic
 
         return Elastic
-    from ringleader.sim.scenarios.store.scenario import Shards
+    from ringleader.sim.scenarios.store.scenario import StoreScenario
 
-    return Shards()
+    return StoreScenario()
 
 
 def _show_total(out: Console, total: Total, wall_s: float, is_one: bool) -> None:

@@ -36,7 +36,7 @@ from ringleader.limits import (
     SHARD_GATHER_S,
 )
 from ringleader.node import views
-from ringleader.node.backup.source import Source
+from ringleader.node.backup.source import BackupSource
 from ringleader.node.console import locks as console_locks
 from ringleader.node.console.site import Console
 from ringleader.runtime import agent_host
@@ -76,7 +76,7 @@ from ringleader.services.locks.hosting import service as host
 from ringleader.services.store.machine import commands
 from ringleader.services.store.machine.keys import sweeping
 from ringleader.services.store.redis.requests import RequestLimits
-from ringleader.services.store.redis.server import ClientSettings, Server
+from ringleader.services.store.redis.server import ClientSettings, RedisServer
 from ringleader.storage.directory import Directory
 from ringleader.storage.wal import Wal
 
@@ -230,7 +230,7 @@ class Node:
             self.clock.drivers.append(repairs)
             self.shards = self.groups.shards
             self.scrubber = Scrubber(self.disk, self.wal.identity.tag)
-            self.backups = Source(self.groups.serving, self.locks, admission.disks.restored)
+            self.backups = BackupSource(self.groups.serving, self.locks, admission.disks.restored)
             self.server = self._server()
             self.agent_host = AgentHost(
                 admission, self.groups, self._use, self._schedule_turn, self._state
@@ -254,9 +254,9 @@ class Node:
 
     # --- assembly -------------------------------------------------------------------------------
 
-    def _server(self) -> Server:
+    def _server(self) -> RedisServer:
         config, bounds = self.config, self.config.limits
-        return Server(
+        return RedisServer(
             ClientSettings(
                 host=self.own.listen,
                 port=self.own.port,
@@ -306,7 +306,7 @@ class Node:
         self.locks.use(config, coming, has_moved=has_moved)
         self.observer.use(config)
         self.metrics.know({node.name: node.dc for node in config.nodes})
-        self.server.service.redirects.use(config)
+        self.server.state.redirects.use(config)
         self.valve.use(map)
         if self.admission.is_enrolled:
             self.door.use(map, config)
@@ -322,7 +322,9 @@ class Node:
         await listen(self.own, "peer_port", self.peers.start())
         await listen(self.own, "http_port", self.health.start(self.own.listen, self.own.http_port))
         await listen(self.own, "port", self.server.start())
-        await listen(self.own, "second_port", self.server.open_second(self.own.second_port))
+        await listen(
+            self.own, "second_port", self.server.listen_on_second_port(self.own.second_port)
+        )
         await listen(self.own, "locks_port", self.locks.start(self.contexts.locks))
         self.observer.start(self.disk.path)
         self.scrubber.start()
@@ -460,7 +462,7 @@ class Node:
         self._watch_disk()
         self.backups.poll()
         self.valve.poll()
-        self.server.service.redirects.poll()
+        self.server.state.redirects.poll()
         self.router.work.add(sweeping())
         self.router.expiry.poll(self.shards)
         changed, sizes = self.groups.changed(), self.groups.sizes
@@ -669,7 +671,7 @@ class Node:
         return node_state(self._status_with(ReplicaStates()))
 
     def _status_with(self, replicas: ReplicaStates) -> NodeStatus:
-        service, map = self.server.service, self.agent_host.agent.map
+        clients, map = self.server.state, self.agent_host.agent.map
         return self.observer.status() | NodeStatus(
             name=self.name,
             dc=self.dc,
@@ -691,7 +693,7 @@ class Node:
             replica_states=replicas,
             locks=self.locks.status(),
             peers={peer["name"]: peer for peer in self.peers.status()},
-            clients=views.clients(service),
+            clients=views.clients(clients),
             wal={
                 "batches": self.wal.batch_count,
                 "bytes": self.wal.written_bytes,
@@ -700,7 +702,7 @@ class Node:
                 "segments": self.wal.segment_count,
             },
             refused={
-                "client: no RESP": service.protocol_errors,
+                "client: no RESP": clients.protocol_errors,
                 **{f"peer: {reason}": count for reason, count in self.peers.refused.items()},
             },
             clock_ahead_s=self.clock.behind_ms / 1000,

@@ -64,7 +64,7 @@ class Reloader:
         node.loaded = config
         node.contexts.renew(contexts)
         node.observer.certificate_end_s = certificate.end_s
-        node.server.service.set_passwords(config.password, config.second_password)
+        node.server.state.set_passwords(config.password, config.second_password)
         node.locks.set_passwords(config)
         node.peers.auth.credentials.set_passwords(config.password, config.second_password)
         logs.set_level(config.log_level)

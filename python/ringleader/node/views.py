@@ -16,7 +16,7 @@ from ringleader.runtime.monitor.health import ShardStatus, known_lag
 from ringleader.runtime.monitor.metrics import resident_bytes
 from ringleader.runtime.monitor.state import cause
 from ringleader.runtime.peers.peers import Peers
-from ringleader.services.store.redis.state import Service
+from ringleader.services.store.redis.state import ServerState
 from ringleader.storage.wal import Wal
 
 
@@ -123,23 +123,23 @@ def info(
     }
 
 
-def clients(service: Service) -> dict[str, Any]:
+def clients(state: ServerState) -> dict[str, Any]:
     """The counters of clients, for the node's status."""
     return {
-        "connected": len(service.sessions),
-        "held_bytes": service.held_bytes,
-        "accepted": service.connections_count,
-        "commands": service.commands_count,
-        "failed_authentications": service.failed_authentications,
-        "failed": service.failed_connections,
+        "connected": len(state.sessions),
+        "held_bytes": state.held_bytes,
+        "accepted": state.connections_count,
+        "commands": state.commands_count,
+        "failed_authentications": state.failed_authentications,
+        "failed": state.failed_connections,
         "refused": {
-            "too many clients": service.rejected_connections,
-            "too slow to read": service.evicted_connections,
-            "too much held": service.crowded_connections,
-            "timed out": service.timed_out_connections,
-            "not authenticated": service.displaced_connections,
-            "web page": service.web_page_connections,
-            "protected mode": service.denied_connections,
+            "too many clients": state.rejected_connections,
+            "too slow to read": state.evicted_connections,
+            "too much held": state.memory_evicted_connections,
+            "timed out": state.timed_out_connections,
+            "not authenticated": state.displaced_connections,
+            "web page": state.web_page_connections,
+            "protected mode": state.denied_connections,
         },
     }
 

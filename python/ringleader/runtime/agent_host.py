@@ -33,7 +33,7 @@ from ringleader.runtime.membership.planner.requests import AdminReply, Describe,
 from ringleader.runtime.monitor.state import NodeState
 from ringleader.runtime.peers import admin
 from ringleader.runtime.registry import ReplicaRegistry
-from ringleader.services.store.machine.snapshots import State
+from ringleader.services.store.machine.snapshots import StoreState
 from ringleader.services.store.machine.store import Store
 
 #: Begins the node data of agents.
@@ -218,7 +218,7 @@ class AgentHost:
         replicas, number, (only,) = self.agent.replicas, group.number, group.replicas
 
         def bear() -> None:
-            state = State(generation=group.generation, slots=group.slots)
+            state = StoreState(generation=group.generation, slots=group.slots)
             keep = partial(replicas.keep, number, only.life, self._wake)
             self.prepare_split(number).finish(state, [only.member], keep)
 

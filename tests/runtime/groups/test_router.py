@@ -22,8 +22,8 @@ from ringleader.runtime.groups.router import UNCERTAIN, Router
 from ringleader.runtime.groups.routing import PENDING, Origin
 from ringleader.runtime.peers.codec import PeerResponse
 from ringleader.services.store.machine import internal
-from ringleader.services.store.redis.session import Session
-from ringleader.services.store.redis.state import Service
+from ringleader.services.store.redis.session import RedisSession
+from ringleader.services.store.redis.state import ServerState
 
 
 def code(replies: list[Any]) -> str:
@@ -944,7 +944,7 @@ def test_waits_of_clients_that_have_gone_are_dropped(group: NodeGroup) -> None:
 
 def test_a_session_that_is_closed_waits_for_nothing(group: NodeGroup) -> None:
     cluster: Any = group["a"]
-    session = Session(Service(group["a"].router, cluster), lambda session: None)
+    session = RedisSession(ServerState(group["a"].router, cluster), lambda session: None)
     session.receive(b"SET k v\r\n")
     group.settle()
     session.drain()

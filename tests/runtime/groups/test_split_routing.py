@@ -14,10 +14,10 @@ from support.node_group import NAMES, TICK_S, NodeGroup
 
 from ringleader.runtime.base.scheduler import Work
 from ringleader.runtime.config.slots import SLOTS, slot_of
-from ringleader.services.store.machine import halves
+from ringleader.services.store.machine import split_entries
 from ringleader.services.store.redis import cursors
-from ringleader.services.store.redis.session import Session
-from ringleader.services.store.redis.state import Service
+from ringleader.services.store.redis.session import RedisSession
+from ringleader.services.store.redis.state import ServerState
 
 MIDDLE = SLOTS // 2
 TABLE = [0] * MIDDLE + [1] * MIDDLE
@@ -29,7 +29,7 @@ class Client:
     def __init__(self, group: NodeGroup, name: str) -> None:
         cluster: Any = SimpleNamespace(name=name, level=SimpleNamespace(active=4))
         self.group = group
-        self.session = Session(Service(group[name].router, cluster), lambda session: None)
+        self.session = RedisSession(ServerState(group[name].router, cluster), lambda session: None)
 
     def send(self, *lines: str) -> None:
         for words in map(str.split, lines):
@@ -66,7 +66,9 @@ class Splitting(NodeGroup):
         self.links: dict[tuple[str, str], deque[Callable[[], None]]] = defaultdict(deque)
 
     def propose(self) -> None:
-        entry = halves.split_entry(self.parent.machine, 0, range(MIDDLE), range(MIDDLE, SLOTS))
+        entry = split_entries.split_entry(
+            self.parent.machine, 0, range(MIDDLE), range(MIDDLE, SLOTS)
+        )
         self.parent.driver.propose([entry], lambda outcome: None)
 
     def tell(self, name: str) -> None:
@@ -75,9 +77,9 @@ class Splitting(NodeGroup):
     def bear(self) -> None:
         for node in self.nodes.values():
             parent: Any = node.router.shards[0]
-            if parent and parent.machine.seed and not node.router.shards[1]:
+            if parent and parent.machine.child_state and not node.router.shards[1]:
                 child: Any = node._shard(1)
-                child.machine.adopt(parent.machine.seed)
+                child.machine.adopt(parent.machine.child_state)
                 node.router.add(child)
 
     def split(self, told: tuple[str, ...] = NAMES) -> None:

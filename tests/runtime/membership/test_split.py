@@ -155,7 +155,7 @@ def test_all_crash_while_they_save_the_child_and_no_coordinator_returns(make):
     for host in world.up.values():
         host.is_slow = True
     world.submit(requests.Split(2))
-    world.until(lambda: all(host.drivers[0].machine.seed for host in world.up.values()))
+    world.until(lambda: all(host.drivers[0].machine.child_state for host in world.up.values()))
     world.run(1)
     assert all(1 in host.files and 1 not in host.drivers for host in world.up.values())
     world.loses = lambda to, group, message: group == MAP_GROUP
@@ -213,7 +213,7 @@ def prepare_without(world, name):
 
 
 def is_unprepared(host):
-    return not (1 in host.files or 1 in host.kept.held or host.drivers[0].machine.division)
+    return not (1 in host.files or 1 in host.kept.held or host.drivers[0].machine.prepared_split)
 
 
 @pytest.mark.parametrize("event", ["nothing", "restart", "long wait"])

@@ -9,7 +9,7 @@ from services.locks import frames as f
 from services.locks.lone import Client, Lone, restored
 
 from ringleader.consensus.ready import BytesSource
-from ringleader.node.backup.restore import renewed_cell
+from ringleader.node.backup.restore import cell_without_sessions
 from ringleader.services.locks import commands as c
 
 
@@ -110,4 +110,6 @@ def test_a_restored_backup_has_no_deadlines(lone: Lone, ann: Client) -> None:
     ann.close()
     lone.wait(1)
     assert lone.machine.recorded.deadlines
-    assert not restored(renewed_cell(BytesSource(lone.machine.snapshot()), 1)).recorded.number
+    assert not restored(
+        cell_without_sessions(BytesSource(lone.machine.snapshot()), 1)
+    ).recorded.number

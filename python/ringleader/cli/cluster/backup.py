@@ -23,8 +23,8 @@ from ringleader.errors import OutputExists, SettingError
 from ringleader.limits import CELL_GROUP
 
 if TYPE_CHECKING:
-    from ringleader.node.backup.file import Backup, Report, Writer
-    from ringleader.node.backup.salvage import Known
+    from ringleader.node.backup.file import Backup, BackupWriter, ReportProgress
+    from ringleader.node.backup.salvage import KnownLayout
     from ringleader.runtime.config.cluster import ClusterConfig
 
 LOSS_WARNING = (
@@ -201,14 +201,14 @@ def restore(
 
 
 @contextlib.contextmanager
-def writing(path: Path) -> Iterator[Writer]:
+def writing(path: Path) -> Iterator[BackupWriter]:
     """A writer of a new file that only its owner can read.  If the block fails, nothing stays."""
-    from ringleader.node.backup.file import Writer
+    from ringleader.node.backup.file import BackupWriter
     from ringleader.storage import durable
 
     _check_free(path)
     with replacing(str(path), mode=0o600) as file:
-        yield Writer(path, file)
+        yield BackupWriter(path, file)
         _check_free(path)
     durable.sync_names(path.parent)
 
@@ -218,9 +218,9 @@ def _check_free(path: Path) -> None:
         raise OutputExists(f"{path}: exists, and a backup replaces nothing: choose another name")
 
 
-def read_map(directory: Path) -> Known | None:
+def read_map(directory: Path) -> KnownLayout | None:
     """What a salvage needs of a directory's cluster map."""
-    from ringleader.node.backup.salvage import Known
+    from ringleader.node.backup.salvage import KnownLayout
     from ringleader.runtime.config.outline import GroupOutline
     from ringleader.runtime.datadir import identity, replica_ids
     from ringleader.runtime.membership.map import map_file
@@ -243,7 +243,7 @@ def read_map(directory: Path) -> Known | None:
     members = {
         n: replica_ids.member(name, it.life) for n, it in state.held.items() if not it.is_out
     }
-    return Known(map.epoch, map.head.admin_key, places, coming, members)
+    return KnownLayout(map.epoch, map.head.admin_key, places, coming, members)
 
 
 def _client_config(file: str) -> ClusterConfig:
@@ -256,7 +256,7 @@ def _client_config(file: str) -> ClusterConfig:
 
 
 @contextlib.contextmanager
-def reporting() -> Iterator[Report]:
+def reporting() -> Iterator[ReportProgress]:
     """Show progress on a terminal.  Signals raise, so that partial files are removed."""
     with signals_unwind(), working("beginning") as bar:
         yield lambda step, done, of: bar.update(done, of, f"{step}: {done} of {of}")

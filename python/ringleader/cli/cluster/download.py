@@ -10,7 +10,7 @@ from typing import Any
 from ringleader.cli.cluster.resp import RespConnection, RespError, describe_error, tls
 from ringleader.errors import FormatError, SettingError, StorageError
 from ringleader.limits import CELL_GROUP
-from ringleader.node.backup.file import Report, Writer, name_of
+from ringleader.node.backup.file import BackupWriter, ReportProgress, name_of
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.layout import ShardLayout
@@ -30,7 +30,7 @@ class Download:
     def __init__(
         self,
         config: ClusterConfig,
-        writer: Writer,
+        writer: BackupWriter,
         *,
         with_locks: bool,
         prefer: tuple[str, ...],
@@ -47,7 +47,7 @@ class Download:
         self._ranks = dict.fromkeys(prefer, -1)
         self._restored: bytes | None = None
 
-    async def run(self, report: Report) -> None:
+    async def run(self, report: ReportProgress) -> None:
         """Write all groups.
 
         Raises:

@@ -22,7 +22,7 @@ from ringleader.errors import OutputExists, SettingError
 from ringleader.limits import CELL_GROUP
 
 if TYPE_CHECKING:
-    from ringleader.node.backup.file import Backup, Report
+    from ringleader.node.backup.file import Backup, ReportProgress
     from ringleader.runtime.config.cluster import ClusterConfig
 
 
@@ -137,7 +137,12 @@ def _check_addresses(config: ClusterConfig, copies: Sequence[Path]) -> None:
 
 
 def _build(
-    config: ClusterConfig, copies: Sequence[Path], work: Path, report: Report, *, allow_empty: bool
+    config: ClusterConfig,
+    copies: Sequence[Path],
+    work: Path,
+    report: ReportProgress,
+    *,
+    allow_empty: bool,
 ) -> Backup:
     """Write the directory of each new node into `work`.  The copies are only read."""
     from ringleader.node.backup.file import Backup

@@ -34,10 +34,10 @@ _TAIL: Final = struct.Struct("<I32s")
 
 _Natural: TypeAlias = Annotated[int, Meta(ge=0, lt=2**61)]
 #: Is told the current step, how many groups are done, and how many there are.
-Report: TypeAlias = Callable[[str, int, int], None]
+ReportProgress: TypeAlias = Callable[[str, int, int], None]
 
 
-class Part(msgspec.Struct, frozen=True):
+class GroupSnapshot(msgspec.Struct, frozen=True):
     """The snapshot of a group, from `node`, after entry `index`, with `count` keys or znodes."""
 
     group: _Natural
@@ -56,7 +56,7 @@ class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
     shards: Annotated[int, Meta(ge=1, le=SHARDS_MAX)]
     began: Annotated[int, Meta(ge=0, lt=2**35)]
     doubtful: list[int]
-    parts: list[Part]
+    parts: list[GroupSnapshot]
     slots: tuple[tuple[_Natural, _Natural], ...] = ()
 
 
@@ -136,7 +136,7 @@ class Backup:
         ):
             raise FormatError(f"{path}: damaged: its manifest does not match its content")
 
-    def verify(self, report: Report) -> None:
+    def verify(self, report: ReportProgress) -> None:
         """Check every byte, and load one group after the other as a node would.
 
         Raises:
@@ -158,14 +158,14 @@ class Backup:
             del machine
 
 
-class Writer:
+class BackupWriter:
     """Writes the `file` that will be `path`.  For each group in order: `begin`, `add`, `end`."""
 
     def __init__(self, path: Path, file: IO[bytes]) -> None:
         self.doubtful: list[int] = []
         self._path, self._file = path, file
         self._began = int(time.time())
-        self._parts: list[Part] = []
+        self._parts: list[GroupSnapshot] = []
         self._shards: Sequence[ShardLayout] = ()
         self._start = file.write(_HEAD)
         self._digest = hashlib.sha256()
@@ -198,10 +198,10 @@ class Writer:
 
     def end(self, group: int, node: str, index: int, count: int) -> None:
         size = self._file.tell() - self._start
-        self._parts.append(Part(group, node, index, count, size, self._digest.hexdigest()))
+        self._parts.append(GroupSnapshot(group, node, index, count, size, self._digest.hexdigest()))
         self._start += size
 
-    def finish(self, cluster: str, report: Report) -> None:
+    def finish(self, cluster: str, report: ReportProgress) -> None:
         """Make the file durable, and read it back."""
         shards = sum(part.group != CELL_GROUP for part in self._parts)
         is_split = any(it.generation for it in self._shards)

@@ -13,15 +13,18 @@ from ringleader.limits import STORE_STEP_BYTES, STORE_STEP_ITEMS
 from ringleader.node.backup.file import Backup, new_store
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.config.slots import shard_ranges
-from ringleader.services.store.machine.snapshots import State
+from ringleader.services.store.machine.snapshots import StoreState
 from ringleader.services.store.machine.store import Store
 
 
-def gathered(slots: range, stores: Iterable[Store | State]) -> Store:
+def gathered(slots: range, stores: Iterable[Store | StoreState]) -> Store:
     """A store that was never split, and has no watches.  It shares its keys with `stores`."""
-    state = State()
+    state = StoreState()
     for each in stores:
-        state.now, state.mark = max(state.now, each.now), max(state.mark, each.mark)
+        state.now, state.watch_version = (
+            max(state.now, each.now),
+            max(state.watch_version, each.watch_version),
+        )
         upper = keyspace.Keyspace()
         _divide(each.data, slots.start, keyspace.Keyspace(), upper)
         _divide(upper, slots.stop, state.data, keyspace.Keyspace())
@@ -42,7 +45,7 @@ def from_backup(slots: range, backup: Backup) -> Store:
     return gathered(slots, map(loaded, groups))
 
 
-class Halves:
+class PendingSplits:
     """Keeps what stores hold beyond their shards, for children that had not begun yet.
 
     Args:
@@ -51,13 +54,13 @@ class Halves:
 
     def __init__(self, born: int) -> None:
         self._born = [range(first, last + 1) for first, last in shard_ranges(born)]
-        self._spare: list[tuple[range, Store | State]] = []
+        self._spare: list[tuple[range, Store | StoreState]] = []
 
     def own(self, spec: ShardLayout, store: Store) -> Store:
         """The keys of this shard.  Its store may be before, in or after a split."""
-        if store.generation == spec.generation and store.seed is None:
+        if store.generation == spec.generation and store.child_state is None:
             return store
-        parts: list[Store | State] = [store, *filter(None, [store.seed])]
+        parts: list[Store | StoreState] = [store, *filter(None, [store.child_state])]
         self._spare += [(each.slots or self._born[spec.number], each) for each in parts]
         return gathered(spec.slots, parts)
 

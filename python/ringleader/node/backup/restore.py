@@ -29,7 +29,7 @@ from ringleader.consensus.ready import (
 )
 from ringleader.errors import OutputExists, SettingError
 from ringleader.limits import BACKUP_PIECE_BYTES, CELL_GROUP, RESTORE_AGE_S_MAX, RESTORE_SKEW_S_MAX
-from ringleader.node.backup.file import Backup, Report, pieces
+from ringleader.node.backup.file import Backup, ReportProgress, pieces
 from ringleader.node.backup.gather import from_backup
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import identity
@@ -46,7 +46,12 @@ ZXIDS_PER_SECOND: Final = 2**20
 
 
 def restore(
-    backup: Backup, config: ClusterConfig, name: str, directory: Path, token: int, report: Report
+    backup: Backup,
+    config: ClusterConfig,
+    name: str,
+    directory: Path,
+    token: int,
+    report: ReportProgress,
 ) -> None:
     """Verify the backup, and write the directory of node `name`.  A failure leaves it empty.
 
@@ -60,7 +65,7 @@ def restore(
     sources = dict(backup.sources)
     cell = config.cell.replicas if config.cell else ()
     if cell:
-        sources[CELL_GROUP] = BytesSource(renewed_cell(sources.get(CELL_GROUP), token))
+        sources[CELL_GROUP] = BytesSource(cell_without_sessions(sources.get(CELL_GROUP), token))
     term = 1 if config.consensus == "raft" else next_ballot(0, 0)
     specs, log = config.groups_of(name), directory / "log"
     durable.make_directory(directory)
@@ -110,7 +115,7 @@ def _check(backup: Backup, config: ClusterConfig, directory: Path, token: int) -
         )
 
 
-def renewed_cell(source: SnapshotSource | None, token: int) -> bytes:
+def cell_without_sessions(source: SnapshotSource | None, token: int) -> bytes:
     """A cell's snapshot without sessions, and with a zxid above all earlier fencing tokens.
 
     A session that stayed could hold a lock that it has given up since the backup.

@@ -25,8 +25,8 @@ from ringleader.errors import (
     StorageError,
 )
 from ringleader.limits import CELL_GROUP, SHARDS_MAX
-from ringleader.node.backup.file import Backup, Report, Writer, machine_of, name_of
-from ringleader.node.backup.gather import Halves, from_backup
+from ringleader.node.backup.file import Backup, BackupWriter, ReportProgress, machine_of, name_of
+from ringleader.node.backup.gather import PendingSplits, from_backup
 from ringleader.runtime.config.outline import GroupOutline
 from ringleader.runtime.config.slots import shard_ranges
 from ringleader.runtime.datadir import identity
@@ -38,7 +38,7 @@ from ringleader.storage.examine import ExaminedDisk
 from ringleader.storage.recovery import Recovery
 
 
-class Known(NamedTuple):
+class KnownLayout(NamedTuple):
     """What a directory knows of its cluster.
 
     Attributes:
@@ -58,7 +58,7 @@ class Known(NamedTuple):
 class _Survivor:
     """The content of a directory.  Its data is only read."""
 
-    def __init__(self, directory: Path, read_map: Callable[[Path], Known | None]) -> None:
+    def __init__(self, directory: Path, read_map: Callable[[Path], KnownLayout | None]) -> None:
         self.directory = directory
         if not (directory / identity.FILE_NAME).exists():
             raise IdentityError(
@@ -96,15 +96,15 @@ class _Survivor:
         self.born = self._as_born()
         self.known = read_map(directory) or self.born
 
-    def _as_born(self) -> Known:
+    def _as_born(self) -> KnownLayout:
         ends = [(first, last + 1) for first, last in shard_ranges(self.cluster.shards)]
         places = dict(enumerate(map(GroupOutline, self.cluster.sets, ends)))
         if identity.CELL in self.fields:
             places[CELL_GROUP] = GroupOutline(tuple(self.fields[identity.CELL]))
         whole = self.groups.keys() - self.refetch.shards
-        return Known(0, b"", places, {}, dict.fromkeys(whole, self.name))
+        return KnownLayout(0, b"", places, {}, dict.fromkeys(whole, self.name))
 
-    def is_kin(self, other: _Survivor) -> bool:
+    def is_same_cluster(self, other: _Survivor) -> bool:
         """Whether both have one history, as far as their identities tell."""
         mine, theirs = (set(each.fields.get(identity.INITIAL_DISKS, ())) for each in (self, other))
         shares = any({self.name, other.name} <= set(names) for names in self.cluster.sets)
@@ -118,13 +118,13 @@ class _Survivor:
 
 def salvage(
     directories: Sequence[Path],
-    writer: Writer,
-    report: Report,
+    writer: BackupWriter,
+    report: ReportProgress,
     *,
     with_locks: bool,
     older: Backup | None,
     allow_empty: bool,
-    read_map: Callable[[Path], Known | None] = lambda directory: None,
+    read_map: Callable[[Path], KnownLayout | None] = lambda directory: None,
 ) -> str:
     """Write all groups, and return the cluster's name.
 
@@ -138,7 +138,7 @@ def salvage(
         report("reading logs", len(survivors), len(directories))
         new = _Survivor(directory, read_map)
         for other in survivors:
-            if new.name == other.name or not new.is_kin(other):
+            if new.name == other.name or not new.is_same_cluster(other):
                 raise IdentityError(f"{other.directory}, {directory}: not two nodes of one cluster")
         survivors.append(new)
     cluster = survivors[0].cluster
@@ -153,7 +153,7 @@ def salvage(
             raise SettingError(f"{older.path}: is a backup of another cluster")
         older.verify(report)
     writer.use(shards)
-    halves, lost = Halves(cluster.shards), []
+    halves, lost = PendingSplits(cluster.shards), []
     for done, spec in enumerate(specs):
         report("copying", done, len(specs))
         group, index, machine = spec.number, 0, machine_of(spec.number)

@@ -63,7 +63,7 @@ class _Transfer:
         return bytes(piece)
 
 
-class Source:
+class BackupSource:
     """The transfers of a node.  `restored` is that of `disks.Disks`."""
 
     def __init__(self, groups: Mapping[int, Shard], locks: LockService, restored: bytes) -> None:

@@ -85,7 +85,7 @@ class Access:
         if config.tls.clients and not is_local:
             why = "Clients use TLS, and this port has none: it takes no password over the network."
             return Verdict("closed", f"{why} Use a tunnel: {tunnel}")
-        if not server.service.has_password:
+        if not server.state.has_password:
             # Whatever `protected_mode` says: a firewall may guard only the clients' ports.
             why = "Without a password, only the node's own machine sees this."
             closed = Verdict("closed", f"{why} Set password_file, or use a tunnel: {tunnel}")
@@ -95,8 +95,8 @@ class Access:
         address = host_of(request.peer)
         if wait_s := self._guesses.wait_s(address):  # not even looked at, or guessing would go on
             return Verdict("password", f"Too many wrong passwords. Wait {int(wait_s) + 1} s.")
-        if server.service.is_password(given):
+        if server.state.is_password(given):
             return Verdict("open")
         self._guesses.note_wrong(address)
-        server.service.failed_authentications += 1
+        server.state.failed_authentications += 1
         return Verdict("password", "That is not the cluster's password.")

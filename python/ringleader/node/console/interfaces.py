@@ -11,7 +11,7 @@ from ringleader.runtime.monitor.health import NodeStatus, ShardStatus
 from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.peers.peers import Peers
 from ringleader.services.locks.hosting import service
-from ringleader.services.store.redis.server import Server
+from ringleader.services.store.redis.server import RedisServer
 
 
 class Host(Protocol):
@@ -23,7 +23,7 @@ class Host(Protocol):
     metrics: Metrics
     peers: Peers
     router: Router
-    server: Server
+    server: RedisServer
 
     def own_status(self) -> NodeStatus: ...
     def shard_statuses(self) -> Iterator[ShardStatus]: ...

@@ -32,7 +32,7 @@ from ringleader.runtime.membership.moves.leader import leads
 from ringleader.runtime.membership.moves.local_replicas import Replicas
 from ringleader.runtime.membership.moves.messages import Report
 from ringleader.runtime.membership.planner import jobs
-from ringleader.services.store.machine import halves
+from ringleader.services.store.machine import split_entries
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.split_log import SplitLog
 
@@ -213,7 +213,9 @@ class Splitter:
         if (store := self._store(parent.number)) is not None:
             store.on_split = self._bear
             if store.generation + 1 == parent.generation:
-                entry = halves.split_entry(store, store.generation, parent.slots, child.slots)
+                entry = split_entries.split_entry(
+                    store, store.generation, parent.slots, child.slots
+                )
                 self._propose(parent.number, entry)
         self._bear()
         self._campaign(child)
@@ -230,9 +232,11 @@ class Splitter:
             store, group = self._store(number), self._map.groups.get(number)
             if store is None or group is None:
                 continue
-            if store.seed is not None:
+            if store.child_state is not None:
                 if store.generation == group.generation and number not in self._map.splitting:
-                    self._propose(number, halves.head(halves.RELEASE, store.generation))
+                    self._propose(
+                        number, split_entries.head(split_entries.RELEASE, store.generation)
+                    )
             elif not self._map.policy.shards:  # until then, children need the disk more
                 saved = driver.core.snapshot
                 if store.released > (saved.index if saved else 0):
@@ -249,7 +253,7 @@ class Splitter:
     def _propose(self, number: int, entry: bytes) -> None:
         def done(outcome: Outcome) -> None:
             self._proposing.discard(number)
-            if outcome.kind == "applied" and (store := self._store(number)) and store.seed:
+            if outcome.kind == "applied" and (store := self._store(number)) and store.child_state:
                 # Followers learn of a commit from the next entry, or else only from a heartbeat.
                 driver.propose((store.encode(0, []),), lambda outcome: None)
 
@@ -288,7 +292,7 @@ class Splitter:
         draft, self._draft = self._draft, None
         assert draft is not None
         if store := self._store(draft.parent):
-            store.division = None
+            store.prepared_split = None
         if draft.split_log:
             draft.split_log.abandon()
         self._replicas.discard(draft.child)
@@ -298,12 +302,14 @@ class Splitter:
             return
         parent, child = self._pair
         store, own = self._store(parent.number), child.on(self._host.name)
-        if own and store and store.seed and store.generation == child.generation:
+        if own and store and store.child_state and store.generation == child.generation:
             draft = self._drafted(parent.number, child.number)
             if draft and draft.split_log:
                 self._draft = None  # it goes on whatever the map says next
                 keep = partial(self._replicas.keep, child.number, own.life, self._on_born)
-                draft.split_log.finish(store.seed, [each.member for each in child.replicas], keep)
+                draft.split_log.finish(
+                    store.child_state, [each.member for each in child.replicas], keep
+                )
 
     def _on_born(self) -> None:
         self._report()

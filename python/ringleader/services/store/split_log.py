@@ -18,12 +18,12 @@ from ringleader.consensus.pacing import Pacer, Take
 from ringleader.consensus.paxos.ballot import next_ballot
 from ringleader.consensus.ready import BytesSource, HardState, Ready, Snapshot
 from ringleader.limits import SNAPSHOT_PIECE_BYTES, STORE_STEP_BYTES
-from ringleader.services.store.machine.division import Division
-from ringleader.services.store.machine.snapshots import Cut, Layers, State
+from ringleader.services.store.machine.prepared_splits import PreparedSplit
+from ringleader.services.store.machine.snapshots import LayeredSnapshot, StoreCut, StoreState
 from ringleader.services.store.machine.store import Store
 from ringleader.storage.group_log import GroupLog
 
-_Job = Generator[None, None, Cut]
+_Job = Generator[None, None, StoreCut]
 #: Under heavy writes, layers never get small.
 _LAYERS_AWAITED: Final = 8
 
@@ -42,10 +42,10 @@ class SplitLog:
         self.recovered = Recovered(HardState(term, None, 1), Log(1, term), self._snapshot)
         self._storage = storage
         self._pacer = pacer
-        self._layers = Layers()
+        self._layers = LayeredSnapshot()
         #: The layers that are due, and the one that is being written.
         self._jobs: deque[_Job] = deque()
-        self._cut: Cut | None = None
+        self._cut: StoreCut | None = None
         #: Set while all layers so far are durable.
         self._idle: Take | None = None
         self._done: Callable[[], None] | None = None
@@ -69,22 +69,24 @@ class SplitLog:
         """Bring the parent's halves and the file up to date, unless that is under way."""
         if self._idle is None or self._is_full:
             return
-        if parent.division is None or parent.division.middle != middle:
-            parent.division = Division(middle)
+        if parent.prepared_split is None or parent.prepared_split.middle != middle:
+            parent.prepared_split = PreparedSplit(middle)
         for _ in range(1 if self._layers.sizes else 2):
-            self._jobs.append(self._following(parent, parent.division))
+            self._jobs.append(self._following(parent, parent.prepared_split))
         self._go_on()
 
-    def finish(self, seed: State, members: Sequence[str], done: Callable[[], None]) -> None:
+    def finish(
+        self, child_state: StoreState, members: Sequence[str], done: Callable[[], None]
+    ) -> None:
         """End the snapshot as one of this state.  `members` are the ids of all replicas."""
-        self.store.adopt(seed)
+        self.store.adopt(child_state)
         self._snapshot.membership, self._done = Membership(members), done
         # A local snapshot needs an entry to replace.  A received one would need its checksum first.
         log, ready = Log(), Ready(1)
         log.append(self._snapshot.term, [self.store.encode(0, [])])
         ready.hard_state, ready.block = self.recovered.hard_state, log.block(1, 2)
         self._storage.write(ready, lambda ready: None)
-        self._jobs.append(self._layers.cutting(seed.data, seed))
+        self._jobs.append(self._layers.next_layer(child_state.data, child_state))
         self._go_on()
 
     def abandon(self) -> None:
@@ -92,9 +94,9 @@ class SplitLog:
         self._is_abandoned = True
         self._go_on()
 
-    def _following(self, parent: Store, division: Division) -> _Job:
-        yield from division.following(parent)
-        return (yield from self._layers.cutting(division.upper))
+    def _following(self, parent: Store, prepared_split: PreparedSplit) -> _Job:
+        yield from prepared_split.catch_up(parent)
+        return (yield from self._layers.next_layer(prepared_split.upper))
 
     def _go_on(self) -> None:
         take, self._idle = self._idle, None

@@ -157,7 +157,7 @@ def overdue(monkeypatch: pytest.MonkeyPatch) -> Shard:
 
 def test_keys_that_are_due_and_still_there_are_not_seen(monkeypatch: pytest.MonkeyPatch) -> None:
     shard = overdue(monkeypatch)
-    version = shard.store.mark
+    version = shard.store.watch_version
     shard.now += 50
     replies = shard.batch(
         [
@@ -367,11 +367,11 @@ def test_a_watch_ends(shard: Shard) -> None:
     shard.now += 1
     assert execute(shard, [(b"k", version)]) is NULL_ARRAY
     assert execute(shard, [(b"other", version)]) == []
-    assert list(shard.store.armed) == [b"other"]
+    assert list(shard.store.watched) == [b"other"]
     shard.now += WATCH_MS
     shard.batch([])
-    assert not shard.store.armed
-    assert not shard.store.armed_until
+    assert not shard.store.watched
+    assert not shard.store.watched_until
 
 
 def test_too_many_watched_keys(shard: Shard, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -379,12 +379,12 @@ def test_too_many_watched_keys(shard: Shard, monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(internal, "WATCHED_KEYS_MAX", 3)
     first = shard.line("WATCH a b")
     second = shard.line("WATCH c d")
-    assert list(shard.store.armed_until) == [b"b", b"c", b"d"]
-    assert shard.store.armed.keys() == shard.store.armed_until.keys()
+    assert list(shard.store.watched_until) == [b"b", b"c", b"d"]
+    assert shard.store.watched.keys() == shard.store.watched_until.keys()
     assert shard(*exec_args([(b"a", first)], [])) is NULL_ARRAY
     assert shard(*exec_args([(b"b", first), (b"d", second)], [])) == []
     assert shard.line("WATCH a b c c") == second + 1
-    assert list(shard.store.armed_until) == [b"a", b"b", b"c"]
+    assert list(shard.store.watched_until) == [b"a", b"b", b"c"]
     assert shard(*exec_args([(b"a", first)], [])) is NULL_ARRAY, "it was watched anew since"
     assert isinstance(shard.line("WATCH a b c d"), ReplyError)
 

@@ -21,7 +21,7 @@ from ringleader.errors import FormatError, VersionError
 from ringleader.kernels import hashing
 from ringleader.limits import BATCH_COMMANDS_MAX, EXPIRED_KEYS_MAX, WATCH_MS
 from ringleader.runtime.base.replies import NULL_ARRAY, ReplyError, pack
-from ringleader.services.store.machine import halves, internal
+from ringleader.services.store.machine import internal, split_entries
 from ringleader.services.store.machine import store as store_module
 from ringleader.services.store.machine.commands import COMMANDS, INTERNAL
 from ringleader.services.store.machine.store import (
@@ -67,8 +67,9 @@ def entries_of(steps: list[tuple[int, list[list[bytes]]]]) -> list[tuple[int, by
 
 def state(store: Store) -> Any:
     return (
-        store.now, store.applied, store.data, store.expires, store.size, store.mark, store.armed,
-        list(store.armed_until.items()),
+        store.now, store.applied, store.data, store.expires, store.size, store.watch_version,
+        store.watched,
+        list(store.watched_until.items()),
     )  # fmt: skip
 
 
@@ -78,10 +79,12 @@ def check_invariants(store: Store) -> None:
     overdue = sum(moment <= store.now for moment in store.expires.values())
     assert not overdue or store_module.EXPIRED_KEYS_MAX < 5
     assert {} not in store.data.values()
-    assert store.armed.keys() == store.armed_until.keys()
-    assert list(store.armed_until.values()) == sorted(store.armed_until.values())
-    assert all(mark <= store.mark for mark in store.armed.values())
-    assert all(store.now < moment <= store.now + WATCH_MS for moment in store.armed_until.values())
+    assert store.watched.keys() == store.watched_until.keys()
+    assert list(store.watched_until.values()) == sorted(store.watched_until.values())
+    assert all(watch_version <= store.watch_version for watch_version in store.watched.values())
+    assert all(
+        store.now < moment <= store.now + WATCH_MS for moment in store.watched_until.values()
+    )
     assert store.next_due_ms == min(store.expires.values(), default=None)
     assert store.faults == 0
 
@@ -321,17 +324,17 @@ def refuse_or_apply(payload: bytes) -> None:
     """Bytes are a batch or none; the store says the same, and stays whole."""
     store = Store()
     store.apply([(1, encode_batch(9, [[b"SET", b"k", b"v"]]))])
-    before, head = store.data.copy(), halves.head(halves.BATCH, 0)
+    before, head = store.data.copy(), split_entries.head(split_entries.BATCH, 0)
     try:
         decoded = decode_batch(payload.removeprefix(head))
     except FormatError:
         (replies,) = store.apply([(2, payload)])
-        if payload.startswith(halves.MARK) and not payload.startswith(head):
+        if payload.startswith(split_entries.MARK) and not payload.startswith(head):
             assert replies is None, "no client waits for an entry of a split"
         else:
             assert [type(reply) for reply in replies] == [ReplyError]
             assert store.faults == 1
-        other_half = store.seed.data if store.seed else {}
+        other_half = store.child_state.data if store.child_state else {}
         assert dict(store.data.items()) | dict(other_half.items()) == dict(before.items())
     else:
         replies = store.apply([(2, payload)])[0]
@@ -341,7 +344,7 @@ def refuse_or_apply(payload: bytes) -> None:
 
 
 @given(st.binary(max_size=60))
-@example(halves.MARK)
+@example(split_entries.MARK)
 def test_any_bytes_as_a_batch(payload: bytes) -> None:
     refuse_or_apply(payload)
 
@@ -350,7 +353,7 @@ def test_any_bytes_as_a_batch(payload: bytes) -> None:
 @example(b"B\0", encode_batch(10, [[b"GET", b"k"]]))
 @example(b"S\0", struct.pack("<3H", 0, 1, 16384))
 def test_any_bytes_after_the_mark_of_a_split(kind: bytes, rest: bytes) -> None:
-    refuse_or_apply(halves.MARK + kind + rest)
+    refuse_or_apply(split_entries.MARK + kind + rest)
 
 
 @pytest.mark.parametrize(
@@ -537,10 +540,10 @@ def test_the_format_of_a_snapshot() -> None:
     fields = b"\x81" + text(b"f") + text(b"v")
     data = b"\x82" + text(b"h") + fields + text(b"s") + text(b"x")
     expires = b"\x81" + text(b"s") + b"\xcd" + struct.pack(">H", 1500)
-    armed = b"\x81" + text(b"s") + b"\x02"
+    watched = b"\x81" + text(b"s") + b"\x02"
     until = b"\x81" + text(b"s") + b"\xcd" + struct.pack(">H", 61_000)
     now = b"\xcd" + struct.pack(">H", 1000)
-    body = b"\x97" + now + b"\x05\x02" + data + expires + armed + until
+    body = b"\x97" + now + b"\x05\x02" + data + expires + watched + until
     snapshot = b"RLSTORE\x01" + hashing.crc32c(body).to_bytes(4, "little") + body
     store = Store()
     store.restore(BytesSource(snapshot))

@@ -9,15 +9,15 @@ from unittest import mock
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
-from node.conversation import Error, replies_in
-from node.fake_loop import FakeLoop, FakeTransport, Log
-from node.fake_router import FakeRouter
+from services.store.redis.conversation import Error, replies_in
+from services.store.redis.fake_loop import FakeLoop, FakeTransport, Log
+from services.store.redis.fake_router import FakeRouter
 from support.resp import encoded
 
 from ringleader.limits import CLIENT_SLICE_SECONDS
 from ringleader.services.store.redis.requests import RequestLimits
-from ringleader.services.store.redis.server import ClientSettings, Connection, Server
-from ringleader.services.store.redis.turn import Turn
+from ringleader.services.store.redis.server import ClientSettings, RedisConnection, RedisServer
+from ringleader.services.store.redis.turn import TurnBudget
 
 COMMANDS = [
     encoded(*text.split())
@@ -66,7 +66,7 @@ class ConnectionMachine(RuleBasedStateMachine):
             self.small.enter_context(mock.patch(f"ringleader.services.store.redis.{name}", value))
         self.log = Log()
         self.router = FakeRouter(deferred=True)
-        self.server = Server(
+        self.server = RedisServer(
             ClientSettings(
                 password=self.password,
                 unanswered_max=8,
@@ -81,9 +81,9 @@ class ConnectionMachine(RuleBasedStateMachine):
         self.server.loop = self.loop  # type: ignore[assignment]
         # Each look at the clock takes so long that a client's time is soon over.
         clock = itertools.count(1)
-        turn = Turn(self.loop.call_soon, lambda: next(clock) * CLIENT_SLICE_SECONDS / 3)
-        self.server.service.turn = turn
-        self.connection = Connection(self.server)
+        turn = TurnBudget(self.loop.call_soon, lambda: next(clock) * CLIENT_SLICE_SECONDS / 3)
+        self.server.state.turn = turn
+        self.connection = RedisConnection(self.server)
         self.transport = FakeTransport(self.connection)
         self.connection.connection_made(self.transport)
         self.ended = False
@@ -142,12 +142,12 @@ class ConnectionMachine(RuleBasedStateMachine):
     @rule()
     def kill(self) -> None:
         assert self.connection.session is not None
-        self.connection.session.cut_off()
+        self.connection.session.kill()
 
     @precondition(alive)
-    @rule(is_held_up=st.booleans())
-    def others_hold_much(self, is_held_up: bool) -> None:
-        self.connection.hold_up(is_held_up)
+    @rule(is_throttled=st.booleans())
+    def others_hold_much(self, is_throttled: bool) -> None:
+        self.connection.set_throttled(is_throttled)
 
     @precondition(alive)
     @rule()
@@ -173,7 +173,7 @@ class ConnectionMachine(RuleBasedStateMachine):
 
     def teardown(self) -> None:
         """When all is committed and read, nothing is left unanswered."""
-        self.connection.hold_up(False)
+        self.connection.set_throttled(False)
         for _ in range(200):
             self.router.commit()
             self.loop.turn()

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from node.conversation import Talk
-from node.fake_router import FakeRouter
+from services.store.redis.conversation import Talk
+from services.store.redis.fake_router import FakeRouter
 
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups.routing import NodeView, ShardView, Topology
@@ -91,7 +91,7 @@ class TestShards:
 class TestNodes:
     def test_lines_as_redis_writes_them(self) -> None:
         talk = Talk(Elsewhere("e2", "eu", FIRST, SECOND, down=("a1",)))
-        now = int(talk.service.clock_s())
+        now = int(talk.state.clock_s())
         lines = talk.line("CLUSTER NODES").decode().splitlines()
         words = [line.split(" ") for line in lines]
         for row in words:

@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
-from node.conversation import Talk
+from services.store.redis.conversation import Talk
 
 from ringleader.limits import MOVED_SECONDS
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.parse import parse_config
-from ringleader.services.store.redis.session import Session
+from ringleader.services.store.redis.session import RedisSession
 
 #: Of the key "b", which is in shard 0.  "a" is not.
 MOVED = "MOVED 3300 eu-2:7"
@@ -26,8 +26,8 @@ class Client(Talk):
         super().__init__(clock_s=lambda: self.now_s)
         router: Any = self.router
         router.known_leader = lambda number: self.leader
-        self.service.second_port = 7
-        self.session = Session(self.service, self.woken.append, local_address=f"eu-1:{port}")
+        self.state.second_port = 7
+        self.session = RedisSession(self.state, self.woken.append, local_address=f"eu-1:{port}")
         names = "eu-1", "eu-2", "eu-3"
         nodes = [{"name": it, "dc": "eu", "host": it, "port": 6, "second_port": 7} for it in names]
         config = parse_config({"name": "test", "shards": 4, "replicas": 3, "nodes": nodes})
@@ -35,7 +35,7 @@ class Client(Talk):
         for name in names[:2]:
             shards = replace(found.shards[0], replicas=(name,)), *found.shards[1:]
             now = replace(found, epoch=1, shards=shards).apply_to(config)
-            self.service.redirects.use(dataclasses.replace(now, moved=mode))
+            self.state.redirects.use(dataclasses.replace(now, moved=mode))
 
 
 @pytest.mark.parametrize(
@@ -59,7 +59,7 @@ def test_what_is_not_redirected() -> None:
     for client.leader in ("eu-1", "eu-3", ""):
         assert client.line("SET b 1") == b"OK"
     client.leader, client.now_s = "eu-2", MOVED_SECONDS + 1
-    client.service.redirects.poll()
+    client.state.redirects.poll()
     assert client.line("SET b 1") == b"OK"
 
 

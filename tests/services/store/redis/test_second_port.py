@@ -26,11 +26,11 @@ def test_tls_and_passwords(tmp_path: Path) -> None:
 
     async def main() -> None:
         async with serving(tls=context, password="old") as server:
-            await server.open_second(port := free_ports(1)[0])
+            await server.listen_on_second_port(port := free_ports(1)[0])
             assert b"+OK" not in await said(port, "QUIT")
             text = "AUTH new;SET a 1;DBSIZE;QUIT"
             assert (await said(port, text, ssl=trusting)).count(b"-NOAUTH") == 2
-            server.service.set_passwords("new", "")
+            server.state.set_passwords("new", "")
             assert (await said(port, text, ssl=trusting)).split() == b"+OK +OK :0 +OK".split()
             assert b":1" in await said(server.port, text, ssl=trusting)
 
@@ -44,7 +44,7 @@ def test_protected_mode(monkeypatch: pytest.MonkeyPatch) -> None:
 
     async def main() -> None:
         async with serving(is_protected=lambda: True) as server:
-            await server.open_second(port := free_ports(1)[0])
+            await server.listen_on_second_port(port := free_ports(1)[0])
             assert (await asyncio.wait_for(said(port, ""), 60)).startswith(b"-DENIED")
 
     asyncio.run(main())

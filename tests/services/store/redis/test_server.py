@@ -19,20 +19,20 @@ import pytest
 import redis
 import redis.asyncio
 import uvloop
-from node.conversation import Error, replies_in
-from node.fake_loop import FakeLoop, FakeTransport
-from node.fake_router import FakeRouter
 from redis.backoff import NoBackoff
 from redis.cluster import LoadBalancingStrategy
 from redis.exceptions import RedisError
 from redis.retry import Retry
+from services.store.redis.conversation import Error, replies_in
+from services.store.redis.fake_loop import FakeLoop, FakeTransport
+from services.store.redis.fake_router import FakeRouter
 from support import waiting
 from support.resp import encoded
 
 from ringleader.limits import TLS_HANDSHAKES_TURN
 from ringleader.runtime.net.listener import TlsListener
 from ringleader.services.store.redis.requests import RequestLimits
-from ringleader.services.store.redis.server import ClientSettings, Connection, Server
+from ringleader.services.store.redis.server import ClientSettings, RedisConnection, RedisServer
 
 LOOPS = {"uvloop": uvloop.new_event_loop, "asyncio": asyncio.new_event_loop}
 
@@ -54,14 +54,14 @@ def run_here(main: Any) -> Any:
 
 
 @contextlib.asynccontextmanager
-async def serving(router: FakeRouter | None = None, **settings: Any) -> AsyncIterator[Server]:
+async def serving(router: FakeRouter | None = None, **settings: Any) -> AsyncIterator[RedisServer]:
     """A server on a free port; writes are executed at the end of the turn."""
     if router is None:
         router = FakeRouter(deferred=True)
     loop = asyncio.get_running_loop()
     if router.on_dirty is None:
         router.on_dirty = lambda: loop.call_soon(router.commit)
-    server = Server(ClientSettings(**settings), router, router)
+    server = RedisServer(ClientSettings(**settings), router, router)
     await server.start()
     router.port = server.port
     try:
@@ -97,7 +97,7 @@ class Wire:
 
 
 @contextlib.asynccontextmanager
-async def wire(server: Server, **options: Any) -> AsyncIterator[Wire]:
+async def wire(server: RedisServer, **options: Any) -> AsyncIterator[Wire]:
     client = Wire(*await asyncio.open_connection("127.0.0.1", server.port, **options))
     try:
         yield client
@@ -107,7 +107,7 @@ async def wire(server: Server, **options: Any) -> AsyncIterator[Wire]:
 
 async def crowding(
     stack: contextlib.AsyncExitStack, router: FakeRouter | None = None
-) -> tuple[Server, Wire]:
+) -> tuple[RedisServer, Wire]:
     """A server that has clients hold 1 MiB together, and one of them."""
     server = await stack.enter_async_context(serving(router, clients_bytes_max=2**20, sweep_s=0.05))
     return server, await stack.enter_async_context(wire(server))
@@ -198,7 +198,7 @@ class TestBytes:
                     b"OK",
                     Error(f"ERR Protocol error: {error}"),
                 ]
-                assert server.service.protocol_errors == 1
+                assert server.state.protocol_errors == 1
                 async with wire(server) as other:
                     await other.send(encoded("GET", "a"))
                     assert await other.line() == b"$1\r\n"
@@ -222,7 +222,7 @@ class TestBytes:
         async def main() -> None:
             router = Faulty()
             log = Log()
-            server = Server(ClientSettings(), router, router, logger=log)
+            server = RedisServer(ClientSettings(), router, router, logger=log)
             await server.start()
             async with wire(server) as client, wire(server) as other:
                 await client.send(encoded("GET", "a"))
@@ -231,7 +231,7 @@ class TestBytes:
                 assert await other.line() == b"+PONG\r\n"
             await server.stop()
             assert log.lines == ["ZeroDivisionError('no')"]
-            assert server.service.failed_connections == 1
+            assert server.state.failed_connections == 1
 
         run(main())
 
@@ -249,7 +249,7 @@ class TestLimits:
                 async with wire(server) as client:
                     await client.send(encoded("PING"))
                     assert await client.line() == b"+PONG\r\n"
-                assert server.service.rejected_connections == 1
+                assert server.state.rejected_connections == 1
 
         run(main())
 
@@ -264,9 +264,9 @@ class TestLimits:
                     clients.append(await stack.enter_async_context(wire(server)))
                     size = 150_000 + 10_000 * number
                     await clients[-1].send(encoded("SET", f"k{number}", "x" * size)[:-10])
-                await until(lambda: server.service.crowded_connections > 0)
-                await until(lambda: server.service.held_bytes < 2**20)
-                gone = server.service.crowded_connections
+                await until(lambda: server.state.memory_evicted_connections > 0)
+                await until(lambda: server.state.held_bytes < 2**20)
+                gone = server.state.memory_evicted_connections
                 await until(lambda: len(server.connections) == 11 - gone)
                 assert 5 <= gone <= 9
                 await small.send(encoded("PING"))
@@ -287,8 +287,8 @@ class TestLimits:
                     await client.send(encoded("CLIENT", "NO-EVICT", "ON"))
                     assert await client.line() == b"+OK\r\n"
                     await client.send(encoded("SET", f"k{number}", "x" * 250_000)[:-10])
-                await until(lambda: server.service.crowded_connections > 0)
-                await until(lambda: server.service.held_bytes < 2**20)
+                await until(lambda: server.state.memory_evicted_connections > 0)
+                await until(lambda: server.state.held_bytes < 2**20)
                 await small.send(encoded("CONFIG", "RESETSTAT"))
                 assert await small.line() == b"+OK\r\n"
 
@@ -302,25 +302,25 @@ class TestLimits:
             router.on_dirty = lambda: None
             async with contextlib.AsyncExitStack() as stack:
                 server, small = await crowding(stack, router)
-                service = server.service
+                state = server.state
                 clients = []
                 for number in range(10):
                     clients.append(await stack.enter_async_context(wire(server)))
                     await clients[-1].send(encoded("SET", f"k{number}", "x" * 150_000))
-                await until(lambda: service.held_bytes > 2**20)
+                await until(lambda: state.held_bytes > 2**20)
                 for client in clients:
                     await client.send(encoded("PING"))
                 await small.send(encoded("PING"))
                 assert await small.line() == b"+PONG\r\n"
-                await until(lambda: service.commands_count >= 11)
+                await until(lambda: state.commands_count >= 11)
                 await asyncio.sleep(0.1)
-                assert service.commands_count == 11
-                assert service.crowded_connections == 0
+                assert state.commands_count == 11
+                assert state.memory_evicted_connections == 0
                 router.commit()
                 for client in clients:
                     assert await client.line() == b"+OK\r\n"
                     assert await client.line() == b"+PONG\r\n"
-                await until(lambda: service.held_bytes == 0)
+                await until(lambda: state.held_bytes == 0)
 
         run(main())
 
@@ -339,13 +339,13 @@ class TestLimits:
                         raw.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
                         client.writer.transport.abort()
                 await until(lambda: not server.connections)
-                await until(lambda: server.service.held_bytes > 2**20)
+                await until(lambda: server.state.held_bytes > 2**20)
                 assert not server.connections
-                left = server._crowd._left
+                left = server._memory._left
                 assert len(left) == 4
                 for _ in range(4):  # their time is over
                     left.append((0.0, left.popleft()[1]))
-                await until(lambda: server.service.held_bytes == 0)
+                await until(lambda: server.state.held_bytes == 0)
                 router.commit()
 
         run(main())
@@ -360,7 +360,7 @@ class TestLimits:
                     begun_s = time.monotonic()
                     data = encoded("SET", "key", "x" * 50)
                     position = 0
-                    while not server.service.timed_out_connections:
+                    while not server.state.timed_out_connections:
                         with contextlib.suppress(ConnectionError):
                             await slow.send(data[position : position + 1])
                             await steady.send(encoded("PING") + b"*1\r\n")
@@ -373,7 +373,7 @@ class TestLimits:
                     await steady.send(encoded("ECHO", "still here"))
                     while b"still here" not in await steady.line():
                         pass
-                assert server.service.timed_out_connections == 1
+                assert server.state.timed_out_connections == 1
 
         run(main())
 
@@ -460,7 +460,7 @@ class TestLimits:
                 count = 3000
                 sending = asyncio.create_task(client.send(encoded("GET", "k") * count))
 
-                def stuck() -> list[Connection]:
+                def stuck() -> list[RedisConnection]:
                     return [
                         connection
                         for connection in server.connections.values()
@@ -493,7 +493,7 @@ class TestLimits:
                     encoded("SET", "k", "x" * 100_000) + encoded("GET", "k") * 300 + encoded("QUIT")
                 )
                 await until(lambda: not server.connections)
-                assert server.service.evicted_connections == 1
+                assert server.state.evicted_connections == 1
 
         run(main())
 
@@ -620,13 +620,13 @@ class TestProtectedMode:
             ({"is_protected": lambda: True, "password": "p"}, True),
         ):
             router = FakeRouter()
-            server = Server(ClientSettings(**settings), router, router)  # type: ignore[arg-type]
+            server = RedisServer(ClientSettings(**settings), router, router)  # type: ignore[arg-type]
             server.loop = FakeLoop()  # type: ignore[assignment]
-            connection = Connection(server)
+            connection = RedisConnection(server)
             transport = FakeTransport(connection, host)
             connection.connection_made(transport)
             assert transport.closing is not serves
-            assert server.service.denied_connections == (not serves)
+            assert server.state.denied_connections == (not serves)
             if not serves:
                 connection.data_received(encoded("SET", "a", 1))
                 assert transport.unread.startswith(b"-DENIED ringleader is running in protected")
@@ -670,10 +670,10 @@ class TestEnds:
                 await until(lambda: bool(server.connections))
                 [connection] = server.connections.values()
                 assert connection.session is not None
-                connection.session.watches_under_way = 1
+                connection.session.watches_in_flight = 1
                 await client.send(encoded("UNWATCH"))
                 assert await client.rest() == b""
-                assert server.service.failed_connections == 1
+                assert server.state.failed_connections == 1
                 await until(lambda: not server.connections)
 
         run(main())
@@ -707,7 +707,7 @@ class TestEnds:
                     client.writer.transport.abort()
                 await until(lambda: not server.connections)
                 router.commit()
-                assert not server.service.sessions
+                assert not server.state.sessions
 
         run(main())
 
@@ -784,7 +784,7 @@ class TestTls:
                 assert await one.line() == b"+PONG\r\n"
                 silent = [await stack.enter_async_context(wire(server)) for _ in range(20)]
                 assert [await client.rest() for client in silent[:18]] == [b""] * 18
-                assert server.service.rejected_connections == 18
+                assert server.state.rejected_connections == 18
                 other = await stack.enter_async_context(wire(server, ssl=trusting))
                 await other.send(encoded("PING"))
                 assert await other.line() == b"+PONG\r\n"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from node.conversation import Error, Talk
+from services.store.redis.conversation import Error, Talk
 
 from ringleader.services.store.machine.store import Store
 

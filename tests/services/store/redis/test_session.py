@@ -7,15 +7,15 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from node.conversation import Error, Talk, replies_in
-from node.fake_router import FakeRouter
+from services.store.redis.conversation import Error, Talk, replies_in
+from services.store.redis.fake_router import FakeRouter
 from support.resp import encoded
 
 from ringleader.errors import MisuseError
 from ringleader.limits import CLIENT_WATCHED_KEYS_MAX, STORE_KEY_BYTES_MAX
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.services.store.redis.requests import RequestLimits
-from ringleader.services.store.redis.session import Session
+from ringleader.services.store.redis.session import RedisSession
 
 WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value"
 
@@ -239,7 +239,7 @@ class TestEnds:
         talk.session.receive(encoded("PING"))
         assert talk.commit() == [b"OK", Error("ERR Protocol error: invalid multibulk length")]
         assert talk.session.is_finished
-        assert talk.service.protocol_errors == 1
+        assert talk.state.protocol_errors == 1
 
     def test_a_protocol_error_behind_a_barrier(self) -> None:
         talk = Talk(FakeRouter(deferred=True))
@@ -268,12 +268,12 @@ class TestEnds:
         talk.session.receive((request_text + "\r\n" + body).encode())
         assert all(isinstance(reply, Error) for reply in talk.read())
         assert talk.session.is_finished
-        assert talk.service.web_page_connections == 1
+        assert talk.state.web_page_connections == 1
         assert told == ["10.0.0.1:1000"]
         assert not any(len(store.data) for store in talk.router.stores)
-        other = Talk(talk.router, service=talk.service)
+        other = Talk(talk.router, state=talk.state)
         other.session.receive(b"POST / HTTP/1.1\r\n")
-        assert talk.service.web_page_connections == 2
+        assert talk.state.web_page_connections == 2
         assert len(told) == 1  # one is enough for a minute
 
     def test_the_end_of_input_lets_all_be_answered(self) -> None:
@@ -467,7 +467,7 @@ class TestTransactions:
         assert not talk.session.can_resume
 
     def test_what_waits_for_nothing_is_a_fault(self, talk: Talk) -> None:
-        talk.session.watches_under_way = 1
+        talk.session.watches_in_flight = 1
         with pytest.raises(MisuseError, match="waits for earlier commands"):
             talk.send("UNWATCH")
 
@@ -627,7 +627,7 @@ class TestAuthentication:
         assert talk.line("AUTH wrong") == wrong
         assert talk.line("AUTH other secret") == wrong
         assert talk.line("HELLO 3 AUTH default wrong") == wrong
-        assert talk.service.failed_authentications == 3
+        assert talk.state.failed_authentications == 3
         assert talk.line("AUTH secret") == b"OK"
         assert talk.line("PING") == b"PONG"
         assert talk.line("AUTH a b c") == "ERR syntax error"
@@ -748,7 +748,7 @@ class TestConnection:
 
     def test_list_and_kill(self) -> None:
         mine = Talk()
-        other = Talk(mine.router, service=mine.service)
+        other = Talk(mine.router, state=mine.state)
         assert mine.line("CLIENT LIST").count(b"\n") == 2
         assert mine.line(f"CLIENT LIST ID {other.session.id} 99").count(b"\n") == 1
         assert mine.line("CLIENT LIST TYPE pubsub") == b""
@@ -931,7 +931,7 @@ class TestScripts:
 
 
 class TestFuzz:
-    NAMES = sorted(name.decode() for name in Talk().service.table)
+    NAMES = sorted(name.decode() for name in Talk().state.table)
 
     @given(st.data())
     @settings(max_examples=150)
@@ -986,7 +986,7 @@ class TestFuzz:
 
 def test_a_session_has_no_dict() -> None:
     assert not hasattr(Talk().session, "__dict__")
-    assert Session.__slots__
+    assert RedisSession.__slots__
 
 
 class TestPace:

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from node.conversation import Talk
-from node.fake_router import FakeRouter
+from services.store.redis.conversation import Talk
+from services.store.redis.fake_router import FakeRouter
 from support.resp import encoded
 from support.store_parts import redis_server
 

@@ -6,8 +6,8 @@ from itertools import count
 from typing import Any
 
 import redis
-from node.conversation import Talk
-from node.fake_router import FakeRouter
+from services.store.redis.conversation import Talk
+from services.store.redis.fake_router import FakeRouter
 from support.resp import encoded
 
 PARSE = redis.Redis(protocol=2).response_callbacks
@@ -15,7 +15,7 @@ PARSE = redis.Redis(protocol=2).response_callbacks
 
 def slow(**settings: Any) -> Talk:
     talk = Talk(**settings)
-    talk.service.stats.clock_s = count().__next__
+    talk.state.stats.clock_s = count().__next__
     return talk
 
 
@@ -47,7 +47,7 @@ def test_entries_are_short_and_few() -> None:
     assert [len(talk.line(f"SLOWLOG GET {n}")) for n in ("", 0, -1)] == [10, 0, 128]
     assert talk.line("SLOWLOG GET -2").startswith("ERR count")
     assert b"RESET" in talk.line("SLOWLOG HELP")
-    talk.service.stats.clock_s = lambda: 0
+    talk.state.stats.clock_s = lambda: 0
     talk.line("SLOWLOG RESET")
     assert talk.line("SLOWLOG LEN") == 0
 
@@ -56,7 +56,7 @@ def test_no_password_is_logged() -> None:
     talk = slow(password="sesame")
     for line in ("auth", "HELLO 2 AUTH default", "AUHT", "CONFIG SET requirepass", ""):
         talk.line(f"{line} sesame")
-    talk.service.stats.log(talk.session, [b"cluster", b"backup", b"sesame"], 1)
+    talk.state.stats.log(talk.session, [b"cluster", b"backup", b"sesame"], 1)
     entries = talk.line("SLOWLOG GET")
     assert len(entries) == 4
     assert "sesame" not in repr(entries)

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from node.fake_loop import FakeLoop, FakeTransport
-from node.fake_router import FakeRouter
+from services.store.redis.fake_loop import FakeLoop, FakeTransport
+from services.store.redis.fake_router import FakeRouter
 from support.resp import encoded
 
 from ringleader.limits import (
@@ -21,8 +21,8 @@ from ringleader.limits import (
     CLIENTS_TURN_SECONDS,
     CLIENTS_UNTIMED_BYTES,
 )
-from ringleader.services.store.redis.server import ClientSettings, Connection, Server
-from ringleader.services.store.redis.turn import Turn
+from ringleader.services.store.redis.server import ClientSettings, RedisConnection, RedisServer
+from ringleader.services.store.redis.turn import TurnBudget
 
 
 class Clock:
@@ -47,10 +47,10 @@ class TestTurn:
         return Clock()
 
     @pytest.fixture
-    def turn(self, loop: FakeLoop, clock: Clock) -> Turn:
-        return Turn(loop.call_soon, clock)
+    def turn(self, loop: FakeLoop, clock: Clock) -> TurnBudget:
+        return TurnBudget(loop.call_soon, clock)
 
-    def test_a_slice_ends(self, turn: Turn, clock: Clock) -> None:
+    def test_a_slice_ends(self, turn: TurnBudget, clock: Clock) -> None:
         assert turn.begin()
         assert not turn.is_over()
         clock.now_s += 0.9 * CLIENT_SLICE_SECONDS
@@ -58,7 +58,7 @@ class TestTurn:
         clock.now_s += 0.2 * CLIENT_SLICE_SECONDS
         assert turn.is_over()
 
-    def test_who_is_due_has_a_slice_in_any_case(self, turn: Turn, clock: Clock) -> None:
+    def test_who_is_due_has_a_slice_in_any_case(self, turn: TurnBudget, clock: Clock) -> None:
         assert turn.begin()
         clock.now_s += 1.0
         assert not turn.begin()
@@ -66,7 +66,7 @@ class TestTurn:
         assert turn.begin(is_due=True)
         assert not turn.is_over()
 
-    def test_bytes_are_bounded(self, turn: Turn, loop: FakeLoop) -> None:
+    def test_bytes_are_bounded(self, turn: TurnBudget, loop: FakeLoop) -> None:
         turn.untimed_bytes -= CLIENTS_TURN_BYTES
         assert turn.begin()
         turn.untimed_bytes -= CLIENTS_UNTIMED_BYTES
@@ -74,7 +74,9 @@ class TestTurn:
         loop.turn()
         assert turn.begin()
 
-    def test_the_next_turn_has_slices_again(self, turn: Turn, clock: Clock, loop: FakeLoop) -> None:
+    def test_the_next_turn_has_slices_again(
+        self, turn: TurnBudget, clock: Clock, loop: FakeLoop
+    ) -> None:
         assert turn.begin()
         clock.now_s += CLIENTS_TURN_SECONDS - CLIENTS_FRESH_SECONDS / 2
         assert not turn.begin(is_late=True)
@@ -86,15 +88,15 @@ class TestTurn:
         assert turn.begin()
         assert not turn.is_over()
 
-    def test_strangers_have_few_and_short_ones(self, turn: Turn, clock: Clock) -> None:
+    def test_strangers_have_few_and_short_ones(self, turn: TurnBudget, clock: Clock) -> None:
         for _ in range(CLIENT_PREAUTH_TURN_SLICES):
-            assert turn.begin(is_stranger=True)
+            assert turn.begin(is_unauthenticated=True)
             clock.now_s += 1.1 * CLIENT_PREAUTH_SLICE_SECONDS
             assert turn.is_over()
-        assert not turn.begin(is_stranger=True)
+        assert not turn.begin(is_unauthenticated=True)
         assert turn.begin()
 
-    def test_nobody_is_called_until_much_has_come(self, turn: Turn, loop: FakeLoop) -> None:
+    def test_nobody_is_called_until_much_has_come(self, turn: TurnBudget, loop: FakeLoop) -> None:
         assert turn.untimed_bytes == CLIENTS_UNTIMED_BYTES
         assert not loop.soon
         assert not turn.is_over()
@@ -104,7 +106,7 @@ class TestTurn:
         assert turn.untimed_bytes == CLIENTS_UNTIMED_BYTES
 
     def test_without_a_loop_it_never_ends(self) -> None:
-        turn = Turn(clock_s=Clock(1.0))
+        turn = TurnBudget(clock_s=Clock(1.0))
         assert turn.begin()
         assert not any(turn.is_over() for _ in range(5))
 
@@ -112,8 +114,8 @@ class TestTurn:
 class Client:
     """One connection of a server whose loop a test turns."""
 
-    def __init__(self, server: Server) -> None:
-        self.connection = Connection(server)
+    def __init__(self, server: RedisServer) -> None:
+        self.connection = RedisConnection(server)
         self.transport = FakeTransport(self.connection)
         self.connection.connection_made(self.transport)
         assert self.connection.session is not None
@@ -134,10 +136,10 @@ class Crowd:
     def __init__(self, **settings: Any) -> None:
         self.loop = FakeLoop()
         router = FakeRouter()
-        self.server = Server(ClientSettings(**settings), router, router)
+        self.server = RedisServer(ClientSettings(**settings), router, router)
         self.server.loop = self.loop  # type: ignore[assignment]
         clock = Clock(CLIENT_SLICE_SECONDS / 10)
-        self.server.service.turn = Turn(self.loop.call_soon, clock)
+        self.server.state.turn = TurnBudget(self.loop.call_soon, clock)
 
     def client(self) -> Client:
         return Client(self.server)
@@ -223,10 +225,10 @@ class TestFloods:
         clients = [crowd.client() for _ in range(3 * CLIENTS_CHECKED_PER_TURN)]
         for client in clients:
             client.send(b"*2\r\n$4\r\nECHO\r\n$1000\r\n" + b"x" * 500)
-        checked: list[Connection] = []
-        check = Connection.check
+        checked: list[RedisConnection] = []
+        check = RedisConnection.check
         monkeypatch.setattr(
-            Connection, "check", lambda one, now_s: (checked.append(one), check(one, now_s))
+            RedisConnection, "check", lambda one, now_s: (checked.append(one), check(one, now_s))
         )
         for _ in range(5):
             crowd.server._sweep()
@@ -237,7 +239,7 @@ class TestFloods:
                 assert len(checked) - before <= CLIENTS_CHECKED_PER_TURN
             assert checked == [client.connection for client in clients]
             checked.clear()
-        assert crowd.server.service.held_bytes > 500 * len(clients)
+        assert crowd.server.state.held_bytes > 500 * len(clients)
 
     def test_slow_commands_are_counted_one_by_one(self) -> None:
         crowd = Crowd()

@@ -7,8 +7,8 @@ from itertools import product
 from typing import Any
 
 import pytest
-from node.conversation import Talk
-from node.fake_router import FakeRouter
+from services.store.redis.conversation import Talk
+from services.store.redis.fake_router import FakeRouter
 from support.resp import encoded
 
 from ringleader.kernels import keyspace

@@ -22,10 +22,10 @@ from ringleader.services.store.machine.store import Store
 from ringleader.sim.cluster import Cluster
 from ringleader.sim.family import family
 from ringleader.sim.profiles import FAULTS, MS, PROFILES, SECOND, Faults, faults
-from ringleader.sim.scenarios.store.mirror import Mirror
-from ringleader.sim.scenarios.store.scenario import Shards
+from ringleader.sim.scenarios.store.mirror import StoreModel
+from ringleader.sim.scenarios.store.scenario import StoreScenario
 
-SHARD, STORE, INTERNAL, MIRROR = map(file_of, (Shard, Store, internal, Mirror))
+SHARD, STORE, INTERNAL, MIRROR = map(file_of, (Shard, Store, internal, StoreModel))
 
 #: So their seeds mean what they always did.
 USUAL = faults("network,crash,disk,clock,membership")
@@ -47,7 +47,7 @@ class Setting:
 
 def run(changes: Changes, setting: Setting, seed: int) -> Outcome:
     """Run one seed of the simulator with `changes` made."""
-    scenario = load(sys.modules[Shards.__module__], changes).Shards()
+    scenario = load(sys.modules[StoreScenario.__module__], changes).StoreScenario()
     chosen = PROFILES[setting.profile]
     config = replace(
         family(setting.consensus).draw_config(chosen, setting.faults, Random(f"{seed}:cluster")),
@@ -392,7 +392,7 @@ MUTANTS = (
         {5, 16},
         2,
         "after a snapshot was installed nothing is watched there",
-        (STORE, "        self.armed = state.armed\n", "        self.armed = {}\n"),
+        (STORE, "        self.watched = state.watched\n", "        self.watched = {}\n"),
         setting=Setting(seconds=5.0),
     ),
     _mutant(
@@ -402,8 +402,8 @@ MUTANTS = (
         "a transaction takes effect though a watched key was modified",
         (
             INTERNAL,
-            "        if store.armed.get(key, version + 1) > version:",
-            "        if key not in store.armed:",
+            "        if store.watched.get(key, version + 1) > version:",
+            "        if key not in store.watched:",
         ),
     ),
     _mutant(

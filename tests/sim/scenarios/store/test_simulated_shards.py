@@ -23,8 +23,8 @@ from ringleader.sim.linearizability import check as check_history
 from ringleader.sim.profiles import FAULTS, PROFILES, SECOND
 from ringleader.sim.runner import Settings, Total, run_many
 from ringleader.sim.runner import run as run_once
-from ringleader.sim.scenarios.store.mirror import KeyModel, Mirror
-from ringleader.sim.scenarios.store.scenario import Shards
+from ringleader.sim.scenarios.store.mirror import KeyModel, StoreModel
+from ringleader.sim.scenarios.store.scenario import StoreScenario
 
 #: So many seeds reach all states below.
 SEEDS = {"raft": 16, "paxos": 8}
@@ -57,7 +57,7 @@ SMALL = Settings(1, profile="lan-3", duration_us=3_000_000)
 
 def sound(settings: Settings, seeds: Sequence[int]) -> Total:
     total = Total()
-    for report in run_many(settings, seeds, jobs=1, scenario=Shards()):
+    for report in run_many(settings, seeds, jobs=1, scenario=StoreScenario()):
         assert report.failure is None, (
             f"{report.settings.command} --machine store\n{report.failure.text}\n"
             + "\n".join(report.failure.story)
@@ -97,7 +97,7 @@ def test_a_short_queue(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize("consensus", FAMILIES)
 def test_waits_end_while_the_majority_stays_lost(consensus: str) -> None:
     lan, faults = PROFILES["lan-3"], FAULTS["none"]
-    cluster = Cluster(lan, faults, 1, consensus=consensus, scenario=Shards(), clients=12)
+    cluster = Cluster(lan, faults, 1, consensus=consensus, scenario=StoreScenario(), clients=12)
     cluster.clock.run(SECOND)
     cluster.network.partition([1], [2], [3])
     cluster.clock.run(5 * SECOND)
@@ -106,7 +106,10 @@ def test_waits_end_while_the_majority_stays_lost(consensus: str) -> None:
 
 
 def test_the_same_seed_gives_the_same_run() -> None:
-    assert run_once(SMALL, scenario=Shards()).digest == run_once(SMALL, scenario=Shards()).digest
+    assert (
+        run_once(SMALL, scenario=StoreScenario()).digest
+        == run_once(SMALL, scenario=StoreScenario()).digest
+    )
 
 
 # --- known bugs ---------------------------------------------------------------------------------
@@ -146,7 +149,7 @@ def test_the_command_line_says_how_to_see_it_again(monkeypatch: pytest.MonkeyPat
 
 
 def test_the_mirror_lets_keys_expire_when_a_batch_begins() -> None:
-    mirror = Mirror()
+    mirror = StoreModel()
     mirror.begin(1, 1000)
     assert mirror.run([b"SET", b"k", b"v", b"PX", b"10"]) == "OK"
     assert mirror.run([b"PTTL", b"k"]) == 10
@@ -171,7 +174,7 @@ def test_the_mirror_lets_keys_expire_when_a_batch_begins() -> None:
     ],
 )
 def test_the_mirror_executes_what_was_watched(between: list[bytes], reply: Any) -> None:
-    mirror = Mirror()
+    mirror = StoreModel()
     mirror.begin(1, 1000)
     mirror.at = (1, 0)
     mirror.run([b"WATCH", b"k"])

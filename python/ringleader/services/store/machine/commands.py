@@ -19,17 +19,17 @@ from ringleader.limits import (
     STORE_VALUE_BYTES_MAX,
 )
 from ringleader.runtime.base.replies import CommandError, Reply
-from ringleader.services.store.machine import generic, hashes, internal, parts, strings
+from ringleader.services.store.machine import cross_shard, generic, hashes, internal, strings
 from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.strings import wrong_arity
 
 Run: TypeAlias = Callable[[Keys, list[bytes]], Reply]
 #: The errors that a bug in a command raises.
-MISTAKES: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
+BUG_ERRORS: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 
 
 @final
-class Command:
+class DataCommand:
     """One command.
 
     name        in upper case.
@@ -82,8 +82,8 @@ class Command:
         return find, (self.name,)
 
 
-def _table(*rows: tuple[str, int, str, int, int, int, Run]) -> dict[bytes, Command]:
-    return {row[0].encode(): Command(row[0].encode(), *row[1:]) for row in rows}
+def _table(*rows: tuple[str, int, str, int, int, int, Run]) -> dict[bytes, DataCommand]:
+    return {row[0].encode(): DataCommand(row[0].encode(), *row[1:]) for row in rows}
 
 
 #: The commands of clients, by name in upper case.
@@ -171,10 +171,10 @@ _LEVELS: Final = dict.fromkeys(
 _ALL: Final = COMMANDS | INTERNAL
 #: All commands, by name in upper and in lower case.
 KNOWN: Final = _ALL | {name.lower(): command for name, command in _ALL.items()}
-_spellings: dict[bytes, Command] = dict(COMMANDS)
+_spellings: dict[bytes, DataCommand] = dict(COMMANDS)
 
 
-def lookup(name: bytes) -> Command | None:
+def lookup(name: bytes) -> DataCommand | None:
     """The client command of this name, ignoring case; None if there is none."""
     command = _spellings.get(name)
     if command is None:
@@ -184,19 +184,19 @@ def lookup(name: bytes) -> Command | None:
     return command
 
 
-def find(name: bytes) -> Command | None:
+def find(name: bytes) -> DataCommand | None:
     """Like `lookup`, but includes the internal commands."""
     return _ALL.get(name.upper())
 
 
-def has_arity(command: Command, args: list[bytes]) -> bool:
+def has_arity(command: DataCommand, args: list[bytes]) -> bool:
     """Whether the number of arguments is right."""
     arity = command.arity
     count = len(args)
     return count == arity if arity > 0 else count >= -arity
 
 
-def check_arity(command: Command, args: list[bytes]) -> None:
+def check_arity(command: DataCommand, args: list[bytes]) -> None:
     """Refuse a wrong number of arguments.
 
     Raises:
@@ -206,7 +206,7 @@ def check_arity(command: Command, args: list[bytes]) -> None:
         raise wrong_arity(args)
 
 
-def check_level(command: Command, in_force: int) -> None:
+def check_level(command: DataCommand, in_force: int) -> None:
     """Refuse a command that another node may not know.
 
     Raises:
@@ -218,7 +218,7 @@ def check_level(command: Command, in_force: int) -> None:
         )
 
 
-def check_sizes(command: Command, args: list[bytes]) -> None:
+def check_sizes(command: DataCommand, args: list[bytes]) -> None:
     """Refuse keys, values and commands beyond `ringleader.limits`; O(arguments).
 
     Raises:
@@ -235,7 +235,7 @@ def check_sizes(command: Command, args: list[bytes]) -> None:
         raise CommandError(f"ERR key exceeds maximum allowed size ({STORE_KEY_BYTES_MAX} bytes)")
 
 
-def may_grow(command: Command, args: list[bytes]) -> bool:
+def may_grow(command: DataCommand, args: list[bytes]) -> bool:
     """Whether a command, or any command of a transaction, may make the store larger."""
     if command.name != b"EXEC":
         return command.denyoom
@@ -247,7 +247,7 @@ def may_grow(command: Command, args: list[bytes]) -> bool:
     return any(each is not None and each.denyoom for each in found)
 
 
-def keys_of(command: Command, args: list[bytes]) -> list[bytes]:
+def keys_of(command: DataCommand, args: list[bytes]) -> list[bytes]:
     """The keys among the arguments, in order, with duplicates.  Empty for EXEC: it nests its keys.
 
     Raises:
@@ -263,8 +263,8 @@ def keys_of(command: Command, args: list[bytes]) -> list[bytes]:
 
 
 def divided(
-    command: Command, args: list[bytes], shard_of_slot: Sequence[int], heirs: Sequence[int]
-) -> parts.Parts:
+    command: DataCommand, args: list[bytes], shard_of_slot: Sequence[int], heirs: Sequence[int]
+) -> cross_shard.Parts:
     """What becomes of a command that was meant for a shard which is now split into `heirs`.
 
     Raises:
@@ -279,12 +279,12 @@ def divided(
         keys = keys_of(command, args) or _keys_inside(args)
         numbers = [shard_of_slot[hashing.redis_slot(key)] for key in keys]
     else:
-        return [(number, args) for number in heirs], parts.merge_of(name, args)
+        return [(number, args) for number in heirs], cross_shard.merge_of(name, args)
     if len(set(numbers)) == 1:
         return [(numbers[0], args)], itemgetter(0)
-    if name not in parts.DIVISIBLE:
-        raise CommandError(parts.CROSSSLOT)
-    return parts.by_shard(name, args, numbers)
+    if name not in cross_shard.DIVISIBLE:
+        raise CommandError(cross_shard.CROSSSLOT)
+    return cross_shard.by_shard(name, args, numbers)
 
 
 def _keys_inside(transaction: list[bytes]) -> list[bytes]:
@@ -293,6 +293,6 @@ def _keys_inside(transaction: list[bytes]) -> list[bytes]:
     for args in commands:
         command = _ALL[args[0].upper()]
         if not command.first_key:
-            raise CommandError(parts.SPLIT_MEANWHILE)
+            raise CommandError(cross_shard.SPLIT_MEANWHILE)
         keys += keys_of(command, args)
     return keys

@@ -121,7 +121,7 @@ def dbsize(store: Keys, args: list[bytes]) -> Reply:
 def flushdb(store: Keys, args: list[bytes]) -> Reply:
     """Remove all keys, and end all watches.  `sweeping` frees the memory later."""
     store.data.clear()
-    store.disarm(len(store.armed))
+    store.drop_watches(len(store.watched))
     return OK
 
 

@@ -77,24 +77,24 @@ def exec_parts(args: Sequence[bytes]) -> tuple[list[tuple[bytes, int]], list[lis
 
 
 def watch(store: Keys, args: list[bytes]) -> Reply:
-    armed, until = store.armed, store.armed_until
+    watched, until = store.watched, store.watched_until
     keys = set(args[1:])
     if len(keys) > WATCHED_KEYS_MAX:
         raise CommandError(f"ERR too many keys are watched, {WATCHED_KEYS_MAX} at most")
-    fresh = keys.difference(armed)
-    while (excess := len(armed) + len(fresh) - WATCHED_KEYS_MAX) > 0:
-        store.disarm(excess)
-        fresh = keys.difference(armed)
+    fresh = keys.difference(watched)
+    while (excess := len(watched) + len(fresh) - WATCHED_KEYS_MAX) > 0:
+        store.drop_watches(excess)
+        fresh = keys.difference(watched)
     if fresh:
         # Earlier changes of these keys were not tracked, so older versions must fail.
-        store.mark += 1
+        store.watch_version += 1
     for key in args[1:]:
         if key in fresh:
-            armed[key] = store.mark
+            watched[key] = store.watch_version
         else:
             until.pop(key, None)
         until[key] = store.now + WATCH_MS  # keeps the dict sorted by this time
-    return store.mark
+    return store.watch_version
 
 
 def exec_(store: Keys, args: list[bytes]) -> Reply:
@@ -108,7 +108,7 @@ def exec_(store: Keys, args: list[bytes]) -> Reply:
 def is_unchanged(store: Keys, watches: list[tuple[bytes, int]]) -> bool:
     for key, version in watches:
         store.drop_due(key)
-        if store.armed.get(key, version + 1) > version:
+        if store.watched.get(key, version + 1) > version:
             return False
     return True
 

@@ -81,16 +81,25 @@ class Keys(ABC):
     hide_ms     keys with an expiry <= this are hidden.  Set only in `Store.apply` and `read`.
     """
 
-    __slots__ = ("armed", "armed_until", "clock", "data", "expires", "hide_ms", "mark", "now")
+    __slots__ = (
+        "clock",
+        "data",
+        "expires",
+        "hide_ms",
+        "now",
+        "watch_version",
+        "watched",
+        "watched_until",
+    )
 
     def __init__(self) -> None:
         self.now = 0
         self.clock = 0
         self.data = keyspace.Keyspace()
         self.expires = Expiries(self.data)
-        self.mark = 0
-        self.armed: dict[bytes, int] = {}
-        self.armed_until: dict[bytes, int] = {}
+        self.watch_version = 0
+        self.watched: dict[bytes, int] = {}
+        self.watched_until: dict[bytes, int] = {}
         self.hide_ms = HIDE_NONE
 
     @abstractmethod
@@ -98,7 +107,7 @@ class Keys(ABC):
         """Run the commands of a transaction.  Only `Store` knows the table of commands."""
 
     @abstractmethod
-    def mistake(self, error: Exception) -> Reply:
+    def internal_error(self, error: Exception) -> Reply:
         """Answer a command that hit a bug."""
 
     # --- all keys --------------------------------------------------------------------------------
@@ -165,19 +174,19 @@ class Keys(ABC):
     def put(self, key: bytes, value: bytes) -> None:
         """Set a key to a string; its expiry stays."""
         self.data.put(key, value, True)
-        if key in self.armed:
+        if key in self.watched:
             self.touched(key)
 
     def set(self, key: bytes, value: bytes) -> None:
         """Set a key to a string that does not expire."""
         self.data.put(key, value, False)
-        if key in self.armed:
+        if key in self.watched:
             self.touched(key)
 
     def set_all(self, pairs: list[bytes]) -> None:
         """`set` for [key, value, ...]."""
         self.data.set_all(pairs)
-        if self.armed:
+        if self.watched:
             self._touched_all(pairs[::2])
 
     def remove(self, key: bytes) -> bool:
@@ -187,7 +196,7 @@ class Keys(ABC):
     def remove_all(self, keys: list[bytes], due_ms: int | None = None) -> int:
         """Remove these keys, or those of them that expire by `due_ms`.  Returns how many."""
         removed = self.data.remove_all(keys, due_ms)
-        if self.armed:
+        if self.watched:
             self._touched_all(removed)
         return len(removed)
 
@@ -201,7 +210,7 @@ class Keys(ABC):
             self.remove(key)
             return
         self.data.expire(key, moment)
-        if key in self.armed:
+        if key in self.watched:
             self.touched(key)
 
     def persist(self, key: bytes) -> bool:
@@ -209,28 +218,28 @@ class Keys(ABC):
         if self.data.expiry(key) is None:
             return False
         self.data.expire(key, None)
-        if key in self.armed:
+        if key in self.watched:
             self.touched(key)
         return True
 
     def touched(self, key: bytes) -> None:
         """Record a modification for WATCH.  Every write calls this, or a method above that does."""
-        if key in self.armed:
-            self.mark += 1
-            self.armed[key] = self.mark
+        if key in self.watched:
+            self.watch_version += 1
+            self.watched[key] = self.watch_version
 
     def _touched_all(self, keys: list[bytes]) -> None:
-        for key in filter(self.armed.__contains__, keys):
+        for key in filter(self.watched.__contains__, keys):
             self.touched(key)
 
     def drop_due(self, key: bytes) -> None:
         """Remove a key if it has expired."""
         self.remove_all([key], self.now)
 
-    def disarm(self, count: int) -> None:
+    def drop_watches(self, count: int) -> None:
         """Forget the `count` watched keys whose watches end first."""
-        if count >= len(self.armed):
-            self.armed.clear()
-            self.armed_until.clear()
-        for key in list(islice(self.armed_until, count)):
-            del self.armed_until[key], self.armed[key]
+        if count >= len(self.watched):
+            self.watched.clear()
+            self.watched_until.clear()
+        for key in list(islice(self.watched_until, count)):
+            del self.watched_until[key], self.watched[key]

@@ -1,7 +1,8 @@
 """A store's snapshot, written and read in pieces.  docs/formats/log.md has the bytes.
 
 Version 1 has its checksum before the body, so writing it takes two passes.  Version 2 has it after.
-The flag `_HALF` beside the version marks a store that came of a split: see `halves` and `Layers`.
+The flag `_HALF` beside the version marks a store that came of a split:
+see `halves` and `LayeredSnapshot`.
 """
 
 from __future__ import annotations
@@ -18,8 +19,8 @@ from ringleader.errors import FormatError, VersionError
 from ringleader.kernels import hashing, keyspace
 from ringleader.limits import CLOCK_MS_MAX, STORE_PIECE_BYTES, STORE_RESTORE_BYTES
 from ringleader.runtime.base.replies import INT64_MAX
-from ringleader.services.store.machine.division import changed, keys_of
 from ringleader.services.store.machine.keys import SLOTS
+from ringleader.services.store.machine.prepared_splits import changed, keys_of
 
 if TYPE_CHECKING:
     from ringleader.consensus.ready import SnapshotSource
@@ -44,31 +45,37 @@ _LAYER: Final = b"\x93"
 
 
 @dataclass(slots=True)
-class State:
+class StoreState:
     """What a snapshot holds.  See `Keys` and `Store`."""
 
     now: int = 0
     applied: int = 0
-    mark: int = 0
+    watch_version: int = 0
     data: keyspace.Keyspace = field(default_factory=keyspace.Keyspace)
-    armed: dict[bytes, int] = field(default_factory=dict)
-    armed_until: dict[bytes, int] = field(default_factory=dict)
+    watched: dict[bytes, int] = field(default_factory=dict)
+    watched_until: dict[bytes, int] = field(default_factory=dict)
     generation: int = 0
     slots: range = field(default=range(0))
-    seed: State | None = None
+    child_state: StoreState | None = None
 
-    def copy(self) -> State:
+    def copy(self) -> StoreState:
         """O(watched)."""
-        armed, until = self.armed.copy(), self.armed_until.copy()
-        seed = self.seed and self.seed.copy()
-        return replace(self, data=self.data.copy(), armed=armed, armed_until=until, seed=seed)
+        watched, until = self.watched.copy(), self.watched_until.copy()
+        child_state = self.child_state and self.child_state.copy()
+        return replace(
+            self,
+            data=self.data.copy(),
+            watched=watched,
+            watched_until=until,
+            child_state=child_state,
+        )
 
 
 # --- writing -----------------------------------------------------------------------------------
 
 
 @final
-class Cut:
+class StoreCut:
     """The pieces of a snapshot, of a state that nobody changes any more."""
 
     __slots__ = ("_pieces",)
@@ -92,7 +99,7 @@ class Cut:
         self._pieces = None
 
 
-def writing(state: State, level: int) -> Iterator[bytes]:
+def writing(state: StoreState, level: int) -> Iterator[bytes]:
     return _version_2(state) if level >= _LEVEL or state.generation else _version_1(state)
 
 
@@ -101,19 +108,21 @@ def _keys(data: keyspace.Keyspace) -> Iterator[bytes]:
     return data.pieces(min(about, STORE_PIECE_BYTES))
 
 
-def _body(state: State) -> Iterator[bytes]:
-    yield bytes([_ARRAY_OF_7]) + b"".join(map(_encode, (state.now, state.applied, state.mark)))
+def _body(state: StoreState) -> Iterator[bytes]:
+    yield bytes([_ARRAY_OF_7]) + b"".join(
+        map(_encode, (state.now, state.applied, state.watch_version))
+    )
     yield from _keys(state.data)
-    yield _encode(state.armed)
-    yield _encode(state.armed_until)
+    yield _encode(state.watched)
+    yield _encode(state.watched_until)
     if state.generation:
-        slots, seeds = state.slots, int(state.seed is not None)
+        slots, seeds = state.slots, int(state.child_state is not None)
         yield b"".join(map(_encode, (state.generation, slots.start, slots.stop, seeds)))
-    if state.seed is not None:
-        yield from _body(state.seed)
+    if state.child_state is not None:
+        yield from _body(state.child_state)
 
 
-def _version_1(state: State) -> Iterator[bytes]:
+def _version_1(state: StoreState) -> Iterator[bytes]:
     checksum = 0
     for piece in _body(state):
         checksum = hashing.crc32c(piece, checksum)
@@ -121,7 +130,7 @@ def _version_1(state: State) -> Iterator[bytes]:
     yield from _body(state)
 
 
-def _version_2(state: State) -> Iterator[bytes]:
+def _version_2(state: StoreState) -> Iterator[bytes]:
     yield SNAPSHOT_MAGIC + bytes([2 | _HALF if state.generation else 2])
     checksum = 0
     for piece in _body(state):
@@ -137,7 +146,7 @@ def _trailer(checksum: int) -> bytes:
 
 
 @final
-class Layers:
+class LayeredSnapshot:
     """The snapshot of a half, begun while its keys still change.  Read each cut to its end.
 
     A layer has what changed since the one before.  So the last one, for which clients wait, is
@@ -149,17 +158,17 @@ class Layers:
         self._written = keyspace.Keyspace()
         self._checksum = 0
 
-    def cutting(
-        self, data: keyspace.Keyspace, state: State | None = None
-    ) -> Generator[None, None, Cut]:
+    def next_layer(
+        self, data: keyspace.Keyspace, state: StoreState | None = None
+    ) -> Generator[None, None, StoreCut]:
         """The next layer, in short steps.  With the `state` of these keys, the snapshot ends."""
         old, new = self._written, data.copy()
         self._written = new
         gone, came = (yield from changed(old, new)), (yield from changed(new, old))
         rest = state and replace(state, data=keyspace.Keyspace())
-        return Cut(self._pieces(_layer(gone, came) if gone or came else iter(()), rest))
+        return StoreCut(self._pieces(_layer(gone, came) if gone or came else iter(()), rest))
 
-    def _pieces(self, layer: Iterator[bytes], rest: State | None) -> Iterator[bytes]:
+    def _pieces(self, layer: Iterator[bytes], rest: StoreState | None) -> Iterator[bytes]:
         if not self.sizes:
             yield SNAPSHOT_MAGIC + bytes([2 | _HALF])
         size = 0
@@ -218,10 +227,10 @@ class _Reader:
 
     def number(self, marks: _Marks, most: int = 2**64) -> int:
         """A number, or the length of bytes or of a map."""
-        mark = self.take(1)[0]
-        if mark not in marks:
+        watch_version = self.take(1)[0]
+        if watch_version not in marks:
             raise _invalid("an item has the wrong type")
-        width, number = marks[mark]
+        width, number = marks[watch_version]
         number += int.from_bytes(self.take(width), "big")
         if number > most:
             raise _invalid("a number is too large")
@@ -254,7 +263,7 @@ class _Reader:
         return count
 
 
-def reading(source: SnapshotSource, state: State) -> Iterator[None]:
+def reading(source: SnapshotSource, state: StoreState) -> Iterator[None]:
     """Fill an empty state, in short steps.  It is valid only after the last.
 
     Raises:
@@ -293,11 +302,11 @@ def _read_layer(reader: _Reader, data: keyspace.Keyspace) -> Iterator[None]:
     yield from _read_keys(reader, data)
 
 
-def _read_body(reader: _Reader, state: State, is_half: bool, seeds_max: int) -> Iterator[None]:
+def _read_body(reader: _Reader, state: StoreState, is_half: bool, seeds_max: int) -> Iterator[None]:
     reader.number({_ARRAY_OF_7: (0, 7)})
     state.now = reader.number(_NUMBER, CLOCK_MS_MAX)
     state.applied = reader.number(_NUMBER)
-    state.mark = reader.number(_NUMBER)
+    state.watch_version = reader.number(_NUMBER)
     yield from _read_keys(reader, state.data)
     yield from _read_watches(reader, state)
     if not is_half:
@@ -307,8 +316,8 @@ def _read_body(reader: _Reader, state: State, is_half: bool, seeds_max: int) -> 
     if not state.generation or not state.slots:
         raise _invalid("a half without a generation or without slots")
     if reader.number(_NUMBER, seeds_max):
-        state.seed = State()
-        yield from _read_body(reader, state.seed, is_half, seeds_max=0)
+        state.child_state = StoreState()
+        yield from _read_body(reader, state.child_state, is_half, seeds_max=0)
 
 
 def _read_keys(reader: _Reader, data: keyspace.Keyspace) -> Iterator[None]:
@@ -338,11 +347,11 @@ def _read_keys(reader: _Reader, data: keyspace.Keyspace) -> Iterator[None]:
     yield from reader.pairs(data.load_expiries, read_expiry)
 
 
-def _read_watches(reader: _Reader, state: State) -> Iterator[None]:
+def _read_watches(reader: _Reader, state: StoreState) -> Iterator[None]:
     for at in range(1, reader.number(_MAP) + 1):
         key = yield from reader.string()
-        state.armed[key] = reader.number(_NUMBER)
-        if state.armed[key] > state.mark:
+        state.watched[key] = reader.number(_NUMBER)
+        if state.watched[key] > state.watch_version:
             raise _invalid("a key's mark is above the store's")
         if at % 128 == 0:
             yield
@@ -350,12 +359,12 @@ def _read_watches(reader: _Reader, state: State) -> Iterator[None]:
     for at in range(1, reader.number(_MAP) + 1):
         key = yield from reader.string()
         moment = reader.number(_NUMBER, INT64_MAX)
-        if key not in state.armed:
+        if key not in state.watched:
             raise _invalid("a deadline for a key that is not watched")
-        if moment < last or key in state.armed_until:
+        if moment < last or key in state.watched_until:
             raise _invalid("watched keys out of order")
-        last = state.armed_until[key] = moment
+        last = state.watched_until[key] = moment
         if at % 128 == 0:
             yield
-    if len(state.armed) != len(state.armed_until):
+    if len(state.watched) != len(state.watched_until):
         raise _invalid("watched keys without a deadline")

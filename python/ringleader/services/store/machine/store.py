@@ -31,7 +31,7 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base.replies import INT64_MAX, OK, CommandError, Reply, ReplyError
 from ringleader.runtime.base.streams import Listing
-from ringleader.services.store.machine import halves, long_reads, slices
+from ringleader.services.store.machine import long_reads, split_entries, stepwise
 from ringleader.services.store.machine.batches import (
     BAD_BATCH,
     decode_batch,
@@ -40,15 +40,15 @@ from ringleader.services.store.machine.batches import (
     encode_batch,
     opened,
 )
-from ringleader.services.store.machine.commands import KNOWN, MISTAKES, Command, find, keys_of
-from ringleader.services.store.machine.division import Division
+from ringleader.services.store.machine.commands import BUG_ERRORS, KNOWN, DataCommand, find, keys_of
 from ringleader.services.store.machine.internal import RUN_ALL_ONLY
 from ringleader.services.store.machine.keys import HIDE_NONE, WRONG_TYPE, Expiries, Keys, sweeping
+from ringleader.services.store.machine.prepared_splits import PreparedSplit
 from ringleader.services.store.machine.snapshots import (
     SNAPSHOT_MAGIC,
     SNAPSHOT_VERSION,
-    Cut,
-    State,
+    StoreCut,
+    StoreState,
     reading,
     writing,
 )
@@ -93,16 +93,16 @@ class Store(Keys):
     __slots__ = (
         "answering",
         "applied",
-        "division",
+        "child_state",
         "faults",
         "generation",
         "has_time",
         "level",
         "on_split",
+        "prepared_split",
         "released",
         "reply_bytes_max",
         "saved_as",
-        "seed",
         "slots",
     )
 
@@ -124,8 +124,8 @@ class Store(Keys):
         self.faults = 0
         self.generation = 0
         self.slots = range(0)
-        self.seed: State | None = None
-        self.division: Division | None = None
+        self.child_state: StoreState | None = None
+        self.prepared_split: PreparedSplit | None = None
         self.released = 0
         self.on_split: Callable[[], None] = lambda: None
         self.saved_as: SnapshotSource | None = None
@@ -142,13 +142,15 @@ class Store(Keys):
 
     def _apply_entry(self, index: int, payload: bytes) -> list[Reply] | None:
         self.applied = index
-        if self.generation or payload[:1] == halves.MARK:
-            if payload[: halves.HEAD_BYTES] != halves.head(halves.BATCH, self.generation):
+        if self.generation or payload[:1] == split_entries.MARK:
+            if payload[: split_entries.HEAD_BYTES] != split_entries.head(
+                split_entries.BATCH, self.generation
+            ):
                 for _ in self._splitting(payload):
                     pass
                 return None
-            payload = payload[halves.HEAD_BYTES :]
-        if not self.armed:
+            payload = payload[split_entries.HEAD_BYTES :]
+        if not self.watched:
             replies = self._set_batch(payload)
             if replies is not None:
                 return replies if self.answering else None
@@ -164,15 +166,17 @@ class Store(Keys):
         self.hide_ms = HIDE_NONE
         return replies if self.answering else None
 
-    def applying(self, index: int, payload: bytes) -> slices.Steps:
+    def applying(self, index: int, payload: bytes) -> stepwise.Steps:
         """`apply` of one entry, in short steps.  Do not read the store between them."""
         self.applied = index
-        if self.generation or payload[:1] == halves.MARK:
-            if payload[: halves.HEAD_BYTES] != halves.head(halves.BATCH, self.generation):
+        if self.generation or payload[:1] == split_entries.MARK:
+            if payload[: split_entries.HEAD_BYTES] != split_entries.head(
+                split_entries.BATCH, self.generation
+            ):
                 yield from self._splitting(payload)
                 return None
-            payload = cast("bytes", memoryview(payload)[halves.HEAD_BYTES :])
-        replies = None if self.armed else self._set_batch(payload)
+            payload = cast("bytes", memoryview(payload)[split_entries.HEAD_BYTES :])
+        replies = None if self.watched else self._set_batch(payload)
         if replies is None:
             commands: Iterable[list[bytes]]
             try:
@@ -185,10 +189,10 @@ class Store(Keys):
                 return self._bad_batch()
             try:
                 self._begin_batch(now)
-                direct = slices.DIRECT if self.answering else slices.DIRECT_WRITES
+                direct = stepwise.DIRECT if self.answering else stepwise.DIRECT_WRITES
                 if not is_short or self.hide_ms != HIDE_NONE:
                     direct = {}  # arguments may be long, or keys may be due
-                runner = slices.Runner(self, direct, self.has_time, self.reply_bytes_max)
+                runner = stepwise.Runner(self, direct, self.has_time, self.reply_bytes_max)
                 replies = yield from runner.all(commands, self._one)
             finally:
                 self.hide_ms = HIDE_NONE
@@ -196,11 +200,13 @@ class Store(Keys):
 
     def _splitting(self, entry: bytes) -> Iterator[None]:
         """Apply an entry that is no batch of this generation."""
-        if halves.generation_of(entry) != self.generation:
+        if split_entries.generation_of(entry) != self.generation:
             return
-        if entry[:2] == halves.RELEASE:
-            self.seed, self.released = None, self.applied
-        elif state := (yield from halves.splitting(self, self.applied, entry, self.division)):
+        if entry[:2] == split_entries.RELEASE:
+            self.child_state, self.released = None, self.applied
+        elif state := (
+            yield from split_entries.splitting(self, self.applied, entry, self.prepared_split)
+        ):
             self._become(state)
             self.on_split()
         else:
@@ -215,7 +221,7 @@ class Store(Keys):
         due = self.data.next_due
         if due is not None and due <= self.now:
             self._expire()
-        if self.armed_until:
+        if self.watched_until:
             self._end_watches()
 
     def _set_batch(self, payload: bytes) -> list[Reply] | None:
@@ -259,8 +265,8 @@ class Store(Keys):
             return command.run(self, args)
         except CommandError as error:
             return error.reply
-        except MISTAKES as error:
-            return self.mistake(error)
+        except BUG_ERRORS as error:
+            return self.internal_error(error)
 
     def run_all(self, commands: list[list[bytes]]) -> list[Reply]:
         """Run the commands of a transaction; transactions cannot be nested."""
@@ -310,10 +316,10 @@ class Store(Keys):
             return command.run(self, args)
         except CommandError as error:
             return error.reply
-        except MISTAKES as error:
-            return self.mistake(error)
+        except BUG_ERRORS as error:
+            return self.internal_error(error)
 
-    def _values(self, command: Command, args: list[bytes], first: int) -> Reply:
+    def _values(self, command: DataCommand, args: list[bytes], first: int) -> Reply:
         """MGET or HMGET.  A short command can ask for gigabytes, so stop copying at the limit."""
         values, size, most = [], 0, self.reply_bytes_max
         for at in range(first, len(args), _VALUES_TOGETHER):
@@ -326,7 +332,7 @@ class Store(Keys):
             values += some
         return values
 
-    def _long(self, command: Command, args: list[bytes]) -> Reply:
+    def _long(self, command: DataCommand, args: list[bytes]) -> Reply:
         if command.arity < 0:
             if len(args) <= _VALUES_TOGETHER:
                 return command.run(self, args)
@@ -338,7 +344,7 @@ class Store(Keys):
         stream.args = args
         return stream
 
-    def mistake(self, error: Exception) -> ReplyError:
+    def internal_error(self, error: Exception) -> ReplyError:
         """Answer a command that hit a bug.  Raising would stop every replica at this entry."""
         self.faults += 1
         return ReplyError(f"ERR internal error: {type(error).__name__}")
@@ -359,7 +365,7 @@ class Store(Keys):
         finally:
             self.data, self.hide_ms = before
 
-    def is_due(self, command: Command, args: list[bytes], wall_ms: int) -> bool:
+    def is_due(self, command: DataCommand, args: list[bytes], wall_ms: int) -> bool:
         """Whether a key that the command reads has an expiry <= wall_ms.  The leader must then
         remove it through the log before it answers.  A command without keys reads all keys.
         """
@@ -375,7 +381,11 @@ class Store(Keys):
     def encode(self, now_ms: int, commands: list[list[bytes]]) -> bytes:
         """The entry that executes these commands, unless a split comes before it."""
         batch = encode_batch(now_ms, commands)
-        return halves.head(halves.BATCH, self.generation) + batch if self.generation else batch
+        return (
+            split_entries.head(split_entries.BATCH, self.generation) + batch
+            if self.generation
+            else batch
+        )
 
     # --- time ----------------------------------------------------------------------------------
 
@@ -389,22 +399,31 @@ class Store(Keys):
 
     def _end_watches(self) -> None:
         """Forget the keys whose watches have ended.  They are first in the dict."""
-        moments = self.armed_until.values()
+        moments = self.watched_until.values()
         if next(iter(moments)) <= self.now:
-            self.disarm(len(list(takewhile(self.now.__ge__, moments))))
+            self.drop_watches(len(list(takewhile(self.now.__ge__, moments))))
 
     # --- snapshots -----------------------------------------------------------------------------
 
-    def cut(self) -> Cut:
+    def cut(self) -> StoreCut:
         """The state as it is now, for another thread to read while writes go on.  O(watched)."""
-        state = State(self.now, self.applied, self.mark, self.data, self.armed, self.armed_until)
-        state.generation, state.slots, state.seed = self.generation, self.slots, self.seed
-        return Cut(writing(state.copy(), self.level()))
+        state = StoreState(
+            self.now, self.applied, self.watch_version, self.data, self.watched, self.watched_until
+        )
+        state.generation, state.slots, state.child_state = (
+            self.generation,
+            self.slots,
+            self.child_state,
+        )
+        return StoreCut(writing(state.copy(), self.level()))
 
-    def adopt(self, seed: State) -> None:
+    def adopt(self, child_state: StoreState) -> None:
         """Begin as a copy of a seed."""
-        state = seed.copy()
-        state.data, seed.data = seed.data, state.data  # a copy lacks the counts of the slots
+        state = child_state.copy()
+        state.data, child_state.data = (
+            child_state.data,
+            state.data,
+        )  # a copy lacks the counts of the slots
         self._become(state)
 
     def snapshot(self) -> bytes:
@@ -418,7 +437,7 @@ class Store(Keys):
             FormatError: the snapshot is invalid or damaged.  The state is unchanged.
             VersionError: a newer version of ringleader made it.
         """
-        state = State()
+        state = StoreState()
         for _ in reading(source, state):
             pass
         self._become(state)
@@ -430,25 +449,29 @@ class Store(Keys):
         if source is saved_as:
             return
         steps = self.size // (8 * STORE_STEP_ITEMS)  # so that others' garbage cannot hold it up
-        self._become(State())
+        self._become(StoreState())
         yield from islice(sweeping(), steps)
-        state = State()
+        state = StoreState()
         try:
             yield from reading(source, state)
         except BaseException:
             state.data.clear()  # a failed replica keeps the error, whose traceback holds the state
-            if state.seed is not None:
-                state.seed.data.clear()
+            if state.child_state is not None:
+                state.child_state.data.clear()
             raise
         self._become(state)
 
-    def _become(self, state: State) -> None:
+    def _become(self, state: StoreState) -> None:
         self.now = self.clock = state.now
         self.applied = state.applied
-        self.mark = state.mark
+        self.watch_version = state.watch_version
         self.data = state.data
         self.expires = Expiries(state.data)
-        self.armed = state.armed
-        self.armed_until = state.armed_until
-        self.generation, self.slots, self.seed = state.generation, state.slots, state.seed
-        self.division = None
+        self.watched = state.watched
+        self.watched_until = state.watched_until
+        self.generation, self.slots, self.child_state = (
+            state.generation,
+            state.slots,
+            state.child_state,
+        )
+        self.prepared_split = None

@@ -69,7 +69,7 @@ def expiry(store: Keys, args: list[bytes], text: bytes, absolute: bool, unit_ms:
 def set_plain(store: Keys, args: list[bytes]) -> Reply:
     """The most common command: SET key value.  It does what `Keys.set` does, without the call."""
     store.data.put(args[1], args[2], False)
-    if store.armed:
+    if store.watched:
         store.touched(args[1])
     return OK
 

@@ -1,6 +1,6 @@
 """The table of all client commands: data commands and local ones.
 
-The session itself handles a `Local` command.  Either it touches no data (PING, CLIENT), or it must
+The session itself handles a `LocalCommand`. Either it touches no data (PING, CLIENT), or it must
 be split or translated first (MGET over several shards, EXEC).
 """
 
@@ -11,34 +11,34 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, final
 
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
 from ringleader.runtime.groups.routing import Gather, Waiting
-from ringleader.services.store.machine.commands import COMMANDS, Command
+from ringleader.services.store.machine.commands import COMMANDS, DataCommand
 from ringleader.services.store.redis.requests import Oversized
 
 if TYPE_CHECKING:
-    from ringleader.services.store.redis.session import Session
+    from ringleader.services.store.redis.session import RedisSession
 
-Run: TypeAlias = "Callable[[Session, list[bytes], Waiting], Reply]"
-Translate: TypeAlias = "Callable[[list[bytes], int], tuple[Command, list[bytes]]]"
-Planner: TypeAlias = "Callable[[Session, list[bytes]], Plan | None]"
+Run: TypeAlias = "Callable[[RedisSession, list[bytes], Waiting], Reply]"
+Translate: TypeAlias = "Callable[[list[bytes], int], tuple[DataCommand, list[bytes]]]"
+Planner: TypeAlias = "Callable[[RedisSession, list[bytes]], FanOut | None]"
 
 
-class Plan(NamedTuple):
+class FanOut(NamedTuple):
     """A data command without keys, the shards that execute it, and how their replies become one."""
 
-    command: Command
+    command: DataCommand
     args: list[bytes]
     shards: Sequence[int]
     merge: Callable[[list[Reply]], Reply]
 
     def run(
         self,
-        session: Session,
+        session: RedisSession,
         waiter: Waiting,
         known: tuple[int, Reply] = (-1, None),
         among: int = 0,
     ) -> Reply:
         """The reply, or PENDING.  `known` is a shard that has answered already, and its reply.
-        `among` is for `Session.execute`."""
+        `among` is for `RedisSession.execute`."""
         gather = Gather(waiter, len(self.shards), self.merge)
         for at, number in enumerate(self.shards):
             if number == known[0]:
@@ -50,7 +50,7 @@ class Plan(NamedTuple):
 
 
 @final
-class Local:
+class LocalCommand:
     """A command that a session answers.
 
     Attributes:
@@ -89,7 +89,7 @@ class Local:
         arity: int,
         run: Run,
         flags: str = "",
-        command: Command | None = None,
+        command: DataCommand | None = None,
         translate: Translate | None = None,
         plan: Planner | None = None,
     ) -> None:
@@ -120,7 +120,7 @@ class Local:
         if count != self.arity if self.arity > 0 else count < -self.arity:
             raise wrong_arity(args[0])
 
-    def translated(self, args: list[bytes], level: int) -> tuple[Command, list[bytes]] | None:
+    def translated(self, args: list[bytes], level: int) -> tuple[DataCommand, list[bytes]] | None:
         """The data command that a transaction executes for it, or None.
 
         Raises:
@@ -132,8 +132,8 @@ class Local:
 
 
 #: (The data command or None; the number of arguments for the single-key fast path, or -1; the
-#: `Local` for all other cases, or None to route by the keys.)
-Entry: TypeAlias = tuple[Any, int, Local | None]
+#: `LocalCommand` for all other cases, or None to route by the keys.)
+Entry: TypeAlias = tuple[Any, int, LocalCommand | None]
 
 
 def wrong_arity(name: bytes) -> CommandError:
@@ -162,7 +162,7 @@ def unknown_subcommand(args: list[bytes]) -> CommandError:
     return CommandError(f"ERR unknown subcommand '{given}'. Try {name} HELP.")
 
 
-def build_table(local_commands: Iterable[Local]) -> dict[bytes, Entry]:
+def build_table(local_commands: Iterable[LocalCommand]) -> dict[bytes, Entry]:
     """All commands by their names, in upper and in lower case."""
     table: dict[bytes, Entry] = {}
     for command in COMMANDS.values():
@@ -198,7 +198,7 @@ class Subcommands:
             "    Print this help.",
         ]
 
-    def run(self, session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    def run(self, session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
         """Run the subcommand that the second argument names.
 
         Raises:

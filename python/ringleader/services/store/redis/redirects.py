@@ -22,10 +22,10 @@ from ringleader.runtime.base.replies import Reply, ReplyError
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.routing import Origin, Router, Waiting
-from ringleader.services.store.machine.commands import Command
+from ringleader.services.store.machine.commands import DataCommand
 
 
-class Gate:
+class PortRedirects:
     """The redirects of one port.
 
     Attributes:
@@ -39,14 +39,14 @@ class Gate:
         self.addresses: dict[str, str] = {}
 
     def execute(
-        self, origin: Origin, command: Command, args: list[bytes], number: int, waiter: Waiting
+        self, origin: Origin, command: DataCommand, args: list[bytes], number: int, waiter: Waiting
     ) -> Reply:
         """`Router.execute`, or a redirect."""
         if number in self.shards and (moved := self.reply(origin, command, args)):
             return ReplyError(moved)
         return self._router.execute(origin, command, args, number, waiter)
 
-    def reply(self, origin: Origin, command: Command | None, args: list[bytes]) -> str | None:
+    def reply(self, origin: Origin, command: DataCommand | None, args: list[bytes]) -> str | None:
         """The redirect for a command with a valid number of arguments, or None."""
         if command is None:
             at = 3 if len(args) > 3 and args[0].upper() in (b"EVAL", b"EVALSHA") else 0
@@ -68,7 +68,7 @@ class Redirects:
     """Keeps the gates of a node's `first` and `second` port up to date."""
 
     def __init__(self, name: str, router: Router, clock_s: Callable[[], float]) -> None:
-        self.first, self.second = Gate(router), Gate(router)
+        self.first, self.second = PortRedirects(router), PortRedirects(router)
         self._name = name
         self._clock_s = clock_s
         self._mode = "never"

@@ -2,7 +2,8 @@
 
 The event loop may deliver a connection's bytes many times in one turn.  The session executes them
 while the turn has time for this client (`turn.py`).  Then they are buffered, reading pauses, and
-the client queues for the next turn.  `Server.flush` writes the deferred replies of all connections
+the client queues for the next turn.  `RedisServer.flush` writes the deferred replies of all
+connections
 together.
 
     reading pauses          while the client waits for its turn, has too many unanswered commands,
@@ -11,8 +12,10 @@ together.
                                         password does not arrive in time; after the reply to a
                                         protocol error
 
-The memory of all connections together is bounded too (`_Crowd`).  Clients that have not
-authenticated are *strangers*, and are read in small pieces (`_Door`).  At the limit of strangers or
+The memory of all connections together is bounded too (`ClientMemoryLimiter`).
+Clients that have not
+authenticated are *strangers*, and are read in small pieces (`_PreAuthReader`).
+At the limit of strangers or
 of all clients, the oldest stranger is closed.
 """
 
@@ -51,9 +54,9 @@ from ringleader.limits import (
 from ringleader.runtime.groups.routing import Cluster, Router
 from ringleader.runtime.net.listener import TlsListener, is_local_connection, keep_alive
 from ringleader.services.store.redis.requests import RequestLimits
-from ringleader.services.store.redis.session import Session
-from ringleader.services.store.redis.state import Service
-from ringleader.services.store.redis.turn import Turn
+from ringleader.services.store.redis.session import RedisSession
+from ringleader.services.store.redis.state import ServerState
+from ringleader.services.store.redis.turn import TurnBudget
 
 _FULL: Final = b"-ERR max number of clients reached\r\n"
 _DENIED: Final = (
@@ -111,7 +114,7 @@ class ClientSettings:
     tls: ssl.SSLContext | None = None
     readonly_lag_s: float = 5.0
     clients_max: int = CLIENTS_MAX
-    strangers_max: int = CLIENT_UNAUTHENTICATED_MAX
+    unauthenticated_max: int = CLIENT_UNAUTHENTICATED_MAX
     clients_bytes_max: int = CLIENTS_BYTES_MAX
     unanswered_max: int = CLIENT_UNANSWERED_MAX
     output_bytes_max: int = CLIENT_OUTPUT_BYTES_MAX
@@ -126,7 +129,7 @@ class ClientSettings:
 
 
 @final
-class Connection(asyncio.Protocol):
+class RedisConnection(asyncio.Protocol):
     """One client's socket."""
 
     __slots__ = (
@@ -143,11 +146,11 @@ class Connection(asyncio.Protocol):
         "session",
     )
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: RedisServer) -> None:
         self._server = server
         self._transport: asyncio.Transport | None = None
         self._is_paused = False
-        self._turn = server.service.turn
+        self._turn = server.state.turn
         #: Whether it is queued for the next turn.
         self._waits = False
         #: When it was accepted, or last seen authenticated.
@@ -158,47 +161,49 @@ class Connection(asyncio.Protocol):
         #: The unread bytes when the client last read something, and when that was.
         self._stalled_bytes = -1
         self._stalled_s = 0.0
-        self.session: Session | None = None
+        self.session: RedisSession | None = None
 
     # --- called by the event loop ---------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         sock = cast(asyncio.Transport, transport)
         server = self._server
-        service = server.service
-        service.connections_count += 1
+        state = server.state
+        state.connections_count += 1
         if server.denies(sock.get_extra_info("peername"), sock.get_extra_info("sockname")):
-            service.denied_connections += 1
+            state.denied_connections += 1
             sock.write(_DENIED)
             sock.close()
             return
         if server.is_draining or not server.has_room():
-            service.rejected_connections += 1
+            state.rejected_connections += 1
             sock.write(_STOPPING if server.is_draining else _FULL)
             sock.close()
             return
         self._transport = sock
         self._since_s = server.loop.time()
         sock.set_write_buffer_limits(high=CLIENT_OUTPUT_PAUSE_BYTES)
-        session = Session(
-            service,
+        session = RedisSession(
+            state,
             self._wake,
             _address(sock.get_extra_info("peername")),
             _address(sock.get_extra_info("sockname")),
         )
         self.session = session
-        service.sessions[session.id] = session
+        state.sessions[session.id] = session
         server.connections[session.id] = self
 
     def data_received(self, data: bytes) -> None:
         session = self.session
         if session is None:
             return
-        self._server.service.bytes_in += len(data)
+        self._server.state.bytes_in += len(data)
         turn = self._turn
         turn.untimed_bytes -= len(data) + _RECEIPT_BYTES
         try:
-            if (turn.untimed_bytes < 0 or not session.user) and not turn.begin(not session.user):
+            if (turn.untimed_bytes < 0 or not session.is_authenticated) and not turn.begin(
+                not session.is_authenticated
+            ):
                 session.hold(data)
             else:
                 session.receive(data)
@@ -220,9 +225,9 @@ class Connection(asyncio.Protocol):
         self._transport = None
         if session is not None:
             session.close()
-            service = self._server.service
-            service.gone_commands_count += session.taken_count
-            del service.sessions[session.id]
+            state = self._server.state
+            state.gone_commands_count += session.taken_count
+            del state.sessions[session.id]
             del self._server.connections[session.id]
             self._server.on_gone(session.unanswered_bytes)
 
@@ -237,7 +242,7 @@ class Connection(asyncio.Protocol):
 
     # --- called by the session and the server ---------------------------------------------------
 
-    def _wake(self, session: Session) -> None:
+    def _wake(self, session: RedisSession) -> None:
         self._server.woken(self)
 
     def flush(self) -> None:
@@ -247,7 +252,7 @@ class Connection(asyncio.Protocol):
             return
         try:
             if not session.closing or session.unanswered_count:
-                session.drain(not session.is_full or self._turn.begin(not session.user))
+                session.drain(not session.is_full or self._turn.begin(not session.is_authenticated))
             self._settle(session)
         except Exception as error:
             self._fail(error)
@@ -267,14 +272,14 @@ class Connection(asyncio.Protocol):
         except Exception as error:
             self._fail(error)
 
-    def _settle(self, session: Session) -> None:
+    def _settle(self, session: RedisSession) -> None:
         """Write, pause, resume or close, as the session's state demands."""
         transport = self._transport
         if transport is None:
             return
         if session.has_output:
             transport.write(data := session.take())
-            self._server.service.bytes_out += len(data)
+            self._server.state.bytes_out += len(data)
             self._stalled_bytes = -1  # a long reply goes on, whatever the buffer shows
         if session.can_resume and not self._waits:
             self._waits = True
@@ -298,8 +303,8 @@ class Connection(asyncio.Protocol):
         else:
             transport.resume_reading()
 
-    def _evict(self, session: Session, waiting_bytes: int) -> None:
-        self._server.service.evicted_connections += 1
+    def _evict(self, session: RedisSession, waiting_bytes: int) -> None:
+        self._server.state.evicted_connections += 1
         self._server.say("client closed", address=session.address, unread_bytes=waiting_bytes)
         self.abort()
 
@@ -314,17 +319,17 @@ class Connection(asyncio.Protocol):
         """Close this client: all together use too much memory, and it is among the largest."""
         session = self.session
         if session is not None:
-            self._server.service.crowded_connections += 1
+            self._server.state.memory_evicted_connections += 1
             self._server.say(
                 "client closed", address=session.address, held_bytes=self.waiting_bytes
             )
         self.abort()
 
-    def hold_up(self, is_held_up: bool) -> None:
+    def set_throttled(self, is_throttled: bool) -> None:
         """Pause reading because clients use too much memory, or resume."""
         session = self.session
-        if session is not None and session.is_held_up is not is_held_up:
-            session.hold_up(is_held_up)
+        if session is not None and session.is_throttled is not is_throttled:
+            session.set_throttled(is_throttled)
             self._settle(session)
 
     def _fail(self, error: Exception) -> None:
@@ -334,7 +339,7 @@ class Connection(asyncio.Protocol):
             # As text, so that the client's data cannot get into the log.
             where = "".join(traceback.format_tb(error.__traceback__))
             logger.error("client connection failed", error=repr(error), where=where)
-        self._server.service.failed_connections += 1
+        self._server.state.failed_connections += 1
         self.abort()
 
     def abort(self) -> None:
@@ -359,7 +364,7 @@ class Connection(asyncio.Protocol):
         if session is None or transport is None:
             return
         settings = self._server.settings
-        if session.user:
+        if session.is_authenticated:
             self._since_s = now_s  # after RESET, it gets the full time to authenticate again
         elif now_s - self._since_s > settings.handshake_s_max:
             self._time_out(session, transport, b"")
@@ -384,13 +389,15 @@ class Connection(asyncio.Protocol):
                 self._time_out(session, transport, _SLOW)
         else:
             self._partial_count = -1
-            idle_s = session.service.clock_s() - session.last_s
+            idle_s = session.state.clock_s() - session.last_s
             is_idle = settings.idle_s_max and idle_s > settings.idle_s_max
             if is_idle and not session.unanswered_count:
                 self._time_out(session, transport, b"")
 
-    def _time_out(self, session: Session, transport: asyncio.Transport, farewell: bytes) -> None:
-        self._server.service.timed_out_connections += 1
+    def _time_out(
+        self, session: RedisSession, transport: asyncio.Transport, farewell: bytes
+    ) -> None:
+        self._server.state.timed_out_connections += 1
         self._server.say("client timed out", address=session.address)
         session.close()
         if farewell:
@@ -399,12 +406,12 @@ class Connection(asyncio.Protocol):
 
 
 @final
-class _Door(asyncio.BufferedProtocol):
-    """Reads from a stranger in small pieces.  After authentication, `Connection` takes over."""
+class _PreAuthReader(asyncio.BufferedProtocol):
+    """Reads from a client in small pieces until it has authenticated."""
 
     __slots__ = ("_buffer", "_connection", "_transport")
 
-    def __init__(self, connection: Connection, buffer: memoryview) -> None:
+    def __init__(self, connection: RedisConnection, buffer: memoryview) -> None:
         self._connection = connection
         self._buffer = buffer
         self._transport: asyncio.Transport | None = None
@@ -420,7 +427,7 @@ class _Door(asyncio.BufferedProtocol):
         connection = self._connection
         connection.data_received(bytes(self._buffer[:nbytes]))
         session = connection.session
-        if session is not None and session.user and self._transport is not None:
+        if session is not None and session.is_authenticated and self._transport is not None:
             self._transport.set_protocol(connection)
 
     def eof_received(self) -> bool:
@@ -437,7 +444,7 @@ class _Door(asyncio.BufferedProtocol):
 
 
 @final
-class _Crowd:
+class ClientMemoryLimiter:
     """Bounds the memory that a server holds for all its clients.
 
     *Working* bytes are freed when commands are answered.  So above the limit, clients that hold
@@ -447,7 +454,7 @@ class _Crowd:
     commands of a closed client count for `patience_s`.
     """
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: RedisServer) -> None:
         self._server = server
         self._limit_bytes = server.settings.clients_bytes_max
         #: Total traffic at the last check.
@@ -455,9 +462,9 @@ class _Crowd:
         self._is_crowded = False
         self._timer: asyncio.TimerHandle | None = None
         #: Connections still to be checked; None: no check is in progress.
-        self._rest: deque[Connection] | None = None
+        self._rest: deque[RedisConnection] | None = None
         #: Clients that hold memory: (evictable, waiting bytes, working bytes, connection).
-        self._held: list[tuple[bool, int, int, Connection]] = []
+        self._held: list[tuple[bool, int, int, RedisConnection]] = []
         #: Commands of closed clients: (when they stop counting, bytes); and their total.
         self._left: deque[tuple[float, int]] = deque()
         self._left_bytes = 0
@@ -472,8 +479,8 @@ class _Crowd:
     @property
     def is_due(self) -> bool:
         """Whether there was much traffic since the last check, or the counters were reset."""
-        service = self._server.service
-        bytes_since = service.bytes_in + service.bytes_out - self._seen_bytes
+        state = self._server.state
+        bytes_since = state.bytes_in + state.bytes_out - self._seen_bytes
         return not 0 <= bytes_since < self._limit_bytes // 16
 
     def look(self) -> None:
@@ -481,7 +488,7 @@ class _Crowd:
         self._stop_timer()
         if self._rest is None:
             server = self._server
-            self._seen_bytes = server.service.bytes_in + server.service.bytes_out
+            self._seen_bytes = server.state.bytes_in + server.state.bytes_out
             self._rest = deque(server.connections.values())
             self._held.clear()
             self._go_on()
@@ -493,7 +500,7 @@ class _Crowd:
             session = connection.session
             if session is not None:
                 waiting_bytes, working_bytes = connection.waiting_bytes, session.working_bytes
-                if waiting_bytes or working_bytes or session.is_held_up:
+                if waiting_bytes or working_bytes or session.is_throttled:
                     self._held.append((session.evictable, waiting_bytes, working_bytes, connection))
         if self._rest:
             self._server.loop.call_soon(self._go_on)
@@ -509,7 +516,7 @@ class _Crowd:
             self._left_bytes -= self._left.popleft()[1]
         waiting_sum = sum(each[1] for each in held)
         held_bytes = self._left_bytes + waiting_sum + sum(each[2] for each in held)
-        server.service.held_bytes = held_bytes
+        server.state.held_bytes = held_bytes
         was_crowded = self._is_crowded
         self._is_crowded = held_bytes > (limit_bytes * 3 // 4 if was_crowded else limit_bytes)
         if self._is_crowded:
@@ -525,12 +532,12 @@ class _Crowd:
                 connection.crowd_out()
             share_bytes = max(0, limit_bytes - self._left_bytes) // (len(server.connections) or 1)
             for _, waiting_bytes, working_bytes, connection in held:
-                connection.hold_up(working_bytes + waiting_bytes > share_bytes)
+                connection.set_throttled(working_bytes + waiting_bytes > share_bytes)
             self._timer = server.loop.call_later(CLIENTS_OVER_LIMIT_CHECK_SECONDS, self.look)
         elif was_crowded:
             server.say("client memory is below the limit again", held_bytes=held_bytes)
             for *_, connection in held:
-                connection.hold_up(False)
+                connection.set_throttled(False)
         held.clear()
 
     def stop(self) -> None:
@@ -544,12 +551,12 @@ class _Crowd:
             self._timer = None
 
 
-def _most_first(held: tuple[bool, int, int, Connection]) -> tuple[bool, int]:
+def _most_first(held: tuple[bool, int, int, RedisConnection]) -> tuple[bool, int]:
     return not held[0], -held[1]
 
 
 @final
-class Server:
+class RedisServer:
     """Serves clients of a node.
 
     Args:
@@ -572,7 +579,7 @@ class Server:
     ) -> None:
         self.settings = settings
         self.logger = logger
-        self.service = Service(
+        self.state = ServerState(
             router,
             cluster,
             password=settings.password or None,
@@ -585,27 +592,27 @@ class Server:
             output_bytes_max=settings.output_bytes_max,
             idle_s_max=settings.idle_s_max,
             port=settings.port,
-            turn=Turn(self._call_soon),
+            turn=TurnBudget(self._call_soon),
             warn=self._warn,
         )
-        self.connections: dict[int, Connection] = {}
+        self.connections: dict[int, RedisConnection] = {}
         self.is_draining = False
         #: Queues for the next turn: strangers, and clients with little and with much input.
-        self._strangers: deque[Connection] = deque()
-        self._short: deque[Connection] = deque()
-        self._long: deque[Connection] = deque()
+        self._unauthenticated: deque[RedisConnection] = deque()
+        self._short: deque[RedisConnection] = deque()
+        self._long: deque[RedisConnection] = deque()
         self._goes_on = False
         self._door_buffer = memoryview(bytearray(CLIENT_PREAUTH_READ_BYTES))
-        self._crowd = _Crowd(self)
+        self._memory = ClientMemoryLimiter(self)
         self._sweeps_count = 0
-        self._woken: list[Connection] = []
+        self._woken: list[RedisConnection] = []
         self._listeners: list[asyncio.Server | TlsListener] = []
         self._sweeper: asyncio.TimerHandle | None = None
         self._all_gone: asyncio.Event | None = None
 
     @property
     def port(self) -> int:
-        return self.service.port
+        return self.state.port
 
     async def start(self) -> None:
         """Listen.
@@ -616,12 +623,12 @@ class Server:
         if self._listeners:
             raise MisuseError("the server is already started")
         self.loop = asyncio.get_running_loop()
-        self.service.port = await self._listen(self.settings.port)
+        self.state.port = await self._listen(self.settings.port)
         self._sweep()
 
-    async def open_second(self, port: int) -> None:
+    async def listen_on_second_port(self, port: int) -> None:
         """After `start`, also listen on the port for cluster clients; 0: there is none."""
-        self.service.second_port = port
+        self.state.second_port = port
         if port:
             await self._listen(port)
 
@@ -644,36 +651,36 @@ class Server:
 
     def _admits(self, handshakes_count: int) -> bool:
         """Whether another client is allowed.  Unfinished handshakes count as clients."""
-        service = self.service
-        is_full = len(service.sessions) + handshakes_count >= service.clients_max
-        if handshakes_count < self.settings.strangers_max and (
-            not is_full or service.strangers  # one of them will be closed
+        state = self.state
+        is_full = len(state.sessions) + handshakes_count >= state.clients_max
+        if handshakes_count < self.settings.unauthenticated_max and (
+            not is_full or state.unauthenticated  # one of them will be closed
         ):
             return True
-        service.connections_count += 1
-        service.rejected_connections += 1
+        state.connections_count += 1
+        state.rejected_connections += 1
         return False
 
     def _accepted(self) -> asyncio.BaseProtocol:
-        connection = Connection(self)
-        if self.service.has_password:
-            return _Door(connection, self._door_buffer)
+        connection = RedisConnection(self)
+        if self.state.has_password:
+            return _PreAuthReader(connection, self._door_buffer)
         return connection
 
     def denies(self, peer: Any, local: Any) -> bool:
         """Whether protected mode refuses a client from this address."""
-        if self.service.has_password:
+        if self.state.has_password:
             return False
         return not is_local_connection(peer, local) and self.settings.is_protected()
 
     def has_room(self) -> bool:
         """Whether another client is allowed.  At a limit, closes the oldest stranger."""
-        service = self.service
-        is_full = len(service.sessions) >= service.clients_max
-        if not is_full and len(service.strangers) < self.settings.strangers_max:
+        state = self.state
+        is_full = len(state.sessions) >= state.clients_max
+        if not is_full and len(state.unauthenticated) < self.settings.unauthenticated_max:
             return True
-        for number in service.strangers:
-            service.displaced_connections += 1
+        for number in state.unauthenticated:
+            state.displaced_connections += 1
             self.connections[number].abort()
             return True
         return not is_full
@@ -681,10 +688,10 @@ class Server:
     def _call_soon(self, call: Callable[[], None]) -> None:
         self.loop.call_soon(call)
 
-    def wait_for_turn(self, connection: Connection, session: Session) -> None:
+    def wait_for_turn(self, connection: RedisConnection, session: RedisSession) -> None:
         """Queue a client that has work left for the next turn."""
-        if not session.user:
-            self._strangers.append(connection)
+        if not session.is_authenticated:
+            self._unauthenticated.append(connection)
         elif session.buffered_bytes <= CLIENT_SHORT_BYTES:
             self._short.append(connection)
         else:
@@ -696,17 +703,17 @@ class Server:
     def _go_on(self) -> None:
         """Resume each queued client once while the turn has time, short inputs first.  At least one
         client of each queue is resumed."""
-        begin = self.service.turn.begin
-        for waiting in (self._short, self._long, self._strangers):
+        begin = self.state.turn.begin
+        for waiting in (self._short, self._long, self._unauthenticated):
             for number in range(len(waiting)):
-                if not begin(waiting is self._strangers, is_late=True, is_due=number == 0):
+                if not begin(waiting is self._unauthenticated, is_late=True, is_due=number == 0):
                     break
                 waiting.popleft().go_on()
-        self._goes_on = bool(self._strangers or self._short or self._long)
+        self._goes_on = bool(self._unauthenticated or self._short or self._long)
         if self._goes_on:
             self.loop.call_soon(self._go_on)
 
-    def woken(self, connection: Connection) -> None:
+    def woken(self, connection: RedisConnection) -> None:
         """Note that this connection has replies for the next `flush`."""
         if not self._woken:
             self.loop.call_soon(self.flush)
@@ -717,8 +724,8 @@ class Server:
         woken, self._woken = self._woken, []
         for connection in woken:
             connection.flush()
-        if self._crowd.is_due:
-            self._crowd.look()
+        if self._memory.is_due:
+            self._memory.look()
 
     async def drain(self) -> None:
         """Stop accepting, answer all received commands, and close each connection.
@@ -740,7 +747,7 @@ class Server:
         await self._close_listener()
         if self._sweeper is not None:
             self._sweeper.cancel()
-        self._crowd.stop()
+        self._memory.stop()
         self._all_gone = asyncio.Event()
         for connection in list(self.connections.values()):
             connection.abort()
@@ -757,7 +764,7 @@ class Server:
 
     def on_gone(self, unanswered_bytes: int) -> None:
         """A connection has closed, with `unanswered_bytes` of commands in flight."""
-        self._crowd.leave(unanswered_bytes)
+        self._memory.leave(unanswered_bytes)
         if self._all_gone is not None and not self.connections:
             self._all_gone.set()
 
@@ -776,9 +783,9 @@ class Server:
         self._check(deque(self.connections.values()))
         self._sweeps_count += 1
         if self._sweeps_count % _SWEEPS_A_LOOK == 0:
-            self._crowd.look()
+            self._memory.look()
 
-    def _check(self, rest: deque[Connection]) -> None:
+    def _check(self, rest: deque[RedisConnection]) -> None:
         """Close connections that have timed out, checking some in each turn."""
         now_s = self.loop.time()
         for connection in _some_of(rest):
@@ -787,7 +794,7 @@ class Server:
             self.loop.call_soon(self._check, rest)
 
 
-def _some_of(rest: deque[Connection]) -> Iterator[Connection]:
+def _some_of(rest: deque[RedisConnection]) -> Iterator[RedisConnection]:
     """Pop the connections to check in one turn."""
     for _ in range(min(len(rest), CLIENTS_CHECKED_PER_TURN)):
         yield rest.popleft()

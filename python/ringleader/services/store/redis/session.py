@@ -20,7 +20,7 @@ Rules:
    replies, here and on the nodes that answer.
 5. After `close()`, late replies are ignored.
 6. Commands begin in portions.  After a portion or a slow command, the session checks whether its
-   slice of the loop's turn is over (`turn.py`).  A long reply leaves in pieces (`Flow`).
+   slice of the loop's turn is over (`turn.py`).  A long reply leaves in pieces (`LongReply`).
 
 The loop of `_run` is the node's hottest Python code.  Its fast path takes commands with one key,
 the minimum number of arguments, and a name all in upper or lower case.  The connection must be
@@ -50,15 +50,26 @@ from ringleader.runtime.base.scheduler import Job
 from ringleader.runtime.base.streams import room_after
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.routing import PENDING, Origin, Waiting, execute_since
-from ringleader.services.store.machine.commands import Command, check_sizes, has_arity, keys_of
-from ringleader.services.store.machine.parts import CROSSSLOT
-from ringleader.services.store.redis.dispatch import Entry, Local, unknown_command, wrong_arity
+from ringleader.services.store.machine.commands import DataCommand, check_sizes, has_arity, keys_of
+from ringleader.services.store.machine.cross_shard import CROSSSLOT
+from ringleader.services.store.redis.dispatch import (
+    Entry,
+    LocalCommand,
+    unknown_command,
+    wrong_arity,
+)
 from ringleader.services.store.redis.requests import RequestParser
-from ringleader.services.store.redis.waiters import BLOCKED, SILENCE, Flow, Muted, Waiter
+from ringleader.services.store.redis.waiters import (
+    BLOCKED,
+    NO_REPLY,
+    LongReply,
+    MutedSlot,
+    ReplySlot,
+)
 
 if TYPE_CHECKING:
     from ringleader.services.store.redis.commands.transactions import Transaction
-    from ringleader.services.store.redis.state import Service
+    from ringleader.services.store.redis.state import ServerState
 
 
 _new = object.__new__
@@ -73,7 +84,7 @@ NOAUTH: Final = ReplyError("NOAUTH Authentication required.")
 
 
 @final
-class Session:
+class RedisSession:
     """One connection.
 
     Args:
@@ -94,7 +105,7 @@ class Session:
         closing: nothing more is executed; the connection is to be closed when `is_finished`.
         is_awake: `wake` has been called, or need not be.
         is_full: no more should be read from the client.
-        is_held_up: paused because all clients use too much memory (set by `hold_up`).
+        is_held_up: paused because all clients use too much memory (set by `set_throttled`).
         blocked_output: the socket's buffer is full (set by `set_blocked_output`).
     """
 
@@ -126,11 +137,12 @@ class Session:
         "evictable",
         "flow_bytes",
         "id",
+        "is_authenticated",
         "is_awake",
         "is_full",
-        "is_held_up",
         "is_plain",
         "is_second",
+        "is_throttled",
         "last_command",
         "last_s",
         "library",
@@ -140,38 +152,37 @@ class Session:
         "origin",
         "protocol",
         "replying",
-        "service",
         "skips_next",
+        "state",
         "taken_count",
         "touches",
         "transaction",
-        "user",
         "wake",
         "watched",
-        "watches_under_way",
+        "watches_in_flight",
     )
 
     def __init__(
         self,
-        service: Service,
-        wake: Callable[[Session], None],
+        state: ServerState,
+        wake: Callable[[RedisSession], None],
         address: str = "",
         local_address: str = "",
     ) -> None:
-        self.service = service
+        self.state = state
         self.wake = wake
         self.address = address
         self.local_address = local_address
-        self.is_second = local_address.endswith(f":{service.second_port}")
-        self._gate = service.redirects.second if self.is_second else service.redirects.first
-        self.id = service.new_id()
-        self._parser = RequestParser(service.limits)
-        self._table: dict[bytes, Entry] = service.table
-        self._execute = service.router.execute
-        self._begin_writes = service.router.begin_writes
-        self._shards = service.router.shard_of_slot
-        self._pending: deque[Waiter] = deque()
-        self._spare = Waiter(self)
+        self.is_second = local_address.endswith(f":{state.second_port}")
+        self._gate = state.redirects.second if self.is_second else state.redirects.first
+        self.id = state.new_id()
+        self._parser = RequestParser(state.limits)
+        self._table: dict[bytes, Entry] = state.table
+        self._execute = state.router.execute
+        self._begin_writes = state.router.begin_writes
+        self._shards = state.router.shard_of_slot
+        self._pending: deque[ReplySlot] = deque()
+        self._spare = ReplySlot(self)
         self._out: list[bytes] = []
         self._out_bytes = self.flow_bytes = 0
         self._backlog: deque[list[bytes]] = deque()
@@ -187,21 +198,21 @@ class Session:
         self._is_blocked = False
         #: One of the current commands may have a key that is too long.
         self._large = False
-        self.origin = Origin(service.lag_max_s)
+        self.origin = Origin(state.lag_max_s)
         self.protocol = 2
         self.transaction: Transaction | None = None
         self.watched: dict[bytes, int] = {}
-        self.watches_under_way = 0
+        self.watches_in_flight = 0
         self.replying = True
         self.skips_next = False
         self.is_awake = False
         self.is_full = False
-        self.is_held_up = False
+        self.is_throttled = False
         self.blocked_output = False
         self.closing = False
         self._ending = False
         self.taken_count = 0
-        self.created_s = self.last_s = service.clock_s()
+        self.created_s = self.last_s = state.clock_s()
         self.last_command = b""
         self.name = b""
         self.library = b""
@@ -218,12 +229,12 @@ class Session:
             return
         parser = self._parser
         held = parser.buffered_bytes
-        self.last_s = self.service.clock_s()
+        self.last_s = self.state.clock_s()
         if parser.more or self._backlog or self.blocked_output or self._reads_left <= 0:
             parser.hold(data)
         else:
             self._begin_all(parser.feed(data))
-            if parser.error is not None or (parser.more and not self.service.turn.is_over()):
+            if parser.error is not None or (parser.more and not self.state.turn.is_over()):
                 self._go_on()
         if self._pending or self._backlog:
             self._count_taken(held + len(data) - parser.buffered_bytes)
@@ -232,7 +243,7 @@ class Session:
     def hold(self, data: bytes) -> None:
         """Buffer received bytes for the next turn."""
         if not self.closing:
-            self.last_s = self.service.clock_s()
+            self.last_s = self.state.clock_s()
             self._parser.hold(data)
             self._settle()
 
@@ -259,13 +270,13 @@ class Session:
         """Begin buffered commands while the turn has time.  A protocol error is answered after all
         earlier commands."""
         parser = self._parser
-        turn = self.service.turn
+        turn = self.state.turn
         while parser.more and not self._backlog and self._has_room:
             self._begin_all(parser.take())
             if turn.is_over():
                 break
         if parser.error is not None and not self._backlog and not self.closing:
-            self.service.protocol_errors += 1
+            self.state.protocol_errors += 1
             self._put(ReplyError(f"ERR {parser.error}"))
             self.closing = True
 
@@ -277,7 +288,7 @@ class Session:
             or self.blocked_output
             or self._reads_left <= 0
             or self._out_bytes > CLIENT_OUTPUT_TURN_BYTES
-            or len(self._pending) >= self.service.unanswered_max
+            or len(self._pending) >= self.state.unanswered_max
             or self._unanswered_bytes >= CLIENT_UNANSWERED_BYTES_MAX
         )
 
@@ -306,7 +317,7 @@ class Session:
             count = min(len(backlog), CLIENT_STEP_COMMANDS)
             left = self._run([backlog.popleft() for _ in range(count)])
             backlog.extendleft(reversed(left))
-            is_over = bool(left) or self.service.turn.is_over()
+            is_over = bool(left) or self.state.turn.is_over()
         if self._backlog_bytes and not backlog:
             taken, self._backlog_bytes = self._backlog_bytes, 0
             if self._pending:
@@ -324,9 +335,9 @@ class Session:
         self._out_bytes = 0
         return data
 
-    def hold_up(self, is_held_up: bool) -> None:
+    def set_throttled(self, is_throttled: bool) -> None:
         """Pause this client because it holds more than its share of memory, or resume it."""
-        self.is_held_up = is_held_up
+        self.is_throttled = is_throttled
         self._settle()
 
     def set_blocked_output(self, blocked: bool) -> None:
@@ -338,7 +349,7 @@ class Session:
         """End the session at once.  Nothing more is executed, and late replies are dropped."""
         self.closing = True
         self.origin.is_closed = True
-        self.service.strangers.pop(self.id, None)
+        self.state.unauthenticated.pop(self.id, None)
         self.is_awake = True  # so that `wake` is not called any more
         self._pending.clear()
         self._drop_input()
@@ -434,13 +445,13 @@ class Session:
         number = shards[slot_of(first[1])]
         if shards[slot_of(commands[-1][1])] != number:
             return False  # early exit: keys of several shards are usually mixed
-        has_others = self.service.router.shard_count > 1
+        has_others = self.state.router.shard_count > 1
         for args in commands:
             if args[0] != name or len(args) != count:
                 return False
             if has_others and shards[slot_of(args[1])] != number:
                 return False
-        waiters = [Waiter(self) for _ in commands]
+        waiters = [ReplySlot(self) for _ in commands]
         if not self._begin_writes(self.origin, commands, number, waiters):
             return False
         self._pending += waiters
@@ -451,7 +462,7 @@ class Session:
 
         Returns the commands that could not begin.
         """
-        stats = self.service.stats
+        stats = self.state.stats
         began_s = last_s = stats.clock_s()
         if len(commands) > 1 and self.is_plain and not self._large and self._begin_alike(commands):
             stats.count_alike(commands[0][0], len(commands), stats.clock_s() - began_s)
@@ -482,7 +493,7 @@ class Session:
                             continue
                     elif reply is PENDING:
                         pending.append(spare)
-                        spare = _new(Waiter)  # faster than a call of `__init__`
+                        spare = _new(ReplySlot)  # faster than a call of `__init__`
                         spare.session, spare.reply = self, PENDING
                         if not command.is_write:
                             self._reads_left = 0 if origin.is_paused else self._reads_left - 1
@@ -504,7 +515,7 @@ class Session:
                 protocol = self.protocol
             if reply is PENDING:
                 pending.append(spare)
-                spare = Waiter(self)
+                spare = ReplySlot(self)
                 self._reads_left = 0 if origin.is_paused else self._reads_left - 1
             elif reply is BLOCKED:
                 self._is_blocked = True
@@ -512,12 +523,12 @@ class Session:
                     raise MisuseError(f"{args[0][:64]!r} waits for earlier commands, but has none")
                 left.append(args)
                 break
-            elif reply is SILENCE:
+            elif reply is NO_REPLY:
                 pass
             elif pending:
                 spare.reply = reply
                 pending.append(spare)
-                spare = Waiter(self)
+                spare = ReplySlot(self)
                 if reply.__class__ is bytes and len(reply) < _SHORT and not is_slow:
                     continue
                 self._reads_left -= 1  # it is held like the reply to a forwarded read
@@ -531,7 +542,7 @@ class Session:
                 break
             if is_slow or reply.__class__ in _MANY or len(args) > CLIENT_STEP_COMMANDS:
                 is_slow = False
-                if self.service.turn.is_over():
+                if self.state.turn.is_over():
                     break
         self._spare = spare
         if len(commands) == 1 and not left:
@@ -557,7 +568,7 @@ class Session:
             pending.popleft()
             if reply is OK:
                 out.append(b"+OK\r\n")
-            elif reply is not SILENCE and not self._encode(reply, protocol):
+            elif reply is not NO_REPLY and not self._encode(reply, protocol):
                 break
         answered = count - len(pending)
         if answered:
@@ -580,7 +591,7 @@ class Session:
     def _put(self, reply: Reply) -> None:
         """Queue a reply after those of all commands in flight."""
         if self._pending:
-            waiter = Waiter(self)
+            waiter = ReplySlot(self)
             waiter.reply = reply
             self._pending.append(waiter)
         else:
@@ -594,20 +605,20 @@ class Session:
             encode(reply, protocol, out)
             return True
         start = len(out)
-        if kind is bytes or (kind is not Flow and room_after(reply) >= 0):
+        if kind is bytes or (kind is not LongReply and room_after(reply) >= 0):
             encode(reply, protocol, out)
             size = len(reply) if kind is bytes else sum(map(len, out[start:]))
             if size <= CLIENT_OUTPUT_TURN_BYTES:
                 self._out_bytes += size
-                is_over = len(out) - start > _SHORT and self.service.turn.is_over()
+                is_over = len(out) - start > _SHORT and self.state.turn.is_over()
                 return self._out_bytes <= CLIENT_OUTPUT_TURN_BYTES and not is_over
             del out[start:]
         try:
-            if rest := (reply if kind is Flow else Flow(self, reply, protocol)).pour(out):
+            if rest := (reply if kind is LongReply else LongReply(self, reply, protocol)).pour(out):
                 self._pending.appendleft(rest)
                 self._reads_left = 0
         except CommandError:  # RESP cannot take back half a reply
-            self.service.failed_connections += 1
+            self.state.failed_connections += 1
             self._pending.clear()
             self.finish()
         self._out_bytes += sum(map(len, out[start:]))
@@ -615,7 +626,7 @@ class Session:
 
     # --- all other commands ---------------------------------------------------------------------
 
-    def _begin_rare(self, args: list[bytes], waiter: Waiter) -> Reply:
+    def _begin_rare(self, args: list[bytes], waiter: ReplySlot) -> Reply:
         """Begin a command of a connection that is not plain, or with a name of mixed case."""
         table = self._table
         entry = table.get(args[0])
@@ -623,24 +634,24 @@ class Session:
             name = args[0].upper()
             entry = table.get(name)
             if entry is None and name in _HTTP:
-                self.service.refuse_web_page(self.address)
+                self.state.refuse_web_page(self.address)
                 self.finish()
-                return SILENCE
+                return NO_REPLY
             if entry is None:
                 if self.transaction is not None:
                     self.transaction.failed = True
-                self.service.errors_count += 1
+                self.state.errors_count += 1
                 if self.replying and not self.skips_next:
                     return unknown_command(args)
                 self.skips_next = False
                 self.settle_plain()
-                return SILENCE
+                return NO_REPLY
         command, _, local = entry
         if self.replying and not self.skips_next:
             return self._begin(command, local, args, waiter)
         skips_next, self.skips_next = self.skips_next, False
-        muted = Waiter(self)
-        reply = self._begin(command, local, args, Muted(muted))
+        muted = ReplySlot(self)
+        reply = self._begin(command, local, args, MutedSlot(muted))
         if reply is BLOCKED:
             self.skips_next = skips_next
             return BLOCKED
@@ -650,10 +661,14 @@ class Session:
         self.settle_plain()
         if reply is OK and [arg.upper() for arg in args] == [b"CLIENT", b"REPLY", b"ON"]:
             return reply
-        return SILENCE
+        return NO_REPLY
 
     def _begin(
-        self, command: Command | None, local: Local | None, args: list[bytes], waiter: Waiting
+        self,
+        command: DataCommand | None,
+        local: LocalCommand | None,
+        args: list[bytes],
+        waiter: Waiting,
     ) -> Reply:
         """Begin any command whose name is known: a reply, PENDING or BLOCKED."""
         transaction = self.transaction
@@ -662,7 +677,7 @@ class Session:
                 local.check_arity(args)
             elif command is not None and not has_arity(command, args):
                 raise wrong_arity(args[0])
-            if not self.user and not (local is not None and local.is_open):
+            if not self.is_authenticated and not (local is not None and local.is_open):
                 return NOAUTH
             self.last_command = args[0]
             if self._gate.shards and (moved := self._gate.reply(self.origin, command, args)):
@@ -676,12 +691,12 @@ class Session:
             assert command is not None
             return self.route(command, args, waiter)
         except CommandError as error:
-            self.service.errors_count += 1
+            self.state.errors_count += 1
             if transaction is not None and not (local is not None and local.is_immediate):
                 transaction.failed = True
             return error.reply
 
-    def route(self, command: Command, args: list[bytes], waiter: Waiting) -> Reply:
+    def route(self, command: DataCommand, args: list[bytes], waiter: Waiting) -> Reply:
         """Execute a data command on the shard of its keys.
 
         Raises:
@@ -698,7 +713,7 @@ class Session:
         return self.execute(command, args, shard, waiter)
 
     def execute(
-        self, command: Command, args: list[bytes], shard: int, waiter: Waiting, among: int = 0
+        self, command: DataCommand, args: list[bytes], shard: int, waiter: Waiting, among: int = 0
     ) -> Reply:
         """Execute a data command on a shard that the caller knows.  If that was chosen in an
         earlier turn, `among` is the number of shards of that time.
@@ -709,7 +724,7 @@ class Session:
         if self._large:
             check_sizes(command, args)
         if among:
-            router = self.service.router
+            router = self.state.router
             return execute_since(router, among, self.origin, command, args, shard, waiter)
         return self._execute(self.origin, command, args, shard, waiter)
 
@@ -719,28 +734,31 @@ class Session:
         if self._pending:
             return BLOCKED
         self._reads_left = 0
-        self.service.router.work.add(job)
+        self.state.router.work.add(job)
         return PENDING
 
     # --- state ----------------------------------------------------------------------------------
 
     def authenticated(self) -> None:
         """The client has given the password."""
-        self.user = self._parser.trusted = True
-        self.service.strangers.pop(self.id, None)
+        self.is_authenticated = self._parser.trusted = True
+        self.state.unauthenticated.pop(self.id, None)
         self.settle_plain()
 
     def _forget_user(self) -> None:
         """The client has to authenticate, if there is a password."""
-        self.user = self._parser.trusted = not self.service.has_password
-        if not self.user:
-            self.service.strangers.setdefault(self.id, self)
+        self.is_authenticated = self._parser.trusted = not self.state.has_password
+        if not self.is_authenticated:
+            self.state.unauthenticated.setdefault(self.id, self)
         self.settle_plain()
 
     def settle_plain(self) -> None:
         """Recompute `is_plain`.  Call it after changing any of its inputs."""
         self.is_plain = (
-            self.user and self.transaction is None and self.replying and not self.skips_next
+            self.is_authenticated
+            and self.transaction is None
+            and self.replying
+            and not self.skips_next
         )
 
     def reset(self) -> None:
@@ -751,7 +769,7 @@ class Session:
         self.skips_next = False
         self.protocol = 2
         self.origin.readonly = False
-        self.origin.lag_max_s = self.service.lag_max_s
+        self.origin.lag_max_s = self.state.lag_max_s
         self.name = b""
         self.evictable = self.touches = True
         self._forget_user()
@@ -766,15 +784,15 @@ class Session:
         """CLIENT REPLY OFF: no reply to this command, nor to any later one."""
         self.replying = False
         self.settle_plain()
-        return SILENCE
+        return NO_REPLY
 
     def skip_next(self) -> Reply:
         """CLIENT REPLY SKIP: no reply to this command, nor to the next."""
         self.skips_next = self.replying
         self.settle_plain()
-        return SILENCE
+        return NO_REPLY
 
-    def cut_off(self) -> None:
+    def kill(self) -> None:
         """Close from outside (CLIENT KILL).  Commands in flight are not answered."""
         self.close()
         self.wake(self)
@@ -784,7 +802,7 @@ class Session:
         if self._ending and not has_more:
             self.closing = True
         pending_count = len(self._pending)
-        limit = self.service.unanswered_max
+        limit = self.state.unanswered_max
         if self.is_full:
             limit //= 2
         self.is_full = (
@@ -793,5 +811,5 @@ class Session:
             or self._reads_left <= 0
             or pending_count >= limit
             or self._unanswered_bytes >= CLIENT_UNANSWERED_BYTES_MAX
-            or self.is_held_up
+            or self.is_throttled
         )

@@ -29,10 +29,10 @@ from ringleader.services.store.redis.commands import (
 from ringleader.services.store.redis.dispatch import Entry, build_table
 from ringleader.services.store.redis.redirects import Redirects
 from ringleader.services.store.redis.requests import RequestLimits
-from ringleader.services.store.redis.turn import Turn
+from ringleader.services.store.redis.turn import TurnBudget
 
 if TYPE_CHECKING:
-    from ringleader.services.store.redis.session import Session
+    from ringleader.services.store.redis.session import RedisSession
 
 #: The Redis release whose commands and replies the node has.  Clients choose their commands by it.
 REDIS_VERSION: Final = "7.2.4"
@@ -55,7 +55,7 @@ def _digest(password: bytes) -> bytes:
     return hashlib.sha256(plain(password)).digest()
 
 
-class Service:
+class ServerState:
     """The shared state of a node's client connections.
 
     Args:
@@ -96,7 +96,7 @@ class Service:
         output_bytes_max: int = CLIENT_OUTPUT_BYTES_MAX,
         idle_s_max: int = 0,
         port: int = 0,
-        turn: Turn | None = None,
+        turn: TurnBudget | None = None,
         warn: Callable[..., object] = lambda event, **fields: None,
         clock_s: Callable[[], float] = time.time,
     ) -> None:
@@ -113,17 +113,17 @@ class Service:
         self.port = port
         self.second_port = 0
         self.redirects = Redirects(cluster.name, router, clock_s)
-        self.turn = turn if turn is not None else Turn()
+        self.turn = turn if turn is not None else TurnBudget()
         self.clock_s = clock_s
         self._warn = warn
         self._warned_s = 0.0
         self.table = TABLE
         self.version = REDIS_VERSION
         self.started_s = clock_s()
-        self.sessions: dict[int, Session] = {}
-        self.strangers: dict[int, Session] = {}
+        self.sessions: dict[int, RedisSession] = {}
+        self.unauthenticated: dict[int, RedisSession] = {}
         self.held_bytes = 0
-        self.stats = stats.Stats(TABLE, clock_s)
+        self.stats = stats.CommandStats(TABLE, clock_s)
         self.reset_counts()
         self._last_id = 0
 
@@ -176,7 +176,7 @@ class Service:
         self.rejected_connections = 0
         self.displaced_connections = 0
         self.evicted_connections = 0
-        self.crowded_connections = 0
+        self.memory_evicted_connections = 0
         self.timed_out_connections = 0
         self.web_page_connections = 0
         self.denied_connections = 0

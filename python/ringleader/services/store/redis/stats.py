@@ -31,7 +31,7 @@ class Client(Protocol):
 
     address: str
     name: bytes
-    user: bool
+    is_authenticated: bool
 
 
 @final
@@ -44,7 +44,7 @@ class _Total:
 
 
 @final
-class Stats:
+class CommandStats:
     """The totals of the commands in `names`, and the latest slow ones, newest first."""
 
     def __init__(self, names: Iterable[bytes], wall_s: Callable[[], float]) -> None:
@@ -77,7 +77,7 @@ class Stats:
     def log(self, client: Client, args: list[bytes], seconds: float) -> None:
         """Put a command into SLOWLOG, shortened as Redis does."""
         name = args[0].upper()
-        if name not in self._totals or not client.user:
+        if name not in self._totals or not client.is_authenticated:
             return
         shown = [_short(arg) for arg in args[:SLOWLOG_ARGUMENTS]]
         if name in _SECRET or b" ".join(shown[:2]).upper() == b"CLUSTER BACKUP":

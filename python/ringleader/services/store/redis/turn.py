@@ -31,7 +31,7 @@ from ringleader.limits import (
 
 
 @final
-class Turn:
+class TurnBudget:
     """The time budget of the current turn; see the module's docstring.
 
     Args:
@@ -68,7 +68,7 @@ class Turn:
         self.untimed_bytes = CLIENTS_UNTIMED_BYTES
 
     def begin(
-        self, is_stranger: bool = False, *, is_late: bool = False, is_due: bool = False
+        self, is_unauthenticated: bool = False, *, is_late: bool = False, is_due: bool = False
     ) -> bool:
         """Begin a client's slice; False: it has to wait for the next turn.
 
@@ -89,10 +89,10 @@ class Turn:
             now_s < self._ends_s - CLIENTS_FRESH_SECONDS * is_late
             and self.untimed_bytes > -CLIENTS_TURN_BYTES
         )
-        if is_stranger:
+        if is_unauthenticated:
             may = may and self._strangers_left > 0
             self._strangers_left -= may
-        length_s = CLIENT_PREAUTH_SLICE_SECONDS if is_stranger else CLIENT_SLICE_SECONDS
+        length_s = CLIENT_PREAUTH_SLICE_SECONDS if is_unauthenticated else CLIENT_SLICE_SECONDS
         self._slice_ends_s = now_s + length_s * may
         return may
 

@@ -16,28 +16,28 @@ from ringleader.runtime.base.replies import Reply, Stream, encoded
 from ringleader.runtime.base.scheduler import Later
 from ringleader.runtime.base.streams import bytes_of, held_bytes, in_pieces, parts_of, too_large
 from ringleader.runtime.groups.routing import PENDING
-from ringleader.services.store.redis.stats import Client, Stats
-from ringleader.services.store.redis.turn import Turn
+from ringleader.services.store.redis.stats import Client, CommandStats
+from ringleader.services.store.redis.turn import TurnBudget
 
 
 class Shared(Protocol):
-    """The part of a `Service` that long replies use."""
+    """The part of a `ServerState` that long replies use."""
 
-    stats: Stats
-    turn: Turn
+    stats: CommandStats
+    turn: TurnBudget
     output_bytes_max: int
     errors_count: int
 
 
 class Owner(Client, Protocol):
-    """The part of a `Session` that its queue uses."""
+    """The part of a `RedisSession` that its queue uses."""
 
     is_awake: bool
     wake: Callable[[Any], None]
     flow_bytes: int
 
     @property
-    def service(self) -> Shared: ...
+    def state(self) -> Shared: ...
 
 
 @final
@@ -54,11 +54,11 @@ class _Sign:
 #: Instead of a reply: the command has not begun, and waits for earlier replies.
 BLOCKED: Final = _Sign("BLOCKED")
 #: Instead of a reply: the client has asked for none.
-SILENCE: Final = _Sign("SILENCE")
+NO_REPLY: Final = _Sign("SILENCE")
 
 
 @final
-class Waiter:
+class ReplySlot:
     """A command's place in the order of its connection's replies; `reply` is PENDING at first."""
 
     __slots__ = ("reply", "session")
@@ -77,20 +77,20 @@ class Waiter:
 
 
 @final
-class Muted:
+class MutedSlot:
     """The waiter of a command whose reply the client does not want."""
 
     __slots__ = ("_waiter",)
 
-    def __init__(self, waiter: Waiter) -> None:
+    def __init__(self, waiter: ReplySlot) -> None:
         self._waiter = waiter
 
     def resolve(self, reply: Reply) -> None:
-        self._waiter.resolve(SILENCE)
+        self._waiter.resolve(NO_REPLY)
 
 
 @final
-class Flow:
+class LongReply:
     """A long reply on its way to the socket.  It advances only while the client reads."""
 
     __slots__ = ("_args", "_pieces", "_seconds", "_session", "_slept_s")
@@ -101,16 +101,16 @@ class Flow:
         self._pieces = _pieces(session, parts_of(reply, protocol), protocol)
         self._seconds = self._slept_s = 0.0
 
-    def pour(self, out: list[bytes]) -> Waiter | None:
+    def pour(self, out: list[bytes]) -> ReplySlot | None:
         """Append pieces until the client's slice is over.  Returns a waiter for the rest, if any.
 
         Raises:
             CommandError: the reply broke off.
         """
         session = self._session
-        stats = session.service.stats
+        stats = session.state.stats
         since_s = stats.clock_s() - self._seconds
-        waiter = Waiter(session)
+        waiter = ReplySlot(session)
         size = 0
         for piece in self._pieces:
             if isinstance(piece, bytes):
@@ -120,7 +120,7 @@ class Flow:
             elif piece is not None and not piece.is_done:
                 piece.wake = partial(self._wake, waiter)
                 break
-            if size > CLIENT_OUTPUT_TURN_BYTES or session.service.turn.is_over():
+            if size > CLIENT_OUTPUT_TURN_BYTES or session.state.turn.is_over():
                 waiter.reply = self
                 break
         else:
@@ -131,8 +131,8 @@ class Flow:
         self._seconds = self._slept_s - since_s
         return waiter
 
-    def _wake(self, waiter: Waiter) -> None:
-        self._seconds += self._session.service.stats.clock_s() - self._slept_s
+    def _wake(self, waiter: ReplySlot) -> None:
+        self._seconds += self._session.state.stats.clock_s() - self._slept_s
         waiter.resolve(self)
 
 
@@ -140,7 +140,7 @@ def _pieces(
     session: Owner, parts: Iterator[list[bytes] | Stream], protocol: int
 ) -> Iterator[bytes | Later | None]:
     """The limit of a reply is on what it holds in memory, so most streams do not count."""
-    service = session.service
+    state = session.state
     held: deque[tuple[list[bytes] | Stream, int]] = deque()
     total = 0
     for part in parts:
@@ -153,9 +153,9 @@ def _pieces(
         total += size
         yield None
     # The slack lets values that add up to the limit pass with their framing.
-    if total > service.output_bytes_max + CLIENT_OUTPUT_PAUSE_BYTES:
-        service.errors_count += 1
-        yield encoded(too_large(total, service.output_bytes_max), protocol)
+    if total > state.output_bytes_max + CLIENT_OUTPUT_PAUSE_BYTES:
+        state.errors_count += 1
+        yield encoded(too_large(total, state.output_bytes_max), protocol)
         return
     session.flow_bytes = total
     while held:

@@ -1,7 +1,8 @@
 """The node's own shards under the simulator: `ringleader simulate --machine store`.
 
     mirror      a second, simple implementation of the commands
-    scenario    `Shards`: a `sim.workload.Scenario` with a `runtime.groups.replica.Shard` on every
+    scenario    `StoreScenario`: a `sim.workload.Scenario`
+                with a `runtime.groups.replica.Shard` on every
     node
     clients     the clients' commands, and the checks of their replies
 

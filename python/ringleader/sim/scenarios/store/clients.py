@@ -15,7 +15,7 @@ from ringleader.sim.clock import PPM
 from ringleader.sim.linearizability import Operation
 from ringleader.sim.profiles import ClockFaults
 from ringleader.sim.scenarios.store.mirror import FIRST, LAST, Position, plain
-from ringleader.sim.scenarios.store.watched import NodeTime, Truth, WatchedShard
+from ringleader.sim.scenarios.store.watched import NodeTime, StoreOracle, WatchedShard
 from ringleader.sim.workload import Client, Workload
 
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ BURST_MAX: Final = 60
 COMMANDS_MAX: Final = 6
 
 
-class Record:
+class CommandRecord:
     """One command sent to a shard. It also serves as the command's waiter.
 
     call        its form in a history: name and arguments without the key, or an EXEC's commands.
@@ -72,8 +72,8 @@ class Record:
         self,
         shard: WatchedShard,
         args: list[bytes],
-        turn: Turn | None = None,
-        watches: Sequence[Record] = (),
+        turn: Pipeline | None = None,
+        watches: Sequence[CommandRecord] = (),
         call: tuple[Any, ...] = (),
         lag_us: int | None = None,
     ) -> None:
@@ -173,7 +173,7 @@ class Record:
             self.turn.look()
 
 
-class Turn:
+class Pipeline:
     """A pipeline that a client sends to a node.
 
     client, node, settled: see `sim.workload.Pending`.
@@ -198,7 +198,7 @@ class Turn:
         client: ShardClient,
         commands: list[Any],
         lag_us: int | None,
-        watches: Sequence[Record],
+        watches: Sequence[CommandRecord],
         node: NodeId,
     ) -> None:
         self.client = client
@@ -207,7 +207,7 @@ class Turn:
         self.watches = watches
         self.node = node
         self.settled = False
-        self.records: list[Record] = []
+        self.records: list[CommandRecord] = []
         self.given = 0
         self.missing = 0
         self.shard: WatchedShard | None = None
@@ -239,10 +239,10 @@ class Turn:
         if isinstance(command[0], tuple):  # a transaction
             watches = [(key, it.reply) for it in self.watches for key in it.args[1:]]
             args = exec_args(watches, command)
-            record = Record(shard, args, self, self.watches, (b"EXEC", *command))
+            record = CommandRecord(shard, args, self, self.watches, (b"EXEC", *command))
         else:
             args = list(command)
-            record = Record(shard, args, self, lag_us=self.lag_us)
+            record = CommandRecord(shard, args, self, lag_us=self.lag_us)
         self.records.append(record)
         self.missing += 1
         client = self.client
@@ -306,7 +306,7 @@ class ShardClient(Client):
     def __init__(self, workload: ShardWorkload, number: int, seed: int) -> None:
         super().__init__(workload, number, seed)
         self.plan: list[list[Any]] = []
-        self.watches: list[Record] = []
+        self.watches: list[CommandRecord] = []
         self.connection: dict[WatchedShard, int] = {}
         self.is_stubborn = False
 
@@ -338,7 +338,7 @@ class ShardClient(Client):
             target = nodes[rng.randrange(len(nodes))]
         self.leader = None
         self.is_stubborn = rng.random() < 0.3
-        turn = Turn(self, commands, lag_us, self.watches, target)
+        turn = Pipeline(self, commands, lag_us, self.watches, target)
         self.waiting = turn
         node = self.cluster.nodes.get(target)
         if node is None or not node.up:
@@ -356,7 +356,7 @@ class ShardClient(Client):
         delay_us = self.workload.retry_us
         self.clock.after(delay_us + self.rng.randrange(delay_us), self.attempt, self.serial)
 
-    def turn_over(self, turn: Turn) -> None:
+    def turn_over(self, turn: Pipeline) -> None:
         """Continue after every command of a pipeline was answered or rejected."""
         if turn is not self.waiting:
             return
@@ -447,8 +447,8 @@ class ShardWorkload(Workload):
         self.random = Random(f"{seed}:shards")
         self.times: dict[NodeId, NodeTime] = {}
         self.stopped: dict[NodeId, Stop] = {}
-        self.truth = Truth(cluster)
-        self.records: list[Record] = []
+        self.truth = StoreOracle(cluster)
+        self.records: list[CommandRecord] = []
         self.batch_count = 0
         #: When all faults were healed, or None. From then on, due keys must expire.
         self.quiet_us: int | None = None
@@ -555,7 +555,7 @@ class ShardWorkload(Workload):
             for _i in range(random.randrange(2, BURST_MAX)):
                 self._bursts += 1
                 args = [b"SET", b"b%d" % (self._bursts % 8), b"%d" % self._bursts]
-                record = Record(shard, args)
+                record = CommandRecord(shard, args)
                 self.records.append(record)
                 if not shard.enqueue(args, record):
                     record.resolve(BUSY)
@@ -627,7 +627,7 @@ class ShardWorkload(Workload):
 
     # --- replies -------------------------------------------------------------------------------
 
-    def answered(self, record: Record) -> None:
+    def answered(self, record: CommandRecord) -> None:
         """Check the reply to a command."""
         shard = record.shard
         node = shard.node
@@ -676,7 +676,7 @@ class ShardWorkload(Workload):
             checker.coverage["stale reads that hide a key"] += 1
         self._check_age(record, machine.batch)
 
-    def _check_age(self, record: Record, index: int) -> None:
+    def _check_age(self, record: CommandRecord, index: int) -> None:
         """Rule 6: a stale read sees every write that was acknowledged before its bound."""
         assert record.lag_us is not None
         drift = self.cluster.faults.clock.drift_ppm_max
@@ -720,7 +720,7 @@ class ShardWorkload(Workload):
         by_return = sorted(told, key=lambda item: item[0] or 0)
         by_call = sorted(told, key=lambda item: item[1].invoked_us)
         before = 0
-        last: Record | None = None
+        last: CommandRecord | None = None
         for _, record in by_call:
             while before < len(by_return) and (by_return[before][0] or 0) < record.invoked_us:
                 other = by_return[before][1]
@@ -755,12 +755,12 @@ class ShardWorkload(Workload):
         return history
 
 
-def _place(record: Record) -> Position:
+def _place(record: CommandRecord) -> Position:
     assert record.position is not None
     return record.position
 
 
-def _parts(record: Record, reply: Any) -> list[tuple[bytes, Any, Any]]:
+def _parts(record: CommandRecord, reply: Any) -> list[tuple[bytes, Any, Any]]:
     """(key, call, result) of each key that a command concerns."""
     name = record.name
     if name == b"WATCH" or reply is NULL_ARRAY:

@@ -25,7 +25,7 @@ Position = tuple[int, int]
 
 
 @dataclass(slots=True)
-class State:
+class ModelState:
     """The contents of a store after an entry."""
 
     now: int
@@ -34,7 +34,7 @@ class State:
 
     def read(self, args: Sequence[bytes], hidden: Sequence[bytes] = ()) -> Any:
         """The reply to a read, as if the `hidden` keys did not exist."""
-        view = Mirror()
+        view = StoreModel()
         view.now = self.now
         view.data = {key: value for key, value in self.data.items() if key not in hidden}
         view.expires = {key: at for key, at in self.expires.items() if key not in hidden}
@@ -42,7 +42,7 @@ class State:
 
 
 @dataclass(slots=True)
-class Mirror:
+class StoreModel:
     """One copy of a shard.
 
     modified    where each key was last modified, expiry included.
@@ -55,8 +55,8 @@ class Mirror:
     data: dict[bytes, bytes] = field(default_factory=dict)
     expires: dict[bytes, int] = field(default_factory=dict)
     modified: dict[bytes, Position] = field(default_factory=dict)
-    armed: dict[bytes, int] = field(default_factory=dict)
-    disarmed: dict[bytes, Position] = field(default_factory=dict)
+    watched: dict[bytes, int] = field(default_factory=dict)
+    unwatched: dict[bytes, Position] = field(default_factory=dict)
     expired: list[bytes] = field(default_factory=list)
     at: Position = (0, 0)
 
@@ -67,19 +67,19 @@ class Mirror:
         self.expired = sorted(key for key, at in self.expires.items() if at <= self.now)
         for key in self.expired:
             self._remove(key)
-        for key in [key for key, until in self.armed.items() if until <= self.now]:
-            del self.armed[key]
-            self.disarmed[key] = self.at
+        for key in [key for key, until in self.watched.items() if until <= self.now]:
+            del self.watched[key]
+            self.unwatched[key] = self.at
 
-    def state(self) -> State:
-        return State(self.now, dict(self.data), dict(self.expires))
+    def state(self) -> ModelState:
+        return ModelState(self.now, dict(self.data), dict(self.expires))
 
     def watches(self, key: bytes, since: Position) -> bool:
         """Whether a key has been watched without a break, and not modified, since then."""
         return (
-            key in self.armed
+            key in self.watched
             and self.modified.get(key, (0, 0)) < since
-            and self.disarmed.get(key, (0, 0)) < since
+            and self.unwatched.get(key, (0, 0)) < since
         )
 
     # --- commands ------------------------------------------------------------------------------
@@ -166,7 +166,7 @@ class Mirror:
 
     def _watch(self, *keys: bytes) -> Any:
         for key in keys:
-            self.armed[key] = self.now + WATCH_MS
+            self.watched[key] = self.now + WATCH_MS
         return None  # the real reply is a version that only the store knows
 
 
@@ -205,7 +205,7 @@ def _apply(state: KeyState, call: Any) -> tuple[KeyState, Any]:
     value, expires = state
     if call[0] == b"expire":
         return ((None, False), True) if expires else (state, False)
-    mirror = Mirror()
+    mirror = StoreModel()
     if value is not None:
         mirror.data[_KEY] = value
         if expires:

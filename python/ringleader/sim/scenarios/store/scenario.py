@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from ringleader.sim.cluster import Cluster
 
 
-class Shards:
+class StoreScenario:
     """The scenario of `ringleader simulate --machine store`."""
 
     #: As in a real node, groups have no witnesses, and each driver has its own core.

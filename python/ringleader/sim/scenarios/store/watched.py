@@ -12,14 +12,14 @@ from ringleader.consensus.ready import BytesSource, SnapshotSource
 from ringleader.limits import CLOCK_SLEW, SHARD_GATHER_S
 from ringleader.runtime.groups.replica import Shard
 from ringleader.services.store.machine.store import Store, decode_batch
-from ringleader.sim.scenarios.store.mirror import Mirror, State
+from ringleader.sim.scenarios.store.mirror import ModelState, StoreModel
 from ringleader.sim.workload import USER_COMMAND
 
 if TYPE_CHECKING:
     from ringleader.consensus.log import Entries
     from ringleader.consensus.membership import NodeId
     from ringleader.sim.cluster import Cluster, SimNode
-    from ringleader.sim.scenarios.store.clients import Record, ShardWorkload
+    from ringleader.sim.scenarios.store.clients import CommandRecord, ShardWorkload
 
 #: Start time of the wall clocks, in ms since 1970.
 EPOCH_MS: Final = 1_750_000_000_000
@@ -29,7 +29,7 @@ LOOK_MS_MAX: Final = 100
 _SNAPSHOT: Final = struct.Struct("<QII")
 
 
-class Truth:
+class StoreOracle:
     """The expected states and replies. Each entry is added when the first node applies it.
 
     mirror      the state after the last entry.
@@ -39,12 +39,12 @@ class Truth:
 
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
-        self.mirror = Mirror()
+        self.mirror = StoreModel()
         self.index = 0
-        self.states: dict[int, State] = {0: self.mirror.state()}
+        self.states: dict[int, ModelState] = {0: self.mirror.state()}
         self.indexes: list[int] = [0]
         #: Batches by their name: the commands, and when they were proposed.
-        self.batches: dict[bytes, tuple[list[Record], int]] = {}
+        self.batches: dict[bytes, tuple[list[CommandRecord], int]] = {}
         self.replies: dict[int, list[Any]] = {}
         self.names: dict[int, bytes] = {}
         #: (index, place) -> a reply that the mirror cannot predict.
@@ -125,7 +125,7 @@ class ShardMachine:
 
     def run_all(self, entries: Entries, items: Sequence[tuple[int, bytes]]) -> Sequence[Any]:
         workload: Any = self.cluster.workload
-        truth: Truth = workload.truth
+        truth: StoreOracle = workload.truth
         size = USER_COMMAND.size
         for index, command in items:
             truth.learn(index, command[:size], command[size:])
@@ -142,7 +142,7 @@ class ShardMachine:
 
     def state(self) -> object:
         store = self.store
-        return store.now, store.data, store.expires, store.armed, store.mark
+        return store.now, store.data, store.expires, store.watched, store.watch_version
 
     def snapshot(self) -> bytes:
         ballast = self.cluster.ballast
@@ -218,7 +218,7 @@ class WatchedDriver:
         if not watched.told_ms - LOOK_MS_MAX <= now <= watched.told_ms:
             watched.violate(16, f"proposes a batch with time {now} at time {watched.told_ms}")
         waiters = done.__self__.waiters if batch else []  # type: ignore[attr-defined]
-        records: list[Record] = list(waiters)
+        records: list[CommandRecord] = list(waiters)
         if [record.args for record in records] != batch:
             watched.violate(15, f"proposes {batch}, and {records} wait for it")
         workload.batch_count += 1
@@ -260,8 +260,8 @@ class WatchedShard(Shard):
         self.node = node
         self.life = node.life
         self.time = time
-        self.proposed: list[Record] = []
-        self.unanswered: dict[Record, float | None] = {}
+        self.proposed: list[CommandRecord] = []
+        self.unanswered: dict[CommandRecord, float | None] = {}
         self.patience_s = node.driver.patience_ticks * workload.cluster.profile.tick_us / 1e6
         self.flush_due = False
         self.overdue_us: int | None = None

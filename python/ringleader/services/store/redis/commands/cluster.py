@@ -29,10 +29,10 @@ from ringleader.runtime.config.slots import SLOTS, slot_of
 from ringleader.runtime.groups.routing import NodeView, ShardView, Topology, Waiting
 from ringleader.services.store.machine.commands import INTERNAL
 from ringleader.services.store.redis.commands.connection import integer
-from ringleader.services.store.redis.dispatch import Local, Plan, Subcommands, wrong_arity
+from ringleader.services.store.redis.dispatch import FanOut, LocalCommand, Subcommands, wrong_arity
 
 if TYPE_CHECKING:
-    from ringleader.services.store.redis.session import Session
+    from ringleader.services.store.redis.session import RedisSession
 
 #: Redis's offset of the bus port; used if a node's peer port is unknown.
 _BUS_OFFSET: Final = 10_000
@@ -66,8 +66,8 @@ def _advertised(topology: Topology) -> Topology:
     return replace(topology, nodes=tuple(nodes))
 
 
-def slots(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    cluster = session.service.cluster
+def slots(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    cluster = session.state.cluster
     topology = cluster.topology()
     rows: list[tuple[int, Reply]] = []
     for shard in topology.shards:
@@ -88,8 +88,8 @@ def _address(node: NodeView, port: int) -> Reply:
     return [node.host.encode(), port, node.id.encode(), {}]
 
 
-def shards(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    cluster = session.service.cluster
+def shards(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    cluster = session.state.cluster
     topology = _advertised(cluster.topology())
     replies: list[Reply] = []
     for shard in topology.shards:
@@ -134,10 +134,10 @@ def _ranges(led: Sequence[ShardView]) -> list[tuple[int, int]]:
     return joined
 
 
-def nodes(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    cluster = session.service.cluster
+def nodes(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    cluster = session.state.cluster
     topology = _advertised(cluster.topology())
-    now_ms = int(session.service.clock_s() * 1000)
+    now_ms = int(session.state.clock_s() * 1000)
     lines: list[str] = []
     for node in topology.nodes:
         led = _led(topology, node.name)
@@ -177,8 +177,8 @@ def nodes(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     return "".join(lines).encode()
 
 
-def info(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    cluster = session.service.cluster
+def info(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    cluster = session.state.cluster
     topology = cluster.topology()
     sizes = {
         shard.number: sum(last - first + 1 for first, last in shard.ranges)
@@ -206,35 +206,35 @@ def info(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     return "".join(f"{key}:{value}\r\n" for key, value in fields.items()).encode()
 
 
-def keyslot(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def keyslot(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     return slot_of(args[2])
 
 
-def _own(session: Session) -> NodeView:
-    cluster = session.service.cluster
+def _own(session: RedisSession) -> NodeView:
+    cluster = session.state.cluster
     return cluster.topology().by_name[cluster.name]
 
 
-def myid(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def myid(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     return _own(session).id.encode()
 
 
-def myshardid(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def myshardid(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     """A node has many shards: this names the first one that it leads or follows."""
-    topology = session.service.cluster.topology()
-    name = session.service.cluster.name
+    topology = session.state.cluster.topology()
+    name = session.state.cluster.name
     mine = _led(topology, name) or [shard for shard in topology.shards if name in shard.replicas]
     number = mine[0].number if mine else -1
     return hashlib.sha1(b"shard %d" % number, usedforsecurity=False).hexdigest().encode()
 
 
-def links(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    cluster = session.service.cluster
+def links(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    cluster = session.state.cluster
     return [
         {
             b"direction": b"to",
             b"node": node.id.encode(),
-            b"create-time": int(session.service.started_s * 1000),
+            b"create-time": int(session.state.started_s * 1000),
             b"events": b"rw",
             b"send-buffer-allocated": 0,
             b"send-buffer-used": 0,
@@ -251,7 +251,7 @@ def _slot(text: bytes) -> int:
     return slot
 
 
-def _plan(session: Session, args: list[bytes]) -> Plan | None:
+def _plan(session: RedisSession, args: list[bytes]) -> FanOut | None:
     """None for the subcommands that read no keys."""
     names = {(b"COUNTKEYSINSLOT", 3): b"SLOT.COUNT", (b"GETKEYSINSLOT", 4): b"SLOT.KEYS"}
     name = names.get((args[1].upper(), len(args)))
@@ -259,19 +259,19 @@ def _plan(session: Session, args: list[bytes]) -> Plan | None:
         return None
     if len(args) == 4 and integer(args[3]) < 0:
         raise CommandError("ERR Invalid number of keys")
-    shard = session.service.router.shard_of_slot[_slot(args[2])]
-    return Plan(INTERNAL[name], [name, *args[2:]], (shard,), itemgetter(0))
+    shard = session.state.router.shard_of_slot[_slot(args[2])]
+    return FanOut(INTERNAL[name], [name, *args[2:]], (shard,), itemgetter(0))
 
 
-def in_slot(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def in_slot(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     plan = _plan(session, args)
     assert plan is not None, "the arity is checked"
     return plan.run(session, waiter)
 
 
-def level(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def level(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     """Return the level in force, or raise it.  `ringleader cluster upgrade` uses this."""
-    cluster = session.service.cluster
+    cluster = session.state.cluster
     if len(args) == 2:
         return cluster.level.active
     if len(args) > 3:
@@ -284,16 +284,16 @@ def level(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     return OK
 
 
-def backup(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def backup(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     """Begin a group's snapshot, or return its next piece.  `ringleader backup` uses this."""
     if len(args) > 4:
         raise wrong_arity(b"cluster|backup")
     if args[2].upper() == b"NEXT":
-        return session.service.cluster.backups.next(session.origin, waiter)
+        return session.state.cluster.backups.next(session.origin, waiter)
     if args[2].upper() == b"LAYOUT":
-        return session.service.cluster.backups.layout()
+        return session.state.cluster.backups.layout()
     group, password = integer(args[2]), b"".join(args[3:])
-    return session.service.cluster.backups.begin(session.origin, group, password, waiter)
+    return session.state.cluster.backups.begin(session.origin, group, password, waiter)
 
 
 _CLUSTER: Final = Subcommands(
@@ -340,4 +340,4 @@ _CLUSTER: Final = Subcommands(
     ),
 )
 
-COMMANDS: Final = (Local("CLUSTER", -2, _CLUSTER.run, "alone", plan=_plan),)
+COMMANDS: Final = (LocalCommand("CLUSTER", -2, _CLUSTER.run, "alone", plan=_plan),)

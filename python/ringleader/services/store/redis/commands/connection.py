@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Final
 from ringleader.limits import CLIENT_NAME_BYTES_MAX
 from ringleader.runtime.base.replies import OK, CommandError, Reply
 from ringleader.runtime.groups.routing import Waiting
-from ringleader.services.store.redis.dispatch import Local, Subcommands, wrong_arity
+from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands, wrong_arity
 
 if TYPE_CHECKING:
-    from ringleader.services.store.redis.session import Session
+    from ringleader.services.store.redis.session import RedisSession
 
 SYNTAX: Final = "ERR syntax error"
 NOT_INTEGER: Final = "ERR value is not an integer or out of range"
@@ -45,35 +45,35 @@ def text_of(value: bytes) -> str:
     return value.decode(errors="surrogateescape")
 
 
-def ping(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def ping(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     if len(args) > 2:
         raise wrong_arity(args[0])
     return args[1] if len(args) == 2 else "PONG"
 
 
-def echo(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def echo(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     return args[1]
 
 
-def select(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def select(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     if integer(args[1]):
         raise CommandError("ERR SELECT is not allowed in cluster mode")
     return OK
 
 
-def quit_(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def quit_(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     session.finish()
     return OK
 
 
-def reset(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def reset(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     session.reset()
     return "RESET"
 
 
-def readonly(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def readonly(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     """READONLY [MAXLAG ms]: with MAXLAG, reads older than that are refused (ours, not Redis's)."""
-    lag_max_s = session.service.lag_max_s
+    lag_max_s = session.state.lag_max_s
     if len(args) == 3 and args[1].upper() == b"MAXLAG":
         lag_ms = integer(args[2])
         if lag_ms < 0:
@@ -86,28 +86,28 @@ def readonly(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     return OK
 
 
-def readwrite(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def readwrite(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     session.origin.readonly = False
-    session.origin.lag_max_s = session.service.lag_max_s
+    session.origin.lag_max_s = session.state.lag_max_s
     return OK
 
 
-def asking(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def asking(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     """Slots do not migrate key by key here: nothing to do."""
     return OK
 
 
-def wait(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def wait(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     count = integer(args[1])
     timeout_ms = integer(args[2], "ERR timeout is not an integer or out of range")
     if count < 0:
         raise CommandError("ERR value is out of range, must be positive")
     if timeout_ms < 0:
         raise CommandError("ERR timeout is negative")
-    return session.service.router.wait(session.origin, count, timeout_ms, waiter)
+    return session.state.router.wait(session.origin, count, timeout_ms, waiter)
 
 
-def wait_in_transaction(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def wait_in_transaction(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     """As in Redis, it counts the replicas and waits for none."""
     return wait(session, [args[0], b"%d" % min(integer(args[1]), 0), args[2]], waiter)
 
@@ -115,18 +115,18 @@ def wait_in_transaction(session: Session, args: list[bytes], waiter: Waiting) ->
 # --- authentication ----------------------------------------------------------------------------
 
 
-def _authenticate(session: Session, user: bytes, password: bytes) -> None:
-    is_password = session.service.is_password(password)
+def _authenticate(session: RedisSession, user: bytes, password: bytes) -> None:
+    is_password = session.state.is_password(password)
     if not is_password or user != b"default":
-        session.service.failed_authentications += 1
+        session.state.failed_authentications += 1
         raise CommandError(_WRONGPASS)
     session.authenticated()
 
 
-def auth(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def auth(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     if len(args) > 3:
         raise CommandError(SYNTAX)
-    if len(args) == 2 and not session.service.has_password:
+    if len(args) == 2 and not session.state.has_password:
         raise CommandError(
             "ERR AUTH <password> called without any password configured for the default user. "
             "Are you sure your configuration is correct?"
@@ -135,7 +135,7 @@ def auth(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     return OK
 
 
-def hello(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def hello(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     protocol = session.protocol
     position = 1
     if len(args) > 1:
@@ -159,21 +159,21 @@ def hello(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
             raise CommandError(f"ERR Syntax error in HELLO option '{text_of(args[position])}'")
     if credentials is not None:
         _authenticate(session, *credentials)
-    if not session.user:
+    if not session.is_authenticated:
         raise CommandError(_HELLO_NOAUTH)
     if name is not None:
         session.name = name
     session.protocol = protocol
-    service = session.service
+    state = session.state
     return {
         b"server": b"ringleader",
-        b"version": service.version.encode(),
+        b"version": state.version.encode(),
         b"proto": protocol,
         b"id": session.id,
         b"mode": b"cluster",
         b"role": b"master",
         b"modules": [],
-        b"availability_zone": service.cluster.dc.encode(),
+        b"availability_zone": state.cluster.dc.encode(),
     }
 
 
@@ -194,20 +194,20 @@ def _is_on(value: bytes) -> bool:
     return value.upper() == b"ON"
 
 
-def client_id(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def client_id(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     return session.id
 
 
-def client_getname(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def client_getname(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     return session.name or None
 
 
-def client_setname(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def client_setname(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     session.name = _checked_name(args[2])
     return OK
 
 
-def client_setinfo(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def client_setinfo(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     option = args[2].upper()
     value = args[3]
     if option not in (b"LIB-NAME", b"LIB-VER"):
@@ -222,8 +222,8 @@ def client_setinfo(session: Session, args: list[bytes], waiter: Waiting) -> Repl
     return OK
 
 
-def _line(session: Session) -> str:
-    now_s = session.service.clock_s()
+def _line(session: RedisSession) -> str:
+    now_s = session.state.clock_s()
     transaction = session.transaction
     fields = {
         "id": session.id,
@@ -256,12 +256,12 @@ def _encoded(text: str) -> bytes:
     return text.encode(errors="surrogateescape")
 
 
-def client_info(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def client_info(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     return _encoded(_line(session) + "\n")
 
 
-def client_list(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    sessions = session.service.sessions
+def client_list(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    sessions = session.state.sessions
     chosen = list(sessions.values())
     if len(args) > 3 and args[2].upper() == b"ID":
         wanted = [integer(arg, "ERR Invalid client ID") for arg in args[3:]]
@@ -281,8 +281,8 @@ def _client_type(text: bytes) -> bytes:
     return kind
 
 
-def client_kill(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    everyone = list(session.service.sessions.values())
+def client_kill(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    everyone = list(session.state.sessions.values())
     if len(args) == 3:
         address = text_of(args[2])
         for other in everyone:
@@ -315,7 +315,7 @@ def client_kill(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
             skips_me = value.upper() == b"YES"
         elif name == b"MAXAGE":
             age_s = integer(value)
-            now_s = session.service.clock_s()
+            now_s = session.state.clock_s()
             everyone = [other for other in everyone if now_s - other.created_s >= age_s]
         else:
             raise CommandError(SYNTAX)
@@ -325,25 +325,25 @@ def client_kill(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     return len(killed)
 
 
-def _kill(session: Session, other: Session) -> None:
+def _kill(session: RedisSession, other: RedisSession) -> None:
     """Close a connection: another client's at once, the caller's after the reply."""
     if other is session:
         other.finish()
     else:
-        other.cut_off()
+        other.kill()
 
 
-def client_no_evict(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def client_no_evict(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     session.evictable = not _is_on(args[2])
     return OK
 
 
-def client_no_touch(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def client_no_touch(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     session.touches = not _is_on(args[2])
     return OK
 
 
-def client_reply(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def client_reply(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     mode = args[2].upper()
     if mode == b"ON":
         session.speak()
@@ -355,17 +355,17 @@ def client_reply(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     raise CommandError(SYNTAX)
 
 
-def client_tracking(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def client_tracking(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     if len(args) == 3 and args[2].upper() == b"OFF":
         return OK
     raise CommandError("ERR client-side caching is not supported: CLIENT TRACKING stays off")
 
 
-def client_trackinginfo(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def client_trackinginfo(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     return {b"flags": [b"off"], b"redirect": -1, b"prefixes": []}
 
 
-def client_getredir(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def client_getredir(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     return -1
 
 
@@ -407,16 +407,16 @@ _CLIENT: Final = Subcommands(
 )
 
 COMMANDS: Final = (
-    Local("PING", -1, ping, "fast"),
-    Local("ECHO", 2, echo, "fast"),
-    Local("SELECT", 2, select, "fast"),
-    Local("QUIT", -1, quit_, "fast open immediate"),
-    Local("RESET", 1, reset, "fast open immediate barrier"),
-    Local("AUTH", -2, auth, "fast open alone"),
-    Local("HELLO", -1, hello, "fast open alone barrier"),
-    Local("CLIENT", -2, _CLIENT.run, "admin alone barrier"),
-    Local("READONLY", -1, readonly, "fast"),
-    Local("READWRITE", 1, readwrite, "fast"),
-    Local("ASKING", 1, asking, "fast"),
-    Local("WAIT", 3, wait, "alone barrier"),
+    LocalCommand("PING", -1, ping, "fast"),
+    LocalCommand("ECHO", 2, echo, "fast"),
+    LocalCommand("SELECT", 2, select, "fast"),
+    LocalCommand("QUIT", -1, quit_, "fast open immediate"),
+    LocalCommand("RESET", 1, reset, "fast open immediate barrier"),
+    LocalCommand("AUTH", -2, auth, "fast open alone"),
+    LocalCommand("HELLO", -1, hello, "fast open alone barrier"),
+    LocalCommand("CLIENT", -2, _CLIENT.run, "admin alone barrier"),
+    LocalCommand("READONLY", -1, readonly, "fast"),
+    LocalCommand("READWRITE", 1, readwrite, "fast"),
+    LocalCommand("ASKING", 1, asking, "fast"),
+    LocalCommand("WAIT", 3, wait, "alone barrier"),
 )

@@ -16,25 +16,30 @@ from ringleader.runtime.base.scheduler import Job, Later, Steps
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.routing import PENDING, Gather, Waiting, execute_since
 from ringleader.services.store.machine.commands import COMMANDS as DATA
-from ringleader.services.store.machine.commands import INTERNAL, Command, check_level, check_sizes
+from ringleader.services.store.machine.commands import (
+    INTERNAL,
+    DataCommand,
+    check_level,
+    check_sizes,
+)
+from ringleader.services.store.machine.cross_shard import by_shard, error_of, merge_of
 from ringleader.services.store.machine.generic import parse_cursor
-from ringleader.services.store.machine.parts import by_shard, error_of, merge_of
 from ringleader.services.store.redis import cursors
-from ringleader.services.store.redis.dispatch import Local, Plan, Run, wrong_arity
+from ringleader.services.store.redis.dispatch import FanOut, LocalCommand, Run, wrong_arity
 
 if TYPE_CHECKING:
-    from ringleader.services.store.redis.session import Session
+    from ringleader.services.store.redis.session import RedisSession
 
 
-def _long(session: Session, command: Command, args: list[bytes], waiter: Waiting) -> Job:
+def _long(session: RedisSession, command: DataCommand, args: list[bytes], waiter: Waiting) -> Job:
     """A command with many keys, in steps.  It goes on if the client leaves."""
-    stats = session.service.stats
+    stats = session.state.stats
     began_s = stats.clock_s()
     reply: Reply = ReplyError("UNCERTAIN internal error")
     try:
         reply = yield from _long_reply(session, command, args)
     except CommandError as error:
-        session.service.errors_count += 1
+        session.state.errors_count += 1
         reply = error.reply
     except Exception:
         waiter.resolve(reply)
@@ -43,11 +48,11 @@ def _long(session: Session, command: Command, args: list[bytes], waiter: Waiting
     waiter.resolve(reply)
 
 
-def _long_reply(session: Session, command: Command, args: list[bytes]) -> Steps[Reply]:
-    shards, step = session.service.router.shard_of_slot, command.step
+def _long_reply(session: RedisSession, command: DataCommand, args: list[bytes]) -> Steps[Reply]:
+    shards, step = session.state.router.shard_of_slot, command.step
     parts: dict[int, list[bytes]] = defaultdict(lambda: args[:1])
     order = []
-    shard_count = session.service.router.shard_count
+    shard_count = session.state.router.shard_count
     for start in range(1, len(args), SCHEDULER_STEP_ITEMS):
         some = args[start : start + SCHEDULER_STEP_ITEMS]
         check_sizes(command, args[:1] + some)  # the parser has checked the total
@@ -70,13 +75,13 @@ def _long_reply(session: Session, command: Command, args: list[bytes]) -> Steps[
 
 
 def _in_waves(
-    session: Session, command: Command, parts: dict[int, list[bytes]], shard_count: int
+    session: RedisSession, command: DataCommand, parts: dict[int, list[bytes]], shard_count: int
 ) -> Steps[list[Reply]]:
     """The replies of the parts, up to the first wave with an error.  A part is atomic, so it is one
     step.  Parts that are sent together would also be applied in one turn."""
     replies: list[Reply] = []
     wave: list[Later] = []
-    router, count = session.service.router, 0
+    router, count = session.state.router, 0
     for number, part in parts.items():
         wave.append(later := Later())
         reply = execute_since(router, shard_count, session.origin, command, part, number, later)
@@ -98,12 +103,12 @@ def _splitter(name: bytes) -> Run:
     command = DATA[name]
     step = command.step
 
-    def run(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    def run(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
         if step == 2 and len(args) % 2 == 0:
             raise wrong_arity(args[0])
         if len(args) > 2 * SCHEDULER_STEP_ITEMS:
             return session.run_alone(_long(session, command, args, waiter))
-        shards = session.service.router.shard_of_slot
+        shards = session.state.router.shard_of_slot
         keys = args[1::step]
         numbers = [shards[slot_of(key)] for key in keys]
         first = numbers[0]
@@ -122,43 +127,43 @@ def _splitter(name: bytes) -> Run:
 # --- commands without keys -----------------------------------------------------------------------
 
 
-def _all(session: Session) -> range:
-    return range(session.service.router.shard_count)
+def _all(session: RedisSession) -> range:
+    return range(session.state.router.shard_count)
 
 
-def _listed(session: Session) -> range:
+def _listed(session: RedisSession) -> range:
     """The shards whose keys this connection lists.  `cluster_commands` explains the second port."""
     return range(0) if session.is_second else _all(session)
 
 
-def all_keys(session: Session, args: list[bytes]) -> Plan:
-    return Plan(DATA[b"KEYS"], args, _listed(session), merge_of(b"KEYS", args))
+def all_keys(session: RedisSession, args: list[bytes]) -> FanOut:
+    return FanOut(DATA[b"KEYS"], args, _listed(session), merge_of(b"KEYS", args))
 
 
-def dbsize(session: Session, args: list[bytes]) -> Plan:
-    return Plan(DATA[b"DBSIZE"], args, _listed(session), merge_of(b"DBSIZE", args))
+def dbsize(session: RedisSession, args: list[bytes]) -> FanOut:
+    return FanOut(DATA[b"DBSIZE"], args, _listed(session), merge_of(b"DBSIZE", args))
 
 
-def randomkey(session: Session, args: list[bytes]) -> Plan:
-    return Plan(DATA[b"RANDOMKEY"], args, _all(session), merge_of(b"RANDOMKEY", args))
+def randomkey(session: RedisSession, args: list[bytes]) -> FanOut:
+    return FanOut(DATA[b"RANDOMKEY"], args, _all(session), merge_of(b"RANDOMKEY", args))
 
 
-def flush(session: Session, args: list[bytes]) -> Plan:
+def flush(session: RedisSession, args: list[bytes]) -> FanOut:
     """With either option the keys go at once, and their memory in the background."""
     if len(args) > 2 or (len(args) == 2 and args[1].upper() not in (b"ASYNC", b"SYNC")):
         raise CommandError("ERR syntax error")
     command = INTERNAL[b"FLUSHDB"]
-    check_level(command, session.service.cluster.level.active)
-    return Plan(command, [command.name], _all(session), merge_of(command.name, args))
+    check_level(command, session.state.cluster.level.active)
+    return FanOut(command, [command.name], _all(session), merge_of(command.name, args))
 
 
-def scan(session: Session, args: list[bytes]) -> Plan:
+def scan(session: RedisSession, args: list[bytes]) -> FanOut:
     """A scan that has begun goes on through all shards, on any node and port."""
     cursor = parse_cursor(args[1])
     if not cursor and not _listed(session):
-        return Plan(DATA[b"SCAN"], args, (), lambda _: [b"0", []])
-    shards = session.service.router.shard_of_slot
-    level = session.service.cluster.level.active
+        return FanOut(DATA[b"SCAN"], args, (), lambda _: [b"0", []])
+    shards = session.state.router.shard_of_slot
+    level = session.state.cluster.level.active
     number, position = cursors.decode(cursor, shards, level)
 
     def merge(replies: list[Reply]) -> Reply:
@@ -167,21 +172,21 @@ def scan(session: Session, args: list[bytes]) -> Plan:
             return reply
         return [b"%d" % cursors.following(number, int(reply[0]), shards, level), reply[1]]
 
-    return Plan(DATA[b"SCAN"], [args[0], b"%d" % position, *args[2:]], (number,), merge)
+    return FanOut(DATA[b"SCAN"], [args[0], b"%d" % position, *args[2:]], (number,), merge)
 
 
 def _planned(
-    name: str, arity: int, plan: Callable[[Session, list[bytes]], Plan], flags: str
-) -> Local:
-    def run(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+    name: str, arity: int, plan: Callable[[RedisSession, list[bytes]], FanOut], flags: str
+) -> LocalCommand:
+    def run(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
         return plan(session, args).run(session, waiter)
 
-    return Local(name, arity, run, f"{flags} alone", plan=plan)
+    return LocalCommand(name, arity, run, f"{flags} alone", plan=plan)
 
 
-def _split(name: str, flags: str) -> Local:
+def _split(name: str, flags: str) -> LocalCommand:
     command = DATA[name.encode()]
-    return Local(name, command.arity, _splitter(command.name), flags, command)
+    return LocalCommand(name, command.arity, _splitter(command.name), flags, command)
 
 
 COMMANDS: Final = (

@@ -12,15 +12,15 @@ from typing import TYPE_CHECKING, Final
 
 from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
 from ringleader.runtime.groups.routing import Mapped, Waiting
-from ringleader.services.store.machine.commands import INTERNAL, KNOWN, Command
+from ringleader.services.store.machine.commands import INTERNAL, KNOWN, DataCommand
 from ringleader.services.store.redis.commands.connection import integer
-from ringleader.services.store.redis.dispatch import Local, Subcommands
+from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands
 
 if TYPE_CHECKING:
-    from ringleader.services.store.redis.session import Session
+    from ringleader.services.store.redis.session import RedisSession
 
 #: SHA1 -> the equivalent command, and the number of the script's arguments after its key.
-SCRIPTS: Final[dict[bytes, tuple[Command, int]]] = {
+SCRIPTS: Final[dict[bytes, tuple[DataCommand, int]]] = {
     b"c3f8721cbb97f72bc19e972846bd7aaf91901658": (INTERNAL[b"LOCK.RELEASE"], 1),
     b"a4e8783852e6b949f9ef3a97212805108459a890": (INTERNAL[b"LOCK.EXTEND"], 3),
     b"1cac51482acf5858da00f6d685d68f886cd6b6b2": (INTERNAL[b"LOCK.REACQUIRE"], 2),
@@ -80,7 +80,7 @@ def _counted(reply: Reply) -> Reply:
     return reply
 
 
-def translate(args: list[bytes], level: int) -> tuple[Command, list[bytes]]:
+def translate(args: list[bytes], level: int) -> tuple[DataCommand, list[bytes]]:
     """The command that an EVAL or EVALSHA stands for, with its arguments.
 
     Raises:
@@ -111,26 +111,26 @@ def translate(args: list[bytes], level: int) -> tuple[Command, list[bytes]]:
     return command, [command.name, *args[3 : 4 + count]]
 
 
-def eval_(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    command, translated = translate(args, session.service.cluster.level.active)
+def eval_(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    command, translated = translate(args, session.state.cluster.level.active)
     if command.name.startswith(b"INCRBY"):
         mapped = Mapped(waiter, _counted)
         return mapped.answer(session.route(command, translated, mapped))
     return session.route(command, translated, waiter)
 
 
-def script_load(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def script_load(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     sha1 = sha1_of(args[2])
     if sha1 not in SCRIPTS:
         raise CommandError(_UNSUPPORTED)
     return sha1
 
 
-def script_exists(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def script_exists(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     return [int(sha1.lower() in SCRIPTS) for sha1 in args[2:]]
 
 
-def script_flush(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def script_flush(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     """Does nothing: the known scripts are built in."""
     if len(args) > 3 or (len(args) == 3 and args[2].upper() not in (b"ASYNC", b"SYNC")):
         raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
@@ -155,7 +155,7 @@ _SCRIPT: Final = Subcommands(
 )
 
 COMMANDS: Final = (
-    Local("EVAL", -3, eval_, "movablekeys", translate=translate),
-    Local("EVALSHA", -3, eval_, "movablekeys", translate=translate),
-    Local("SCRIPT", -2, _SCRIPT.run, ""),
+    LocalCommand("EVAL", -3, eval_, "movablekeys", translate=translate),
+    LocalCommand("EVALSHA", -3, eval_, "movablekeys", translate=translate),
+    LocalCommand("SCRIPT", -2, _SCRIPT.run, ""),
 )

@@ -20,22 +20,22 @@ from ringleader.services.store.machine.globs import matcher
 from ringleader.services.store.machine.numbers import parse_int
 from ringleader.services.store.redis.commands.connection import text_of
 from ringleader.services.store.redis.commands.scripts import eval_keys
-from ringleader.services.store.redis.dispatch import Local, Subcommands, wrong_arity
+from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands, wrong_arity
 
 if TYPE_CHECKING:
-    from ringleader.services.store.redis.session import Session
-    from ringleader.services.store.redis.state import Service
+    from ringleader.services.store.redis.session import RedisSession
+    from ringleader.services.store.redis.state import ServerState
 
 # --- COMMAND -----------------------------------------------------------------------------------
 
 
-def _names(service: Service) -> list[bytes]:
-    return [name for name in service.table if name.isupper()]
+def _names(state: ServerState) -> list[bytes]:
+    return [name for name in state.table if name.isupper()]
 
 
-def _described(service: Service, name: bytes) -> Reply:
+def _described(state: ServerState, name: bytes) -> Reply:
     """The reply of COMMAND INFO for one command."""
-    entry = service.table.get(name.upper())
+    entry = state.table.get(name.upper())
     if entry is None:
         return None
     command, _, local = entry
@@ -69,26 +69,26 @@ def _described(service: Service, name: bytes) -> Reply:
     ]
 
 
-def command(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def command(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     if len(args) == 1:
-        return [_described(session.service, name) for name in _names(session.service)]
+        return [_described(session.state, name) for name in _names(session.state)]
     return _COMMAND.run(session, args, waiter)
 
 
-def command_count(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    return len(_names(session.service))
+def command_count(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    return len(_names(session.state))
 
 
-def command_info(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    service = session.service
-    return [_described(service, name) for name in args[2:] or _names(service)]
+def command_info(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    state = session.state
+    return [_described(state, name) for name in args[2:] or _names(state)]
 
 
-def command_docs(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    service = session.service
+def command_docs(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    state = session.state
     docs: dict[bytes, dict[bytes, bytes]] = {}
-    for name in args[2:] or _names(service):
-        entry = service.table.get(name.upper())
+    for name in args[2:] or _names(state):
+        entry = state.table.get(name.upper())
         if entry is not None:
             docs[name.lower()] = {
                 b"summary": b"See https://redis.io/commands/%b" % name.lower(),
@@ -99,8 +99,8 @@ def command_docs(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     return docs
 
 
-def command_list(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    names = [name.lower() for name in _names(session.service)]
+def command_list(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    names = [name.lower() for name in _names(session.state)]
     if len(args) == 2:
         return names
     if len(args) != 5 or args[2].upper() != b"FILTERBY" or args[3].upper() != b"PATTERN":
@@ -109,9 +109,9 @@ def command_list(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     return [name for name in names if match(name)]
 
 
-def command_getkeys(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def command_getkeys(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     given = args[2:]
-    entry = session.service.table.get(given[0].upper())
+    entry = session.state.table.get(given[0].upper())
     if entry is None:
         raise CommandError("ERR Invalid command specified")
     data = entry[0]
@@ -157,46 +157,46 @@ _COMMAND: Final = Subcommands(
 _EVERYTHING: Final = {"all", "everything", "default"}
 
 
-def _sections(service: Service) -> dict[str, dict[str, Any]]:
-    now_s = service.clock_s()
-    uptime_s = int(now_s - service.started_s)
-    cluster = service.cluster
+def _sections(state: ServerState) -> dict[str, dict[str, Any]]:
+    now_s = state.clock_s()
+    uptime_s = int(now_s - state.started_s)
+    cluster = state.cluster
     sections: dict[str, dict[str, Any]] = {
         "server": {
-            "redis_version": service.version,
+            "redis_version": state.version,
             "redis_mode": "cluster",
             "server_name": "ringleader",
             "os": f"{platform.system()} {platform.release()} {platform.machine()}",
             "arch_bits": 64,
             "process_id": os.getpid(),
-            "tcp_port": service.port,
+            "tcp_port": state.port,
             "uptime_in_seconds": uptime_s,
             "uptime_in_days": uptime_s // 86_400,
             "availability_zone": cluster.dc,
             "node_name": cluster.name,
         },
         "clients": {
-            "connected_clients": len(service.sessions),
-            "maxclients": service.clients_max,
+            "connected_clients": len(state.sessions),
+            "maxclients": state.clients_max,
             "blocked_clients": 0,
         },
         "memory": {
-            "mem_clients_normal": service.held_bytes,
-            "maxmemory_clients": service.clients_bytes_max,
+            "mem_clients_normal": state.held_bytes,
+            "maxmemory_clients": state.clients_bytes_max,
         },
         "persistence": {"loading": 0, "aof_enabled": 1},
         "stats": {
-            "total_connections_received": service.connections_count,
-            "total_commands_processed": service.commands_count,
-            "rejected_connections": service.rejected_connections,
-            "total_net_input_bytes": service.bytes_in,
-            "total_net_output_bytes": service.bytes_out,
-            "total_error_replies": service.errors_count,
-            "protocol_errors": service.protocol_errors,
-            "failed_authentications": service.failed_authentications,
-            "timed_out_connections": service.timed_out_connections,
-            "evicted_connections": service.evicted_connections,
-            "evicted_clients": service.crowded_connections,
+            "total_connections_received": state.connections_count,
+            "total_commands_processed": state.commands_count,
+            "rejected_connections": state.rejected_connections,
+            "total_net_input_bytes": state.bytes_in,
+            "total_net_output_bytes": state.bytes_out,
+            "total_error_replies": state.errors_count,
+            "protocol_errors": state.protocol_errors,
+            "failed_authentications": state.failed_authentications,
+            "timed_out_connections": state.timed_out_connections,
+            "evicted_connections": state.evicted_connections,
+            "evicted_clients": state.memory_evicted_connections,
         },
         "replication": {"role": "master", "connected_slaves": 0},
         "cluster": {"cluster_enabled": 1},
@@ -208,11 +208,11 @@ def _sections(service: Service) -> dict[str, dict[str, Any]]:
     return sections
 
 
-def info(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    sections = _sections(session.service)
+def info(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    sections = _sections(session.state)
     wanted = {text_of(arg).lower() for arg in args[1:]}
     if wanted & {"commandstats", "all", "everything"}:
-        sections["commandstats"] = session.service.stats.section()
+        sections["commandstats"] = session.state.stats.section()
     if wanted and not wanted & _EVERYTHING:
         sections = {name: fields for name, fields in sections.items() if name in wanted}
     text = "\r\n".join(
@@ -234,7 +234,7 @@ def _shown(value: Any) -> str:
 # --- CONFIG ------------------------------------------------------------------------------------
 
 
-def _settings(service: Service) -> dict[bytes, bytes]:
+def _settings(state: ServerState) -> dict[bytes, bytes]:
     """The settings for CONFIG GET, under Redis's names."""
     settings = {
         "appendfsync": "always",
@@ -242,38 +242,38 @@ def _settings(service: Service) -> dict[bytes, bytes]:
         "bind": "",
         "cluster-enabled": "yes",
         "databases": 1,
-        "maxclients": service.clients_max,
-        "maxmemory": service.cluster.info().get("Memory", {}).get("maxmemory", 0),
-        "maxmemory-clients": service.clients_bytes_max,
+        "maxclients": state.clients_max,
+        "maxmemory": state.cluster.info().get("Memory", {}).get("maxmemory", 0),
+        "maxmemory-clients": state.clients_bytes_max,
         "maxmemory-policy": "noeviction",
-        "port": service.port,
-        "proto-max-bulk-len": service.limits.bulk_bytes_max,
+        "port": state.port,
+        "proto-max-bulk-len": state.limits.bulk_bytes_max,
         "save": "",
         "slowlog-log-slower-than": round(SLOWLOG_SECONDS * 1e6),
         "slowlog-max-len": SLOWLOG_ENTRIES,
-        "timeout": service.idle_s_max,
+        "timeout": state.idle_s_max,
     }
     return {key.encode(): str(value).encode() for key, value in settings.items()}
 
 
-def config_get(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def config_get(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     matches = [matcher(arg.lower()) for arg in args[2:]]
     return {
         key: value
-        for key, value in _settings(session.service).items()
+        for key, value in _settings(session.state).items()
         if any(match(key) for match in matches)
     }
 
 
-def config_refused(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def config_refused(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     raise CommandError(
         f"ERR CONFIG {text_of(args[1]).upper()} is not supported: "
         "settings are in the cluster file, and a node reads them when it starts"
     )
 
 
-def config_resetstat(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    session.service.reset_counts()
+def config_resetstat(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    session.state.reset_counts()
     return OK
 
 
@@ -296,21 +296,21 @@ _CONFIG: Final = Subcommands(
 # --- SLOWLOG -------------------------------------------------------------------------------------
 
 
-def slowlog_get(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def slowlog_get(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     if len(args) > 3:
         raise wrong_arity(b"slowlog|get")
     count = parse_int(args[2]) if len(args) == 3 else 10
     if count is None or count < -1:
         raise CommandError("ERR count should be greater than or equal to -1")
-    return list(islice(session.service.stats.slow, None if count < 0 else count))
+    return list(islice(session.state.stats.slow, None if count < 0 else count))
 
 
-def slowlog_len(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    return len(session.service.stats.slow)
+def slowlog_len(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    return len(session.state.stats.slow)
 
 
-def slowlog_reset(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    session.service.stats.slow.clear()
+def slowlog_reset(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    session.state.stats.slow.clear()
     return OK
 
 
@@ -331,13 +331,13 @@ _SLOWLOG: Final = Subcommands(
 # --- TIME, MEMORY, OBJECT ----------------------------------------------------------------------
 
 
-def time(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    return [b"%d" % part for part in divmod(int(session.service.clock_s() * 10**6), 10**6)]
+def time(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    return [b"%d" % part for part in divmod(int(session.state.clock_s() * 10**6), 10**6)]
 
 
-def about_key(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def about_key(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     data = INTERNAL[args[0].upper()]
-    check_level(data, session.service.cluster.level.active)
+    check_level(data, session.state.cluster.level.active)
     return session.route(data, args, waiter)
 
 
@@ -361,12 +361,12 @@ _OBJECT: Final = Subcommands(
 )
 
 COMMANDS: Final = (
-    Local("COMMAND", -1, command, ""),
-    Local("INFO", -1, info, ""),
-    Local("CONFIG", -2, _CONFIG.run, "admin"),
-    Local("SLOWLOG", -2, _SLOWLOG.run, "admin"),
-    Local("TIME", 1, time, "fast"),
-    Local("HSCAN", -3, about_key, "read", INTERNAL[b"HSCAN"]),
-    Local("MEMORY", -2, _MEMORY.run, "read", INTERNAL[b"MEMORY"]),
-    Local("OBJECT", -2, _OBJECT.run, "read", INTERNAL[b"OBJECT"]),
+    LocalCommand("COMMAND", -1, command, ""),
+    LocalCommand("INFO", -1, info, ""),
+    LocalCommand("CONFIG", -2, _CONFIG.run, "admin"),
+    LocalCommand("SLOWLOG", -2, _SLOWLOG.run, "admin"),
+    LocalCommand("TIME", 1, time, "fast"),
+    LocalCommand("HSCAN", -3, about_key, "read", INTERNAL[b"HSCAN"]),
+    LocalCommand("MEMORY", -2, _MEMORY.run, "read", INTERNAL[b"MEMORY"]),
+    LocalCommand("OBJECT", -2, _OBJECT.run, "read", INTERNAL[b"OBJECT"]),
 )

@@ -31,20 +31,20 @@ from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.routing import PENDING, Mapped, Waiting
 from ringleader.services.store.machine.commands import (
     INTERNAL,
-    Command,
+    DataCommand,
     check_level,
     check_sizes,
     has_arity,
     keys_of,
 )
+from ringleader.services.store.machine.cross_shard import CROSSSLOT, SPLIT_MEANWHILE
 from ringleader.services.store.machine.internal import exec_args
-from ringleader.services.store.machine.parts import CROSSSLOT, SPLIT_MEANWHILE
 from ringleader.services.store.redis.commands.connection import wait_in_transaction
-from ringleader.services.store.redis.dispatch import Local, Plan, wrong_arity
+from ringleader.services.store.redis.dispatch import FanOut, LocalCommand, wrong_arity
 from ringleader.services.store.redis.waiters import BLOCKED
 
 if TYPE_CHECKING:
-    from ringleader.services.store.redis.session import Session
+    from ringleader.services.store.redis.session import RedisSession
 
 _EXEC: Final = INTERNAL[b"EXEC"]
 _WATCH: Final = INTERNAL[b"WATCH"]
@@ -53,13 +53,13 @@ _ARGUMENT_BYTES: Final = 8
 _NOT_HERE: Final = "ERR Command not allowed inside a transaction"
 
 
-def _one_shard(session: Session, keys: Iterable[bytes], slots: Iterable[int] = ()) -> set[int]:
+def _one_shard(session: RedisSession, keys: Iterable[bytes], slots: Iterable[int] = ()) -> set[int]:
     """The shards of these keys and slots: one or none.
 
     Raises:
         CommandError: there are more.
     """
-    shards = session.service.router.shard_of_slot
+    shards = session.state.router.shard_of_slot
     numbers = {shards[slot_of(key)] for key in keys}.union(map(shards.__getitem__, slots))
     if len(numbers) > 1:
         raise CommandError(CROSSSLOT)
@@ -80,13 +80,13 @@ class Transaction:
 
     __slots__ = ("_bytes", "_data", "_is_alone", "_order", "_session", "_slots", "failed")
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: RedisSession) -> None:
         self.failed = False
         self._session = session
         #: Commands for the shard.
         self._data: list[list[bytes]] = []
         #: All commands in order: a local one, or None for the next one of `_data`.
-        self._order: list[tuple[Local, list[bytes]] | None] = []
+        self._order: list[tuple[LocalCommand, list[bytes]] | None] = []
         #: The slots of `_data`.  Their shard may be split before EXEC.
         self._slots: set[int] = set()
         self._is_alone = False
@@ -100,7 +100,9 @@ class Transaction:
     def held_bytes(self) -> int:
         return self._bytes
 
-    def queue(self, command: Command | None, local: Local | None, args: list[bytes]) -> Reply:
+    def queue(
+        self, command: DataCommand | None, local: LocalCommand | None, args: list[bytes]
+    ) -> Reply:
         """Queue a command whose arity was checked.
 
         Raises:
@@ -112,7 +114,7 @@ class Transaction:
                 f"ERR the transaction is too large: at most {TRANSACTION_COMMANDS_MAX} commands "
                 f"and {TRANSACTION_BYTES_MAX} bytes"
             )
-        level = self._session.service.cluster.level.active
+        level = self._session.state.cluster.level.active
         if local is not None and local.is_alone:
             if local.name in (b"FLUSHDB", b"FLUSHALL"):  # or the rest would run without it
                 check_level(INTERNAL[b"FLUSHDB"], level)
@@ -148,7 +150,7 @@ class Transaction:
         watched = session.watched
         shard = max(_one_shard(session, watched, self._slots), default=-1)
         if self._is_alone:
-            steps = self._steps(shard, session.service.router.shard_count, watched)
+            steps = self._steps(shard, session.state.router.shard_count, watched)
             return session.run_alone(self._job(steps, waiter))
         if shard < 0:
             return self._merge([], waiter)
@@ -166,7 +168,7 @@ class Transaction:
         left = iter(replies)
         return [self._local(*queued, waiter) if queued else next(left) for queued in self._order]
 
-    def _local(self, local: Local, args: list[bytes], waiter: Waiting) -> Reply:
+    def _local(self, local: LocalCommand, args: list[bytes], waiter: Waiting) -> Reply:
         if local.run is unwatch:  # EXEC has already cleared the watches
             return OK
         run = wait_in_transaction if local.name == b"WAIT" else local.run
@@ -191,15 +193,15 @@ class Transaction:
         if shard_count == 1:
             shard = 0
         commands, data = [], iter(self._data)
-        plans: deque[Plan | ReplyError | None] = deque()
+        plans: deque[FanOut | ReplyError | None] = deque()
         for queued in self._order:
             plans.append(plan := self._plan(*queued) if queued else None)
             if queued is None:
                 commands.append(next(data))
-            elif isinstance(plan, Plan) and shard in plan.shards:
+            elif isinstance(plan, FanOut) and shard in plan.shards:
                 commands.append(plan.args)
             yield None
-        if session.service.router.shard_count != shard_count:
+        if session.state.router.shard_count != shard_count:
             raise CommandError(SPLIT_MEANWHILE)
         replies: Reply = []
         if commands or watched:
@@ -208,10 +210,10 @@ class Transaction:
             if replies.__class__ is not list:
                 return replies
         merged, left = [], iter(replies)
-        size, most = 0, session.service.output_bytes_max
+        size, most = 0, session.state.output_bytes_max
         for queued in self._order:
             plan, later = plans.popleft(), Later()  # freeing all plans at once would take long
-            if isinstance(plan, Plan):
+            if isinstance(plan, FanOut):
                 own = next(left) if shard in plan.shards else None
                 reply = plan.run(session, later, (shard, own), shard_count)
             elif queued is None:
@@ -224,14 +226,14 @@ class Transaction:
                 size += held_bytes(reply)
         return merged if len(merged) == len(self._order) else too_large(size, most)
 
-    def _plan(self, local: Local, args: list[bytes]) -> Plan | ReplyError | None:
+    def _plan(self, local: LocalCommand, args: list[bytes]) -> FanOut | ReplyError | None:
         try:
             return local.plan(self._session, args) if local.plan else None
         except CommandError as error:
             return error.reply
 
 
-def multi(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def multi(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     if session.transaction is not None:
         raise CommandError("ERR MULTI calls can not be nested")
     session.transaction = Transaction(session)
@@ -239,11 +241,11 @@ def multi(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     return OK
 
 
-def exec_(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def exec_(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     transaction = session.transaction
     if transaction is None:
         raise CommandError("ERR EXEC without MULTI")
-    if session.watches_under_way:
+    if session.watches_in_flight:
         return BLOCKED
     reply: Reply = None
     try:
@@ -256,29 +258,29 @@ def exec_(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     return reply
 
 
-def discard(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def discard(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     if session.transaction is None:
         raise CommandError("ERR DISCARD without MULTI")
-    if session.watches_under_way:
+    if session.watches_in_flight:
         return BLOCKED
     _forget(session)
     return OK
 
 
-def _forget(session: Session) -> None:
+def _forget(session: RedisSession) -> None:
     session.transaction = None
     session.watched = {}
     session.settle_plain()
 
 
-def unwatch(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
-    if session.watches_under_way:
+def unwatch(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    if session.watches_in_flight:
         return BLOCKED
     session.watched = {}
     return OK
 
 
-def watch(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
+def watch(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     if session.transaction is not None:
         raise CommandError("ERR WATCH inside MULTI is not allowed")
     keys = args[1:]
@@ -286,18 +288,18 @@ def watch(session: Session, args: list[bytes], waiter: Waiting) -> Reply:
     if len(session.watched) + len(keys) > CLIENT_WATCHED_KEYS_MAX:
         raise CommandError(f"ERR too many keys are watched, {CLIENT_WATCHED_KEYS_MAX} at most")
     mapped = Mapped(waiter, partial(_watching, session, keys))
-    session.watches_under_way += 1
+    session.watches_in_flight += 1
     try:
         reply = session.execute(_WATCH, [b"WATCH", *keys], shard, mapped)
     except CommandError:
-        session.watches_under_way -= 1
+        session.watches_in_flight -= 1
         raise
     return mapped.answer(reply)
 
 
-def _watching(session: Session, keys: list[bytes], reply: Reply) -> Reply:
+def _watching(session: RedisSession, keys: list[bytes], reply: Reply) -> Reply:
     """Record the version `reply` for the keys.  Keys already watched keep their older one."""
-    session.watches_under_way -= 1
+    session.watches_in_flight -= 1
     if reply.__class__ is not int:
         return reply
     for key in keys:
@@ -306,9 +308,9 @@ def _watching(session: Session, keys: list[bytes], reply: Reply) -> Reply:
 
 
 COMMANDS: Final = (
-    Local("MULTI", 1, multi, "fast immediate"),
-    Local("EXEC", 1, exec_, "immediate"),
-    Local("DISCARD", 1, discard, "fast immediate"),
-    Local("WATCH", -2, watch, "fast immediate", _WATCH),
-    Local("UNWATCH", 1, unwatch, "fast"),
+    LocalCommand("MULTI", 1, multi, "fast immediate"),
+    LocalCommand("EXEC", 1, exec_, "immediate"),
+    LocalCommand("DISCARD", 1, discard, "fast immediate"),
+    LocalCommand("WATCH", -2, watch, "fast immediate", _WATCH),
+    LocalCommand("UNWATCH", 1, unwatch, "fast"),
 )

@@ -21,9 +21,9 @@ from typing import Final
 
 from ringleader.kernels import hashing
 from ringleader.limits import APPLY_SLICE_BYTES, STORE_STEP_BYTES, STORE_STEP_ITEMS
-from ringleader.services.store.machine.division import Division
 from ringleader.services.store.machine.keys import SLOTS, Keys
-from ringleader.services.store.machine.snapshots import GENERATION_MAX, State
+from ringleader.services.store.machine.prepared_splits import PreparedSplit
+from ringleader.services.store.machine.snapshots import GENERATION_MAX, StoreState
 
 MARK: Final = b"\xc1"
 BATCH, SPLIT, RELEASE = MARK + b"B", MARK + b"S", MARK + b"R"
@@ -42,13 +42,13 @@ def generation_of(entry: bytes) -> int:
 def split_entry(store: Keys, generation: int, lower: range, upper: range) -> bytes:
     """A driver applies only long entries in steps, so that of a large store is padded."""
     entry = head(SPLIT, generation) + _SLOTS.pack(lower.start, upper.start, upper.stop)
-    is_large = store.size > STORE_STEP_BYTES or len(store.armed) > STORE_STEP_ITEMS
+    is_large = store.size > STORE_STEP_BYTES or len(store.watched) > STORE_STEP_ITEMS
     return entry + bytes(APPLY_SLICE_BYTES * is_large)
 
 
 def splitting(
-    store: Keys, index: int, entry: bytes, ahead: Division | None
-) -> Generator[None, None, State | None]:
+    store: Keys, index: int, entry: bytes, ahead: PreparedSplit | None
+) -> Generator[None, None, StoreState | None]:
     """The state after a split entry, in short steps; None if the entry is invalid.
 
     No key or value is copied.  Both halves keep the marks, so a WATCH outlives the split.
@@ -59,15 +59,19 @@ def splitting(
     generation = generation_of(entry) + 1
     if not start < middle < stop <= SLOTS or generation > GENERATION_MAX:
         return None
-    lower = State(store.now, index, store.mark, generation=generation, slots=range(start, middle))
-    upper = State(store.now, 0, store.mark, generation=generation, slots=range(middle, stop))
-    division = ahead if ahead and ahead.middle == middle else Division(middle)
-    yield from division.following(store, is_last=True)
-    lower.data, upper.data = division.lower, division.upper
-    for at, (key, until) in enumerate(store.armed_until.items(), 1):
+    lower = StoreState(
+        store.now, index, store.watch_version, generation=generation, slots=range(start, middle)
+    )
+    upper = StoreState(
+        store.now, 0, store.watch_version, generation=generation, slots=range(middle, stop)
+    )
+    prepared_split = ahead if ahead and ahead.middle == middle else PreparedSplit(middle)
+    yield from prepared_split.catch_up(store, is_last=True)
+    lower.data, upper.data = prepared_split.lower, prepared_split.upper
+    for at, (key, until) in enumerate(store.watched_until.items(), 1):
         half = lower if hashing.redis_slot(key) < middle else upper
-        half.armed[key], half.armed_until[key] = store.armed[key], until
+        half.watched[key], half.watched_until[key] = store.watched[key], until
         if at % 128 == 0:
             yield
-    lower.seed = upper
+    lower.child_state = upper
     return lower

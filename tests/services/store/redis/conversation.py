@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 import hiredis
-from node.fake_router import FakeRouter
+from services.store.redis.fake_router import FakeRouter
 from support.resp import encoded
 
-from ringleader.services.store.redis.session import Session
-from ringleader.services.store.redis.state import Service
+from ringleader.services.store.redis.session import RedisSession
+from ringleader.services.store.redis.state import ServerState
 
 
 class Error(str):
@@ -32,13 +32,13 @@ class Talk:
 
     def __init__(self, router: FakeRouter | None = None, **settings: Any) -> None:
         self.router = router if router is not None else FakeRouter()
-        self.woken: list[Session] = []
-        service = settings.pop("service", None)
-        self.service: Service = (
-            service if service is not None else Service(self.router, self.router, **settings)
+        self.woken: list[RedisSession] = []
+        state = settings.pop("state", None)
+        self.state: ServerState = (
+            state if state is not None else ServerState(self.router, self.router, **settings)
         )
-        self.session = Session(self.service, self.woken.append, "10.0.0.1:1000", "10.0.0.9:6379")
-        self.service.sessions[self.session.id] = self.session
+        self.session = RedisSession(self.state, self.woken.append, "10.0.0.1:1000", "10.0.0.9:6379")
+        self.state.sessions[self.session.id] = self.session
 
     def send(self, *args: bytes | str | int) -> None:
         self.session.receive(encoded(*args))

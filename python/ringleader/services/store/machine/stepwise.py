@@ -21,7 +21,7 @@ from ringleader.limits import (
 from ringleader.runtime.base.replies import NULL_ARRAY, OK, CommandError, Reply
 from ringleader.runtime.base.streams import Packed, held_bytes, too_large
 from ringleader.services.store.machine.batches import BAD_BATCH, decoding
-from ringleader.services.store.machine.commands import KNOWN, MISTAKES, find, has_arity
+from ringleader.services.store.machine.commands import BUG_ERRORS, KNOWN, find, has_arity
 from ringleader.services.store.machine.commands import Run as Function
 from ringleader.services.store.machine.internal import RUN_ALL_ONLY, decode_watches, is_unchanged
 from ringleader.services.store.machine.keys import HIDE_NONE, Keys
@@ -114,8 +114,8 @@ class Runner:
                     reply = function(store, args)
                 except CommandError as error:
                     reply, is_quick = error.reply, False
-                except MISTAKES as error:
-                    reply = store.mistake(error)
+                except BUG_ERRORS as error:
+                    reply = store.internal_error(error)
                 if is_quick and (type(reply) is not bytes or len(reply) < _SHORT):
                     replies.append(reply)
                     continue

@@ -14,9 +14,9 @@ from ringleader.errors import FormatError, VersionError
 from ringleader.kernels import hashing
 from ringleader.limits import APPLY_SLICE_BYTES, STORE_STEP_ITEMS
 from ringleader.runtime.config.slots import slot_of
-from ringleader.services.store.machine import division, halves
-from ringleader.services.store.machine.division import Division
-from ringleader.services.store.machine.snapshots import Cut, Layers
+from ringleader.services.store.machine import prepared_splits, split_entries
+from ringleader.services.store.machine.prepared_splits import PreparedSplit
+from ringleader.services.store.machine.snapshots import LayeredSnapshot, StoreCut
 from ringleader.services.store.machine.store import Store
 
 LOWER, UPPER = range(8192), range(8192, 16384)
@@ -50,15 +50,15 @@ def filled(*lines: str) -> Store:
 
 
 def child_of(store: Store) -> Store:
-    assert store.seed is not None
+    assert store.child_state is not None
     child = Store()
-    child.adopt(store.seed)
+    child.adopt(store.child_state)
     return child
 
 
 def test_the_bytes_stay() -> None:
     store = filled("MSET a 1 b 2")
-    assert halves.split_entry(store, 0, LOWER, UPPER) == SPLIT
+    assert split_entries.split_entry(store, 0, LOWER, UPPER) == SPLIT
     store.apply([(2, SPLIT)])
     assert store.snapshot() == SNAPSHOT
     assert batch(store) == bytes.fromhex("c14201 920590")
@@ -73,7 +73,7 @@ def test_a_replica_that_gets_a_snapshot_has_the_seed_until_it_is_released() -> N
     child.apply([(2, batch(child, "SET a 9"))])
     assert store.snapshot() == SNAPSHOT
     store.apply([(3, RELEASE)])
-    assert store.seed is None
+    assert store.child_state is None
 
 
 def test_each_half_has_its_values_expiries_and_watches() -> None:
@@ -83,7 +83,7 @@ def test_each_half_has_its_values_expiries_and_watches() -> None:
     store.apply([(2, SPLIT)])
     for half in store, child_of(store):
         alone = filled(*(line for key, line in lines.items() if slot_of(key) in half.slots))
-        for name in "data", "expires", "armed_until", "size", "now":
+        for name in "data", "expires", "watched_until", "size", "now":
             assert getattr(half, name) == getattr(alone, name)
 
 
@@ -101,7 +101,7 @@ def test_entries_of_another_generation_change_nothing(in_steps: bool) -> None:
 def test_a_large_store_is_split_in_steps() -> None:
     store = Store()
     store.set_all([b"%d" % (at // 2) for at in range(12 * STORE_STEP_ITEMS)])
-    entry = halves.split_entry(store, 0, LOWER, UPPER)
+    entry = split_entries.split_entry(store, 0, LOWER, UPPER)
     assert len(entry) > APPLY_SLICE_BYTES
     assert len(list(store.applying(1, entry))) >= 6
     assert store.count + child_of(store).count == 6 * STORE_STEP_ITEMS
@@ -113,7 +113,7 @@ def test_damaged_bytes() -> None:
         store, entry = filled("MSET a 1 b 2"), bytearray(SPLIT)
         entry[random.randrange(1, len(entry))] = random.randrange(256)
         store.apply([(2, bytes(entry[: random.randint(1, 18)]))])
-        assert store.count + (child_of(store).count if store.seed else 0) == 2
+        assert store.count + (child_of(store).count if store.child_state else 0) == 2
         Store().restore(BytesSource(store.snapshot()))
         snapshot = bytearray(SNAPSHOT)
         snapshot[random.randrange(8, len(snapshot))] ^= random.randrange(1, 256)
@@ -129,20 +129,20 @@ def test_version_3_stays_free(byte: int, error: type[Exception]) -> None:
         Store().restore(BytesSource(SNAPSHOT[:7] + bytes([byte]) + SNAPSHOT[8:]))
 
 
-def written(cutting: Generator[None, None, Cut]) -> bytes:
+def written(next_layer: Generator[None, None, StoreCut]) -> bytes:
     while True:
         try:
-            next(cutting)
+            next(next_layer)
         except StopIteration as stop:
             return b"".join(iter(stop.value.read, b""))
 
 
 def test_the_bytes_of_layers_stay() -> None:
-    store, layers = filled("MSET a 1 d 2"), Layers()
-    data = written(layers.cutting(store.data))
+    store, layers = filled("MSET a 1 d 2"), LayeredSnapshot()
+    data = written(layers.next_layer(store.data))
     store.apply([(2, batch(store, "SET a 3 PX 4", "DEL d")), (3, SPLIT)])
-    assert store.seed is not None
-    assert data + written(layers.cutting(store.seed.data, store.seed)) == LAYERED
+    assert store.child_state is not None
+    assert data + written(layers.next_layer(store.child_state.data, store.child_state)) == LAYERED
     (child := Store()).restore(BytesSource(LAYERED))
     assert (child.data, child.expires, child.slots) == ({b"a": b"3"}, {b"a": 9}, UPPER)
 
@@ -163,8 +163,8 @@ def test_damaged_layers() -> None:
 @pytest.mark.parametrize("seed", range(12))
 def test_preparing_changes_no_result(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rounds and layers are at any point when writes, a snapshot or the split come."""
-    monkeypatch.setattr(division, "STORE_STEP_ITEMS", 16)
-    random, layers, data = Random(seed), Layers(), b""
+    monkeypatch.setattr(prepared_splits, "STORE_STEP_ITEMS", 16)
+    random, layers, data = Random(seed), LayeredSnapshot(), b""
     forms = "SET {} 1", "SET {} 2 PX 99", "HSET {} f v", "HDEL {} f", "DEL {}", "PERSIST {}"
     forms += "PEXPIRE {} 7", "INCR {}", "WATCH {}"
     plain, store = (filled(*(f"SET {at} 0" for at in range(300))) for _ in range(2))
@@ -175,33 +175,33 @@ def test_preparing_changes_no_result(seed: int, monkeypatch: pytest.MonkeyPatch)
             each.apply([(index, batch(each, *lines))])
         if random.random() < 0.03:
             store.restore(BytesSource(plain.snapshot()))
-        ahead = store.division = store.division or Division(UPPER.start)
+        ahead = store.prepared_split = store.prepared_split or PreparedSplit(UPPER.start)
         if random.random() < 0.5:
-            steps = ahead.following(store)
+            steps = ahead.catch_up(store)
         list(islice(steps, random.choice([0, 3, 99])))
         if random.random() < 0.3:
-            data += written(layers.cutting(ahead.upper))
+            data += written(layers.next_layer(ahead.upper))
     plain.apply([(30, SPLIT)])
-    late = ahead.following(store)
+    late = ahead.catch_up(store)
     for _ in store.applying(30, SPLIT):
         next(random.choice([steps, late]), None)
-    list(chain(steps, late, ahead.following(store)))
-    assert store.seed is not None
+    list(chain(steps, late, ahead.catch_up(store)))
+    assert store.child_state is not None
     assert store.snapshot() == plain.snapshot()
-    data += written(layers.cutting(store.seed.data, store.seed))
+    data += written(layers.next_layer(store.child_state.data, store.child_state))
     (child := Store()).restore(BytesSource(data))
     assert child.snapshot() == child_of(plain).snapshot()
     assert (store.size, child.size) == (plain.size, child_of(plain).size)
 
 
 def test_after_a_round_only_what_changed_is_left_to_do() -> None:
-    store, layers = Store(), Layers()
+    store, layers = Store(), LayeredSnapshot()
     store.set_all([b"%d" % (at // 2) for at in range(12 * STORE_STEP_ITEMS)])
-    ahead = store.division = Division(UPPER.start)
-    list(ahead.following(store))
-    written(layers.cutting(ahead.upper))
+    ahead = store.prepared_split = PreparedSplit(UPPER.start)
+    list(ahead.catch_up(store))
+    written(layers.next_layer(ahead.upper))
     lower = ahead.lower
     store.apply([(1, batch(store, "SET a 1")), (2, SPLIT)])
-    assert store.seed is not None
+    assert store.child_state is not None
     assert store.data is lower
-    assert len(written(layers.cutting(store.seed.data, store.seed))) < 50
+    assert len(written(layers.next_layer(store.child_state.data, store.child_state))) < 50

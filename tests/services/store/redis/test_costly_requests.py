@@ -10,8 +10,8 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from node.conversation import Talk
-from node.test_long_requests import Client, cluster
+from services.store.redis.conversation import Talk
+from services.store.redis.test_long_requests import Client, cluster
 from support import node_group
 
 from ringleader.errors import FormatError
@@ -20,7 +20,7 @@ from ringleader.runtime.base.replies import NULL_ARRAY, ReplyError
 from ringleader.runtime.base.scheduler import Work
 from ringleader.runtime.groups import reads, relay
 from ringleader.runtime.groups.routing import PENDING
-from ringleader.services.store.machine import slices
+from ringleader.services.store.machine import stepwise
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.store import Store, encode_batch
 
@@ -209,7 +209,7 @@ def test_long_replies_are_the_same_through_any_node_and_level(
 
     monkeypatch.setattr(node_group, "Store", type("Open", (Store,), {}))
     expected, _ = asked("a", level)
-    monkeypatch.setattr(slices, "STORE_UNPACKED_ITEMS_MAX", 500)
+    monkeypatch.setattr(stepwise, "STORE_UNPACKED_ITEMS_MAX", 500)
     monkeypatch.setattr(relay, "STREAM_ARRAY_ITEMS", 500)
     assert asked(name, level) == (expected, name == "b" and level > 2)
 

@@ -17,7 +17,7 @@ from ringleader.runtime.groups.routing import (
     Topology,
     Waiting,
 )
-from ringleader.services.store.machine.commands import Command, find
+from ringleader.services.store.machine.commands import DataCommand, find
 from ringleader.services.store.machine.store import Store, encode_batch
 
 NOW_MS = 1_700_000_000_000
@@ -66,7 +66,7 @@ class FakeRouter:
         self._index = 0
 
     def execute(
-        self, origin: Origin, command: Command, args: list[bytes], number: int, waiter: Waiting
+        self, origin: Origin, command: DataCommand, args: list[bytes], number: int, waiter: Waiting
     ) -> Reply:
         if self.refusing and number in self.refusing:
             return self.refusing[number]

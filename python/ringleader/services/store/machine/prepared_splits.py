@@ -46,7 +46,7 @@ def _dividing(
         yield
 
 
-class Division:
+class PreparedSplit:
     """`lower` has the keys of the slots below `middle`, and `upper` the others."""
 
     def __init__(self, middle: int) -> None:
@@ -57,7 +57,7 @@ class Division:
         self._round: Iterator[None] = iter(())
         self._is_over = False
 
-    def following(self, store: Keys, *, is_last: bool = False) -> Iterator[None]:
+    def catch_up(self, store: Keys, *, is_last: bool = False) -> Iterator[None]:
         """One round, in short steps.  After the last, the halves are the caller's."""
         self._is_over |= is_last
         for _ in self._round:  # not `yield from`: another caller may be inside it, too

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 from unittest import mock
 
-from ringleader.services.store.redis.server import Connection
+from ringleader.services.store.redis.server import RedisConnection
 
 
 class FakeLoop:
@@ -38,7 +38,7 @@ class FakeTransport(asyncio.Transport):
 
     HIGH = 8000
 
-    def __init__(self, connection: Connection, host: str | None = "127.0.0.1") -> None:
+    def __init__(self, connection: RedisConnection, host: str | None = "127.0.0.1") -> None:
         super().__init__()
         self.host = host
         self.connection = connection

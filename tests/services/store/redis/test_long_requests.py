@@ -8,9 +8,9 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from node.conversation import Talk, replies_in
-from node.fake_loop import FakeLoop, FakeTransport
-from node.fake_router import FakeRouter
+from services.store.redis.conversation import Talk, replies_in
+from services.store.redis.fake_loop import FakeLoop, FakeTransport
+from services.store.redis.fake_router import FakeRouter
 from support.node_group import NAMES, NodeGroup
 from support.resp import encoded
 
@@ -20,9 +20,9 @@ from ringleader.runtime.base import replies
 from ringleader.runtime.base.scheduler import Work
 from ringleader.runtime.base.streams import Listing, bytes_of
 from ringleader.runtime.datadir.level import Level
-from ringleader.services.store.redis.server import ClientSettings, Connection, Server
-from ringleader.services.store.redis.session import Session
-from ringleader.services.store.redis.state import Service
+from ringleader.services.store.redis.server import ClientSettings, RedisConnection, RedisServer
+from ringleader.services.store.redis.session import RedisSession
+from ringleader.services.store.redis.state import ServerState
 
 FIELDS = {b"%d" % at: b"%01000d" % at for at in range(6000)}
 PAIRS = [item for pair in FIELDS.items() for item in pair]
@@ -43,8 +43,8 @@ class Client:
     def __init__(self, group: NodeGroup, name: str, **settings: Any) -> None:
         self.group = group
         node = SimpleNamespace(name=name, level=Level(3))
-        service = Service(group[name].router, node, **settings)
-        self.session = Session(service, lambda session: None)
+        state = ServerState(group[name].router, node, **settings)
+        self.session = RedisSession(state, lambda session: None)
         self.writes: list[bytes] = []
 
     def send(self, *commands: Any) -> None:
@@ -226,10 +226,10 @@ def test_a_busy_leader_answers_each_pull_before_its_reader_gives_up() -> None:
 def test_a_client_that_has_quit_may_read_for_long(
     paused: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(type(paused.session.service.turn), "is_over", lambda turn: True)
-    server = Server(ClientSettings(), paused.group["b"].router, FakeRouter())
+    monkeypatch.setattr(type(paused.session.state.turn), "is_over", lambda turn: True)
+    server = RedisServer(ClientSettings(), paused.group["b"].router, FakeRouter())
     server.loop = loop = FakeLoop()
-    transport = FakeTransport(connection := Connection(server))
+    transport = FakeTransport(connection := RedisConnection(server))
     transport.HIGH = 2**30  # it reads faster than the leader sends
     connection.connection_made(transport)
     connection.data_received(encoded("HGETALL", "h") + encoded("QUIT"))

@@ -9,18 +9,18 @@ from pathlib import Path
 
 import uvloop
 
-sys.path.insert(0, str(Path(__file__).parents[1]))
+sys.path.insert(0, str(Path(__file__).parents[3]))
 
-from node.fake_router import FakeRouter
+from services.store.redis.fake_router import FakeRouter
 
-from ringleader.services.store.redis.server import ClientSettings, Server
+from ringleader.services.store.redis.server import ClientSettings, RedisServer
 
 
 async def main(port: int, deferred: bool) -> None:
     router = FakeRouter(deferred=deferred)
     loop = asyncio.get_running_loop()
     router.on_dirty = lambda: loop.call_soon(router.commit)
-    server = Server(ClientSettings(port=port), router, router)
+    server = RedisServer(ClientSettings(port=port), router, router)
     await server.start()
     router.port = server.port
     print(server.port, flush=True)
