@@ -55,7 +55,7 @@ class World:
         self.sent_last: deque[Any] = deque(maxlen=8)
         self.disks: dict[tuple[str, int], MemoryStorage] = defaultdict(MemoryStorage)
         self.drivers: dict[tuple[str, int], Any] = {}
-        self.rests: dict[str, Any] = {}
+        self.quiescers: dict[str, Any] = {}
         #: The highest term in which each group had a leader.
         self.terms = [0] * groups
         for name in names:
@@ -71,8 +71,8 @@ class World:
                 self.post(name, message.to, group, message)
 
         boot = self.random.getrandbits(60)
-        self.rests[name] = self.module.Rest(ELECTION, HEARTBEAT, boot, str, send, ignore)
-        self.rests[name].allow(True)
+        self.quiescers[name] = self.module.Quiescer(ELECTION, HEARTBEAT, boot, str, send, ignore)
+        self.quiescers[name].allow(True)
         settings = {"election_ticks": ELECTION, "heartbeat_ticks": HEARTBEAT, "lease": True}
         for group in self.groups:
             found = self.disks[name, group].load()
@@ -86,7 +86,7 @@ class World:
             core.announces_loss = True
             transport: Any = SimpleNamespace(send=partial(send_all, group))
             self.drivers[name, group] = Driver(core, self.disks[name, group], transport, None)
-            self.rests[name].add(group, self.drivers[name, group])
+            self.quiescers[name].add(group, self.drivers[name, group])
 
     def post(self, sender: str, to: str, group: int | None, message: Any) -> None:
         self.sent[type(message).__name__] += 1
@@ -104,12 +104,12 @@ class World:
                 self.owed[name] += self.rates[name]
                 if self.stalled[name] <= self.now and self.owed[name] >= 1:
                     count, self.owed[name] = divmod(self.owed[name], 1)
-                    self.rests[name].tick(int(count))
+                    self.quiescers[name].tick(int(count))
             for sender, to, group, message in self.wire.pop(self.now, ()):
                 if self.stalled[to] > self.now:
                     self.wire[self.stalled[to]].append((sender, to, group, message))
                 elif group is None:
-                    self.rests[to].receive(sender, message)
+                    self.quiescers[to].receive(sender, message)
                 else:
                     self.drivers[to, group].receive(message)
             self.check()
@@ -135,7 +135,7 @@ class World:
 
     @property
     def all_rest(self) -> bool:
-        return all(each.count == len(self.groups) for each in self.rests.values())
+        return all(each.count == len(self.groups) for each in self.quiescers.values())
 
 
 def ignore(*_: object) -> None:
@@ -233,7 +233,7 @@ def test_a_write_wakes_its_group_only(family: Any) -> None:
     leader.propose([b"x"], outcomes.append)
     world.run(4)
     assert outcomes, "one round trip"
-    assert [each.count for each in world.rests.values()] == [2, 2, 2]
+    assert [each.count for each in world.quiescers.values()] == [2, 2, 2]
     world.run(150)
     assert world.all_rest
 
@@ -242,9 +242,9 @@ def test_a_write_wakes_its_group_only(family: Any) -> None:
 def test_a_group_rests_after_a_failed_transfer_but_its_reads_ask_a_quorum(family: Any) -> None:
     world = World(family, groups=1)
     leader, outcomes = world.leader(), []
-    heir = min(leader.core.progress)
-    world.cut(heir)
-    leader.transfer(heir)
+    transferee = min(leader.core.progress)
+    world.cut(transferee)
+    leader.transfer(transferee)
     (late,) = (it for it in world.sent_last if type(it).__name__ == "TimeoutNow")
     world.cuts.clear()
     for _ in range(2):
@@ -254,16 +254,16 @@ def test_a_group_rests_after_a_failed_transfer_but_its_reads_ask_a_quorum(family
     world.run(200)
     assert [each.kind for each in outcomes] == ["applied"] * 2
     world.cut(leader.core.id)
-    world.drivers[heir, 0].receive(late)  # it wins at once, and `check` would see a lease
+    world.drivers[transferee, 0].receive(late)  # it wins at once, and `check` would see a lease
     world.run(4)
-    assert heir in world.leaders()
+    assert transferee in world.leaders()
 
 
 @both
 def test_failover_takes_no_longer(family: Any) -> None:
     def steps(seed: int, is_allowed: bool) -> int:
         world = World(family, seed, groups=1)
-        for each in world.rests.values():
+        for each in world.quiescers.values():
             each.allow(is_allowed)
         world.run(20 + seed)
         assert world.all_rest == is_allowed
@@ -288,7 +288,7 @@ def test_a_group_rests_without_a_member_and_finds_it_again(family: Any) -> None:
     assert not leader.core.progress[away].active
     leader.propose([b"x"], ignore)
     world.run(150)
-    assert world.rests[leader.core.id].count == 1
+    assert world.quiescers[leader.core.id].count == 1
     world.cuts.clear()
     world.run(2 * ELECTION)
     assert world.drivers[away, 0].core.commit == leader.core.commit
@@ -303,7 +303,7 @@ def test_stalls_and_large_frames_cost_no_leader(family: Any) -> None:
     follower = min(leader.core.progress)
     world.cut(follower)
     world.run(2)
-    world.rests[follower].bear(leader.core.id, 100)
+    world.quiescers[follower].extend_timeout(leader.core.id, 100)
     world.run(90)
     assert (world.all_rest, world.terms) == (True, terms)
 
@@ -311,24 +311,24 @@ def test_stalls_and_large_frames_cost_no_leader(family: Any) -> None:
 @both
 def test_priorities_and_members_change_at_rest(family: Any) -> None:
     world = World(family, groups=1)
-    heir, other = world.leader().core.progress
+    transferee, other = world.leader().core.progress
     for driver in world.drivers.values():
-        driver.core.set_priorities({heir: 1})
+        driver.core.set_priorities({transferee: 1})
     world.run(250)
-    assert (world.leaders(), world.all_rest) == ([heir], True)
+    assert (world.leaders(), world.all_rest) == ([transferee], True)
     world.leader().change_config(ConfChange(remove=[other]))
     world.drivers[other, 0].close()
-    world.rests[other].remove(0)
+    world.quiescers[other].remove(0)
     world.run(200)
     assert other not in world.leader().core.membership.members
-    assert sum(each.count for each in world.rests.values()) == 2
+    assert sum(each.count for each in world.quiescers.values()) == 2
 
 
 @both
 def test_only_fresh_echoes_extend_a_lease(family: Any, module: Any) -> None:
     world = World(family, groups=1, module=module)
     leader = world.leader()
-    own = world.rests[leader.core.id]
+    own = world.quiescers[leader.core.id]
     world.delay = 1000
     world.sent.clear()
     while not world.sent["Beat"]:
@@ -337,9 +337,9 @@ def test_only_fresh_echoes_extend_a_lease(family: Any, module: Any) -> None:
     own.tick(ELECTION)
     own.tick(0)
     assert own.count, "a stall wakes nothing"
-    own.receive(follower, module.Echo(beat.boot, beat.tick, 1))
-    own.receive(follower, module.Echo(beat.boot + 1, own.now, 1))
-    own.receive(follower, module.Echo(beat.boot, own.now + 1, 1))
+    own.receive(follower, module.CoalescedResponse(beat.boot, beat.tick, 1))
+    own.receive(follower, module.CoalescedResponse(beat.boot + 1, own.now, 1))
+    own.receive(follower, module.CoalescedResponse(beat.boot, own.now + 1, 1))
     assert not leader.reads_now()
 
 
@@ -348,9 +348,9 @@ def test_a_follower_of_another_term_does_not_rest(family: Any, module: Any) -> N
     world = World(family, groups=1, module=module)
     core = world.leader().core
     follower = min(core.progress)
-    lull = module.Lull(0, core.id, follower, core.term + 1, core.commit)
-    world.rests[follower].receive(core.id, module.Beat(0, 0, 1, [lull]))
-    assert not world.rests[follower].count
+    request = module.QuiesceRequest(0, core.id, follower, core.term + 1, core.commit)
+    world.quiescers[follower].receive(core.id, module.CoalescedHeartbeat(0, 0, 1, [request]))
+    assert not world.quiescers[follower].count
 
 
 @both
@@ -358,7 +358,7 @@ def test_a_leader_goes_while_its_node_beats_on(family: Any, module: Any) -> None
     world = World(family, groups=12, module=module)
     old = world.leader()
     old.close()
-    world.rests[old.core.id].remove(0)
+    world.quiescers[old.core.id].remove(0)
     world.run(5 * ELECTION)
     assert set(world.leaders()) - {old.core.id}
 

@@ -332,8 +332,8 @@ def test_a_node_that_fetches_says_whom_it_waits_for(used: Path) -> None:
 @pytest.mark.parametrize(("nodes", "needed"), [(2, 1), (3, 2), (4, 3), (5, 3)])
 def test_how_many_others_a_refetch_needs(nodes: int, needed: int) -> None:
     groups, up = config(nodes).groups_of("n1"), [f"n{2 + each}" for each in range(needed)]
-    assert not rejoin.lacking("n1", groups, up.__contains__)
-    assert "n2" in rejoin.lacking("n1", groups, up[1:].__contains__)[0]
+    assert not rejoin.groups_without_quorum("n1", groups, up.__contains__)
+    assert "n2" in rejoin.groups_without_quorum("n1", groups, up[1:].__contains__)[0]
 
 
 def test_a_log_is_kept_until_every_shard_has_a_leader(used: Path, tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from ringleader.consensus.driver import Driver
 from ringleader.consensus.paxos import Config as PaxosConfig
 from ringleader.consensus.paxos import MultiPaxos
 from ringleader.consensus.raft import Config, Raft
-from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.groups.routing import PENDING, Origin
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
@@ -91,15 +91,15 @@ class Node:
         self.name = name
         self.up = True
         self.time = Time()
-        self.dirty: list[Shard] = []
-        self.late: list[Shard] = []
+        self.dirty: list[Replica] = []
+        self.late: list[Replica] = []
         size = 16384 // len(hosts)
         slots = [min(slot // size, len(hosts) - 1) for slot in range(16384)]
-        self.router = Router(name, hosts, slots, commands, self, self.time, patience_s=1.0)
+        self.router = Router(name, hosts, slots, commands, self, self.time, timeout_s=1.0)
         self.shards = [self._shard(number) for number, names in enumerate(hosts) if name in names]
         self.origin = Origin(0.5)
 
-    def _shard(self, number: int) -> Shard:
+    def _shard(self, number: int) -> Replica:
         store = Store()
         members, seed = self.group.hosts[number], ord(self.name)
         core: Raft | MultiPaxos
@@ -115,7 +115,7 @@ class Node:
             forward=False,
             patience_ticks=100,
         )
-        shard = Shard(
+        replica = Replica(
             number,
             driver,
             store,
@@ -125,8 +125,8 @@ class Node:
             on_unknown=self.router.unknown,
         )
         self.time.drivers.append(driver)
-        self.router.shards[number] = shard
-        return shard
+        self.router.local_replicas[number] = replica
+        return replica
 
     # What a router asks of `Peers`.
 
@@ -163,9 +163,9 @@ class Node:
 
     def turn(self) -> None:
         dirty, self.dirty[:] = list(self.dirty), []
-        for shard in dirty:
-            if shard.flush():
-                self.late.append(shard)
+        for replica in dirty:
+            if replica.flush():
+                self.late.append(replica)
 
 
 class _Transport:
@@ -231,9 +231,9 @@ class NodeGroup:
                 arrived[message.sender, message.to, number].append(message)
             for (sender, to, number), together in arrived.items():
                 node = self.nodes[to]
-                shard = node.router.shards[number]
-                if node.up and shard is not None and not self.is_cut(sender, to):
-                    shard.receive(together)
+                replica = node.router.local_replicas[number]
+                if node.up and replica is not None and not self.is_cut(sender, to):
+                    replica.receive(together)
             for sender, to, request, done in wire:
                 self._carry(sender, to, request, done)
         raise AssertionError("it never ends")
@@ -274,19 +274,19 @@ class NodeGroup:
                         other.router.learn_claims(node.name, node.router.claims())
             self.settle()
 
-    def lead(self, name: str, number: int = 0) -> Shard:
+    def lead(self, name: str, number: int = 0) -> Replica:
         """Let a node lead a shard."""
-        shard = self.nodes[name].router.shards[number]
-        assert shard is not None
+        replica = self.nodes[name].router.local_replicas[number]
+        assert replica is not None
         for _ in range(100):
-            if shard.leads and shard.driver.reads_now():
-                return shard
+            if replica.leads and replica.driver.reads_now():
+                return replica
             current = self.leader(number)
             if current is None:
-                shard.core.campaign()
-                shard.driver.pump()
+                replica.core.campaign()
+                replica.driver.pump()
             elif current != name:
-                other = self.nodes[current].router.shards[number]
+                other = self.nodes[current].router.local_replicas[number]
                 assert other is not None
                 other.driver.transfer(name)
             self.settle()
@@ -295,7 +295,7 @@ class NodeGroup:
 
     def leader(self, number: int = 0) -> str | None:
         for node in self.nodes.values():
-            shard = node.router.shards[number]
-            if node.up and shard is not None and shard.leads:
+            replica = node.router.local_replicas[number]
+            if node.up and replica is not None and replica.leads:
                 return node.name
         return None

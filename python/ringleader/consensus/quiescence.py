@@ -1,11 +1,14 @@
 """Idle groups rest: they get no ticks, and share one heartbeat for each pair of nodes.
 
-A leader's node sends a `Beat` in place of the heartbeats of all its resting groups, one bit for
-each. The `Echo` has the bits of the followers that still rest under it. Neither touches a core.
+A leader's node sends a `CoalescedHeartbeat` in place of the heartbeats of all its resting
+groups, one bit for
+each. The `CoalescedResponse` has the bits of the followers that still rest under it.
+Neither touches a core.
 Before a core is used again, its `Driver` calls back, and the core learns what it missed. So leases
 go on, and followers campaign when they would have. Raft and Multi-Paxos rest alike.
 
- 1. A follower begins to rest at a `Lull` that names its leader, term and commit index. Beats
+ 1. A follower begins to rest at a `QuiesceRequest` that names its leader, term and commit
+ index. Beats
     repeat the lull until one is echoed, so a bit never speaks of an earlier term.
  2. A follower that wakes has heard its leader at the last beat. It votes for nobody for an election
     timeout after that, as after a heartbeat (dissertation §6.4.1).
@@ -34,7 +37,7 @@ from ringleader.consensus.driver import Driver
 from ringleader.limits import QUIESCE_CHECKS_MAX, QUIESCE_TIMEOUTS
 
 
-class Lull(NamedTuple):
+class QuiesceRequest(NamedTuple):
     """Asks the member `to` to rest."""
 
     group: int
@@ -44,16 +47,16 @@ class Lull(NamedTuple):
     commit: int
 
 
-class Beat(NamedTuple):
+class CoalescedHeartbeat(NamedTuple):
     """`boot` and `tick` name the beat. Bit n of `groups` stands for group n."""
 
     boot: int
     tick: int
     groups: int
-    lulls: list[Lull]
+    requests: list[QuiesceRequest]
 
 
-class Echo(NamedTuple):
+class CoalescedResponse(NamedTuple):
     """The answer to the beat of this name."""
 
     boot: int
@@ -76,7 +79,7 @@ class _Link:
     heard: int = 0
     is_silent: bool = False
     asked: int = 0
-    lulls: dict[int, Lull] = field(default_factory=dict)
+    requests: dict[int, QuiesceRequest] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -85,7 +88,7 @@ class _Group:
 
     state, since    what it was at the last visit, and since which tick; or since when it rests.
     links           at rest: to its leader, or to all other members, by their id.
-    offset          at rest: the core's time minus `Rest.now`.
+    offset          at rest: the core's time minus `Quiescer.now`.
     timeout         at rest: a follower's election timeout, without slack.
     """
 
@@ -99,7 +102,7 @@ class _Group:
     timeout: int = 0
 
 
-class Rest:
+class Quiescer:
     """Ticks the drivers of one node, and lets the idle ones rest. Groups need `Config.lease`.
 
     Args:
@@ -117,7 +120,7 @@ class Rest:
         heartbeat_ticks: int,
         boot: int,
         node_of: Callable[[str], str],
-        send: Callable[[str, Beat | Echo], None],
+        send: Callable[[str, CoalescedHeartbeat | CoalescedResponse], None],
         on_current: Callable[[int, int], None],
     ) -> None:
         self.now = 0
@@ -159,7 +162,7 @@ class Rest:
                 self._wake(group)
         self._is_allowed = is_allowed
 
-    def bear(self, node: str, ticks: int) -> None:
+    def extend_timeout(self, node: str, ticks: int) -> None:
         """Wait at least this long for the next beat of `node`."""
         if (link := self._leaders.get(node)) is not None:
             link.heard = max(link.heard, self.now + ticks - self._election_ticks)
@@ -187,9 +190,9 @@ class Rest:
         if self._is_allowed and self.now - self._beaten >= self._heartbeat_ticks:
             self._beat()
 
-    def receive(self, node: str, message: Beat | Echo) -> None:
+    def receive(self, node: str, message: CoalescedHeartbeat | CoalescedResponse) -> None:
         """Report all elapsed ticks first."""
-        if isinstance(message, Beat):
+        if isinstance(message, CoalescedHeartbeat):
             self._on_beat(node, message)
         elif message.boot == self._boot and node in self._followers:
             self._on_echo(self._followers[node], message)
@@ -217,7 +220,7 @@ class Rest:
         for link in group.links.values():
             link.groups &= ~(1 << group.number)
             link.asked &= link.groups
-            link.lulls.pop(group.number, None)
+            link.requests.pop(group.number, None)
         group.links, group.state = {}, None
         self._used.pop(group.number, None)
         self._awake[group.number] = group.driver
@@ -234,7 +237,10 @@ class Rest:
                 self._visit(group)
         for node, link in self._followers.items():
             if link.groups:
-                self._send(node, Beat(self._boot, self.now, link.asked, [*link.lulls.values()]))
+                self._send(
+                    node,
+                    CoalescedHeartbeat(self._boot, self.now, link.asked, [*link.requests.values()]),
+                )
 
     def _visit(self, group: _Group) -> None:
         if group.number not in self._awake:
@@ -242,9 +248,9 @@ class Rest:
         elif group.state != (state := _state(group)):
             group.state, group.since = state, self.now
         elif self.now - group.since >= self._idle_ticks:
-            self._lull(group)
+            self._quiesce(group)
 
-    def _lull(self, group: _Group) -> None:
+    def _quiesce(self, group: _Group) -> None:
         core = group.core
         if core.now < core.config.election_ticks or not _leads_idly(group):
             return
@@ -262,17 +268,19 @@ class Rest:
             if not link.asked:
                 link.heard, link.is_silent = self.now, False
             link.asked |= 1 << group.number
-            link.lulls[group.number] = Lull(group.number, core.id, peer.id, core.term, core.commit)
+            link.requests[group.number] = QuiesceRequest(
+                group.number, core.id, peer.id, core.term, core.commit
+            )
 
-    def _on_echo(self, link: _Link, echo: Echo) -> None:
+    def _on_echo(self, link: _Link, echo: CoalescedResponse) -> None:
         if not link.proven < echo.tick <= self.now:
             return
         for group in self._among(link.groups & ~echo.groups):
             if group.since <= echo.tick:
                 self._wake(group)
         link.proven, link.heard, link.is_silent = echo.tick, self.now, False
-        for number in [it for it in link.lulls if self._groups[it].since <= echo.tick]:
-            del link.lulls[number]
+        for number in [it for it in link.requests if self._groups[it].since <= echo.tick]:
+            del link.requests[number]
 
     def _use(self, group: _Group) -> None:
         """Bring a resting leader up to date. The next tick decides whether it goes on resting."""
@@ -295,25 +303,25 @@ class Rest:
 
     # --- followers ---------------------------------------------------------------------------
 
-    def _on_beat(self, node: str, beat: Beat) -> None:
+    def _on_beat(self, node: str, beat: CoalescedHeartbeat) -> None:
         link = self._leaders[node]
         for group in self._among(link.groups & ~beat.groups):
             self._wake(group)
         link.proven, link.heard, link.is_silent = self.now, self.now, False
-        for lull in beat.lulls:
-            if self._is_allowed and lull.group in self._groups:
-                self._on_lull(self._groups[lull.group], link, lull)
-        self._send(node, Echo(beat.boot, beat.tick, link.groups))
+        for request in beat.requests:
+            if self._is_allowed and request.group in self._groups:
+                self._on_request(self._groups[request.group], link, request)
+        self._send(node, CoalescedResponse(beat.boot, beat.tick, link.groups))
 
-    def _on_lull(self, group: _Group, link: _Link, lull: Lull) -> None:
+    def _on_request(self, group: _Group, link: _Link, request: QuiesceRequest) -> None:
         self._wake(group)
         core = group.core
-        own = Lull(group.number, core.leader, core.id, core.term, core.commit)
-        if lull == own and core.leader != core.id and _is_idle(group):
+        own = QuiesceRequest(group.number, core.leader, core.id, core.term, core.commit)
+        if request == own and core.leader != core.id and _is_idle(group):
             # The deadline may include the excuse for a stall, which must not last.
             longest = 3 * (core.config.election_ticks + core.slack_ticks)
             group.timeout = min(core.deadline - core.heard, longest) - core.slack_ticks
-            group.links = {lull.leader: link}
+            group.links = {request.leader: link}
             self._begin(group, self._wake_follower)
 
     def _wake_follower(self, group: _Group) -> None:

@@ -44,13 +44,13 @@ from ringleader.runtime.admission import Admission
 from ringleader.runtime.agent_host import AgentHost
 from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.base.pacer import LoopPacer
-from ringleader.runtime.base.scheduler import Work
+from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import identity, level
 from ringleader.runtime.groups import quiescence, rejoin
-from ringleader.runtime.groups.repair import Repairs
-from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.repair import RepairMonitor
+from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.groups.routing import Topology
 from ringleader.runtime.membership import agent, standalone
@@ -153,7 +153,7 @@ class Node:
             on_data=self._on_data,
             on_peer=self._on_peer,
             on_call=self._schedule_turn,
-            work=Work(self.loop.call_soon, self._schedule_turn),
+            scheduler=Scheduler(self.loop.call_soon, self._schedule_turn),
             level=self.level,
             disks=admission.disks,
             credentials=Credentials.of(config, directory, refetches=bool(incarnation)),
@@ -177,13 +177,13 @@ class Node:
             self.peers,
             self.clock,
             config.limits.patience_ms / 1000,
-            self.peers.work,
+            self.peers.scheduler,
             self.level,
         )
         self.observer = NodeObserver(config, logger, self.router, self.peers)
-        self._dirty: list[Shard] = []
+        self._dirty: list[Replica] = []
         #: Shards to flush after `SHARD_GATHER_S`.
-        self._late: set[Shard] = set()
+        self._late: set[Replica] = set()
         #: Shards that hold old log segments and cannot take snapshots; each is logged once.
         self._stuck: set[int] = set()
         self._turn_due = False
@@ -226,7 +226,9 @@ class Node:
                 self.metrics,
                 self._on_dirty,
             )
-            repairs = Repairs(self.groups.running, self.peers.level, logger, label, config.tick_ms)
+            repairs = RepairMonitor(
+                self.groups.running, self.peers.level, logger, label, config.tick_ms
+            )
             self.clock.drivers.append(repairs)
             self.shards = self.groups.shards
             self.scrubber = Scrubber(self.disk, self.wal.identity.tag)
@@ -297,8 +299,8 @@ class Node:
         )
         self.peers.auth.credentials.set_key(map.head.key)
         shards, table = config.layout.shards, config.layout.shard_of_slot
-        self.router.use([it.replicas for it in shards], table, [it.generation for it in shards])
-        self.clock.use(map.nodes, leads_alone=self.admission.lonely() is not None)
+        self.router.use_map([it.replicas for it in shards], table, [it.generation for it in shards])
+        self.clock.set_nodes(map.nodes, leads_alone=self.admission.lonely() is not None)
         cell = map.groups.get(CELL_GROUP)
         coming = cell.move.target.node if cell and cell.move and cell.move.target else ""
         founded = map.head.cell_founders
@@ -375,8 +377,8 @@ class Node:
 
     # --- a turn ---------------------------------------------------------------------------------
 
-    def _on_dirty(self, shard: Shard) -> None:
-        self._dirty.append(shard)
+    def _on_dirty(self, replica: Replica) -> None:
+        self._dirty.append(replica)
         self._schedule_turn()
 
     def _schedule_turn(self) -> None:
@@ -395,8 +397,8 @@ class Node:
         self._turn_due = False
         if self._dirty:
             dirty, self._dirty = self._dirty, []
-            for shard in dirty:
-                self._try(self._propose, shard)
+            for replica in dirty:
+                self._try(self._propose, replica)
         self._try(self.peers.flush)
         self._try(self.wal.flush)
         self._try(self.peers.flush)  # messages that waited only for earlier writes
@@ -414,14 +416,14 @@ class Node:
                 {"message": f"a step of a turn failed: {error!r}", "exception": error}
             )
 
-    def _propose(self, shard: Shard) -> None:
-        if shard.flush() and shard not in self._late:
-            self._late.add(shard)
-            self.loop.call_later(SHARD_GATHER_S, self._flush_late, shard)
+    def _propose(self, replica: Replica) -> None:
+        if replica.flush() and replica not in self._late:
+            self._late.add(replica)
+            self.loop.call_later(SHARD_GATHER_S, self._flush_late, replica)
 
-    def _flush_late(self, shard: Shard) -> None:
-        self._late.discard(shard)
-        self._on_dirty(shard)
+    def _flush_late(self, replica: Replica) -> None:
+        self._late.discard(replica)
+        self._on_dirty(replica)
 
     def _tick(self) -> None:
         self.observer.turns.beat()
@@ -444,9 +446,9 @@ class Node:
     def _on_requests(self, peer: str, requests: Sequence[PeerRequest], respond: Responder) -> None:
         for request in requests:
             if request.args and request.args[0] in rejoin.REQUESTS:
-                shard = self.groups.serving.get(request.shard)
+                replica = self.groups.serving.get(request.shard)
                 replicas = self.groups.spec(request.shard).replicas
-                rejoin.serve(shard, replicas, peer, request, respond)
+                rejoin.serve(replica, replicas, peer, request, respond)
         self.router.serve(
             [each for each in requests if not each.args or each.args[0] not in rejoin.REQUESTS],
             respond,
@@ -456,25 +458,25 @@ class Node:
     # --- periodic work --------------------------------------------------------------------------
 
     def _poll(self) -> None:
-        jumped_ms = self.clock.follow()
+        jumped_ms = self.clock.slew()
         if jumped_ms:
             self.logger.warning("the system's clock has jumped", ms=round(jumped_ms))
         self._watch_disk()
         self.backups.poll()
         self.valve.poll()
         self.server.state.redirects.poll()
-        self.router.work.add(sweeping())
+        self.router.scheduler.add(sweeping())
         self.router.expiry.poll(self.shards)
         changed, sizes = self.groups.changed(), self.groups.sizes
-        for shard in changed.values():
-            if shard.number == CELL_GROUP or shard.rests:
+        for replica in changed.values():
+            if replica.number == CELL_GROUP or replica.is_quiesced:
                 continue
-            shard.poll(expires=False)
-            shard.end_waits(self.router.patience_s)
-            shard.count_reads()
-            shard.bound_log()
-            if shard.failed is not None:
-                self.router.lose(shard)
+            replica.poll(expires=False)
+            replica.time_out_commands(self.router.timeout_s)
+            replica.report_reads()
+            replica.bound_log()
+            if replica.failed is not None:
+                self.router.remove(replica)
         self.router.is_full = 0 < self.config.limits.memory_bytes_max <= self._data_bytes()
         self.observer.poll(
             changed, sizes.values(), is_ready=self.ready, hangs=bool(self.disk_warning)
@@ -505,8 +507,8 @@ class Node:
     def disk_silent_s(self) -> float:
         """Seconds for which the disk has had work and completed none of it."""
         # The writes of a failed replica never end, whatever the disk does.
-        working = (shard for shard in self.groups.running.values() if shard.failed is None)
-        ticks = max((shard.disk_silent_ticks for shard in working), default=0)
+        working = (replica for replica in self.groups.running.values() if replica.failed is None)
+        ticks = max((replica.disk_silent_ticks for replica in working), default=0)
         return max(ticks * self.config.tick_ms / 1000, self.observer.space.silent_s)
 
     def _watch_disk(self) -> None:
@@ -536,7 +538,7 @@ class Node:
             self.locks.receive(peer, data)
         elif data.startswith(quiescence.MARK):
             with contextlib.suppress(FormatError):
-                self.groups.resting.receive(peer, data)
+                self.groups.quiescence.receive(peer, data)
             self._schedule_turn()
         elif data.startswith(agent_host.MARK):
             self.agent_host.receive(peer, data)
@@ -591,8 +593,8 @@ class Node:
         measured = {peer: ms for peer in peers.names if (ms := peers.rtt_ms(peer)) is not None}
         advisable_ms = config.advisable_election_ms(self.name, measured)
         slack_ticks = max(0, advisable_ms - config.election_ms) // config.tick_ms
-        for shard in self.groups.running.values():
-            shard.bear_delays(slack_ticks)
+        for replica in self.groups.running.values():
+            replica.set_election_slack(slack_ticks)
         self._bear_bulk("")
         warning = config.timing_warning(self.name, measured)
         if warning is not None and self.timing_warning is None:
@@ -603,14 +605,14 @@ class Node:
 
     def _bear_bulk(self, sender: str) -> None:
         ticks = self.peers.bulk_ms // self.config.tick_ms
-        self.groups.resting.rest.bear(sender, ticks)
-        for shard in self.groups.running.values():
-            shard.bear_bulk(sender, ticks)
+        self.groups.quiescence.quiescer.extend_timeout(sender, ticks)
+        for replica in self.groups.running.values():
+            replica.allow_for_large_frame(sender, ticks)
 
     def _on_pressure(self, number: int) -> None:
-        shard = self.groups.running.get(number)
-        if shard is not None and shard.failed is None:
-            shard.take_snapshot()
+        replica = self.groups.running.get(number)
+        if replica is not None and replica.failed is None:
+            replica.take_snapshot()
         elif number not in self._stuck:
             self._stuck.add(number)
             self.logger.warning("the log cannot shrink: a shard takes no snapshots", shard=number)
@@ -653,9 +655,11 @@ class Node:
 
     def shard_statuses(self) -> Iterator[ShardStatus]:
         """Of each replica.  Turns may pass between two of them."""
-        for shard in self.shards.copy():
-            if self.groups.running.get(shard.number) is shard:
-                yield views.shard_status(shard, self.name, self.groups.spec(shard.number).replicas)
+        for replica in self.shards.copy():
+            if self.groups.running.get(replica.number) is replica:
+                yield views.shard_status(
+                    replica, self.name, self.groups.spec(replica.number).replicas
+                )
 
     def ask_coordinator(self, request: bytes, respond: Callable[[bytes], None]) -> None:
         """As `Agent.admin`."""

@@ -9,7 +9,7 @@ from typing import Any
 
 from ringleader import __version__
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.groups.routing import NodeView, ShardView, Topology
 from ringleader.runtime.monitor.health import ShardStatus, known_lag
@@ -61,16 +61,16 @@ def topology(config: ClusterConfig, router: Router, peers: Peers) -> Topology:
 
 def term_of(router: Router, number: int) -> int:
     """The term of a shard's leader; 0 if this node does not know it."""
-    shard = router.shards[number]
-    if shard is not None:
-        return shard.term
+    replica = router.local_replicas[number]
+    if replica is not None:
+        return replica.term
     return router.claimed_term(number)
 
 
 def info(
     config: ClusterConfig,
     router: Router,
-    shards: Sequence[Shard],
+    shards: Sequence[Replica],
     wal: Wal,
     *,
     level: int,
@@ -78,8 +78,8 @@ def info(
     failed: str | None,
 ) -> dict[str, dict[str, Any]]:
     """The node's sections of INFO."""
-    led = [shard for shard in shards if shard.leads]
-    stores = [shard.machine for shard in shards if not shard.restoring]
+    led = [replica for replica in shards if replica.leads]
+    stores = [replica.machine for replica in shards if not replica.restoring]
     return {
         "Server": {
             "ringleader_version": __version__,
@@ -108,12 +108,12 @@ def info(
             "commands_waiting_for_a_leader": router.parked,
             "commands_uncertain": router.uncertain,
             **{
-                f"shard{shard.number}": (
-                    f"role={replica.role},leader={shard.leader or ''},term={replica.term},"
-                    f"commit={replica.commit},applied={replica.applied}"
+                f"shard{replica.number}": (
+                    f"role={status.role},leader={replica.leader or ''},term={status.term},"
+                    f"commit={status.commit},applied={status.applied}"
                 )
-                for shard in shards
-                for replica in (shard.status(),)
+                for replica in shards
+                for status in (replica.status(),)
             },
         },
         "Keyspace": {
@@ -144,21 +144,21 @@ def clients(state: ServerState) -> dict[str, Any]:
     }
 
 
-def shard_status(shard: Shard, name: str, replicas: Sequence[str]) -> ShardStatus:
+def shard_status(replica: Replica, name: str, replicas: Sequence[str]) -> ShardStatus:
     """The replica on node `name`, for its status.  The map has the shard on `replicas`."""
-    replica = shard.status()
+    status = replica.status()
     return ShardStatus(
-        id=shard.number,
-        role=replica.role,
-        leader=None if shard.leader is None else str(shard.leader),
-        term=replica.term,
-        commit=replica.commit,
-        applied=replica.applied,
-        lag=known_lag(replica.lag, shard.last_index, replica.lag.keys() - replicas),
-        has_lease=replica.has_lease,
-        rests=shard.rests,
-        keys=0 if shard.restoring else shard.machine.count,
-        bytes=0 if shard.restoring else shard.machine.size,
-        failed=None if shard.failed is None else cause(shard.failed),
+        id=replica.number,
+        role=status.role,
+        leader=None if replica.leader is None else str(replica.leader),
+        term=status.term,
+        commit=status.commit,
+        applied=status.applied,
+        lag=known_lag(status.lag, replica.last_index, status.lag.keys() - replicas),
+        has_lease=status.has_lease,
+        rests=replica.is_quiesced,
+        keys=0 if replica.restoring else replica.machine.count,
+        bytes=0 if replica.restoring else replica.machine.size,
+        failed=None if replica.failed is None else cause(replica.failed),
         moving=name not in replicas,
     )

@@ -21,8 +21,8 @@ from ringleader.runtime.datadir import disks, identity, level, prior_cluster
 from ringleader.runtime.datadir.disks import Disks
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
-from ringleader.runtime.groups.rejoin import Pair, Rejoining, Returning
-from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.rejoin import QuorumRejoin, Rejoin, TwoReplicaRejoin
+from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.membership.map import map_file
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Map, title
 from ringleader.runtime.membership.map.effective import at_start, last_map
@@ -106,7 +106,7 @@ class Admission:
         self._was_lost = False
         #: Messages about disks that were logged already.
         self._said: set[str] = set()
-        self._rejoining: list[Returning] = []
+        self._rejoining: list[Rejoin] = []
 
     def start(self, groups: ReplicaRegistry, on_failure: Callable[[StorageError], None]) -> None:
         """Begin the replicas that may begin."""
@@ -145,7 +145,8 @@ class Admission:
         return self._was_lost or self.disks.state == disks.LOST or bool(self.disks.disputing_peers)
 
     def _begin_anew(self, *, has_cell: bool) -> None:
-        """Fetch all groups from their other replicas.  For a later cell, `LockMembership` decides."""
+        """Fetch all groups from their other replicas.  For a later cell, `LockMembership`
+        decides."""
         if (lonely := self.lonely()) is not None:
             raise SettingError(
                 f"{self.name} cannot fetch {lonely}: it has no other replicas; restore the "
@@ -204,14 +205,14 @@ class Admission:
                 self._take_part(self.specs.values())
             else:
                 return
-            self._groups.router.remark = ""
+            self._groups.router.error_suffix = ""
             self._peers.announce()
         is_certain = (
             self.disks.state == disks.LOST or time.time() > self.started_s + WAITS_QUIETLY_S
         )
         if self.disks.state in (disks.NEW, disks.LOST) and is_certain:
             self.say("this node takes part in no shard", self.name, str(self.waiting))
-            self._groups.router.remark = (
+            self._groups.router.error_suffix = (
                 f"; {self.name} itself takes part in no shard: see its status"
             )
         elif self.disks.state == disks.MEMBER and (disputing_peers := self.disks.disputing_peers):
@@ -281,8 +282,8 @@ class Admission:
         if self._is_paused:
             return f"{why}; that waits for `ringleader cluster resume`"
         fetched = [self._groups.spec(number) for number in self.refetch.shards]
-        lacks = rejoin.lacking(self.name, fetched, self._peers.has_data)
-        return f"{why}; {rejoin.in_words(lacks)}" if lacks else why
+        lacks = rejoin.groups_without_quorum(self.name, fetched, self._peers.has_data)
+        return f"{why}; {rejoin.describe(lacks)}" if lacks else why
 
     def _take_part(self, specs: Iterable[ShardLayout]) -> None:
         """Start these replicas, or fetch them from the others."""
@@ -337,11 +338,11 @@ class Admission:
         if is_new and CELL_GROUP in self.specs:
             self._take_part([self.specs[CELL_GROUP]])
 
-    def _rejoin(self, spec: ShardLayout, wish: bytes) -> None:
+    def _rejoin(self, spec: ShardLayout, action: bytes) -> None:
         self._rejoining.append(
-            Rejoining(
+            QuorumRejoin(
                 spec.number,
-                wish,
+                action,
                 [name for name in spec.replicas if name != self.name],
                 self._peers.call,
                 self._peers.connected,
@@ -365,12 +366,14 @@ class Admission:
         self._peers.announce()
 
     def _rejoin_pair(self, spec: ShardLayout, *, has_begun: bool) -> None:
-        def begin(number: int) -> Shard:
+        def begin(number: int) -> Replica:
             return self._groups.begin(spec.number, spec.replicas)
 
         is_whole = self._peers.has_data
         (other,) = (name for name in spec.replicas if name != self.name)
-        shard = begin(spec.number) if has_begun else None
+        replica = begin(spec.number) if has_begun else None
         self._rejoining.append(
-            Pair(spec.number, shard, other, self._peers.call, is_whole, begin, self._on_joined)
+            TwoReplicaRejoin(
+                spec.number, replica, other, self._peers.call, is_whole, begin, self._on_joined
+            )
         )

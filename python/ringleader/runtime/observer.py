@@ -10,7 +10,7 @@ from ringleader.errors import StorageError
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import disks
-from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.monitor import state
 from ringleader.runtime.monitor.health import NodeStatus
@@ -68,14 +68,14 @@ class NodeObserver:
         self.turns.stop()
 
     def poll(
-        self, groups: Mapping[int, Shard], sizes: Iterable[int], *, is_ready: bool, hangs: bool
+        self, groups: Mapping[int, Replica], sizes: Iterable[int], *, is_ready: bool, hangs: bool
     ) -> None:
         """Log what has changed, and keep disks from filling up.  Called several times a second,
         with the groups that may have changed, and the sizes of all."""
         self._own_absence = "has a disk that hangs" if hangs else "" if is_ready else "is stopping"
         self._follow_groups(groups)
         self.space.judge(sizes)
-        has_failed = any(isinstance(shard.failed, StorageError) for shard in groups.values())
+        has_failed = any(isinstance(replica.failed, StorageError) for replica in groups.values())
         self._guard_disks(has_failed=has_failed)
         was, self._part = self._part, self._own_part()
         if was != self._part == disks.MEMBER:
@@ -123,7 +123,7 @@ class NodeObserver:
                 refusals[spec.number] = ReplyError(
                     f"OOM command not allowed: no room on the disk of {' and '.join(short)}"
                 )
-        before, self.router.no_room = self.router.no_room, refusals
+        before, self.router.disk_full_errors = self.router.disk_full_errors, refusals
         if begun := sorted(refusals.keys() - before.keys()):
             why = "no majority has room on its disks"
             self.logger.error("refusing writes", shards=listed(begun), why=why)
@@ -133,15 +133,15 @@ class NodeObserver:
     def _own_part(self) -> str:
         return disks.MEMBER if self.peers.disks is None else self.peers.disks.state
 
-    def _follow_groups(self, groups: Mapping[int, Shard]) -> None:
+    def _follow_groups(self, groups: Mapping[int, Replica]) -> None:
         replicas: dict[int, tuple[object, int]] = {}
-        for number, shard in groups.items():
-            if shard.failed is not None:
+        for number, replica in groups.items():
+            if replica.failed is not None:
                 continue
-            replicas[number] = shard.leader, shard.term
+            replicas[number] = replica.leader, replica.term
             if replicas[number] != self._replicas.get(number):
-                self.logger.debug("replica", shards=label(number), **shard.status()._asdict())
-            index = shard.snapshot_index
+                self.logger.debug("replica", shards=label(number), **replica.status()._asdict())
+            index = replica.snapshot_index
             if index != self._snapshots.setdefault(number, index):
                 self._snapshots[number] = index
                 self.logger.debug("snapshot", shards=label(number), index=index)
@@ -167,9 +167,9 @@ class NodeObserver:
         leaders = filter(None, map(self.router.known_leader, range(self.router.shard_count)))
         status = NodeStatus(
             cut_off=not any(it == self.peers.name or self.peers.connected(it) for it in leaders),
-            refuses_writes=self.router.is_full or bool(self.router.no_room),
+            refuses_writes=self.router.is_full or bool(self.router.disk_full_errors),
             memory_full=self.router.is_full,
-            no_room=sorted(self.router.no_room),
+            no_room=sorted(self.router.disk_full_errors),
             disk_low=self.space.is_low,
             disk_short=self.space.is_short,
             slow_turns=self.turns.count,

@@ -112,7 +112,7 @@ class RefetchWaiter:
     @property
     def waiting(self) -> str | None:
         """Why the node cannot begin to fetch, or None."""
-        lacks = rejoin.lacking(self.own.name, self.groups, self._stays)
+        lacks = rejoin.groups_without_quorum(self.own.name, self.groups, self._stays)
         # A peer also calls itself whole if its disk has failed, or its release cannot say
         # otherwise.  A leader shows that a quorum works.  Pairs have none; the cell's is not told.
         led = {number for numbers in self._led.values() for number in numbers}
@@ -121,17 +121,19 @@ class RefetchWaiter:
         for group in self.groups:
             if len(group.replicas) == 2 or group.number == CELL_GROUP:
                 if self.has_log:
-                    lacks |= rejoin.lacking(self.own.name, [group], sound.__contains__)
+                    lacks |= rejoin.groups_without_quorum(
+                        self.own.name, [group], sound.__contains__
+                    )
                 continue
             if group.number not in led:
                 lacks.setdefault(group.number, [])
             elif not self.has_log:
                 return None
         if self.has_log and not lacks:
-            lacks = rejoin.lacking(self.own.name, self._map_group, sound.__contains__)
+            lacks = rejoin.groups_without_quorum(self.own.name, self._map_group, sound.__contains__)
         if not lacks or (not self.has_log and len(lacks) < len(self.groups)):
             return None
-        why = rejoin.in_words(lacks)
+        why = rejoin.describe(lacks)
         if full:
             why += f"; disk full or failed: {', '.join(sorted(full))}"
         if self._has_begun:

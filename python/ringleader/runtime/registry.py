@@ -20,10 +20,10 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.datadir.level import MAPPED
 from ringleader.runtime.datadir.replica_ids import member
-from ringleader.runtime.groups.election_grace import Patience
-from ringleader.runtime.groups.factory import ShardTransport, driver_of
-from ringleader.runtime.groups.quiescence import Resting
-from ringleader.runtime.groups.replica import Meter, Shard
+from ringleader.runtime.groups.election_grace import ElectionGrace
+from ringleader.runtime.groups.factory import ShardTransport, make_driver
+from ringleader.runtime.groups.quiescence import NodeQuiescence
+from ringleader.runtime.groups.replica import CommandMeter, Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.membership.inspector import snapshot_file
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
@@ -55,8 +55,8 @@ class ReplicaRegistry:
         router: Router,
         locks: LockService,
         pacer: Pacer,
-        meter: Meter,
-        on_dirty: Callable[[Shard], None],
+        meter: CommandMeter,
+        on_dirty: Callable[[Replica], None],
     ) -> None:
         self.config = config
         self.wal = wal
@@ -64,16 +64,16 @@ class ReplicaRegistry:
         self.peers = peers
         self.router = router
         self.locks = locks
-        self.running: dict[int, Shard] = {}
-        self.serving: dict[int, Shard] = {}
-        self.shards: list[Shard] = []
+        self.running: dict[int, Replica] = {}
+        self.serving: dict[int, Replica] = {}
+        self.shards: list[Replica] = []
         self._pacer = pacer
         self._meter = meter
         self._on_dirty = on_dirty
         self._born: dict[int, SplitLog] = {}
         self.sizes: dict[int, int] = {}
         self._awake: set[int] = set()
-        self.resting = Resting(
+        self.quiescence = NodeQuiescence(
             clock,
             config.election_ticks,
             config.heartbeat_ticks,
@@ -81,7 +81,7 @@ class ReplicaRegistry:
             peers.send_data,
             lambda: peers.level.active >= MAPPED and wal.failed is None,
         )
-        clock.drivers += [Patience(self.running, wal, config.tick_ms), self.resting]
+        clock.drivers += [ElectionGrace(self.running, wal, config.tick_ms), self.quiescence]
 
     def spec(self, number: int) -> ShardLayout:
         """Where a group is now; nowhere, if the settings do not have it."""
@@ -92,7 +92,7 @@ class ReplicaRegistry:
 
     def begin(
         self, number: int, members: Sequence[str], life: int = 0, given: StateMachine | None = None
-    ) -> Shard:
+    ) -> Replica:
         """Start a replica, unless it runs.  `members` is its group until the log says otherwise.
         Only the map's machine is `given`."""
         if number in self.running:
@@ -102,7 +102,7 @@ class ReplicaRegistry:
         machine: Any = given or (
             CellMachine() if is_cell else born.store if born else self._store()
         )
-        driver = driver_of(
+        driver = make_driver(
             self.config,
             member(self.peers.name, life),
             self.spec(number),
@@ -113,7 +113,7 @@ class ReplicaRegistry:
             self._pacer,
             born.recovered if born else None,
         )
-        shard = self.running[number] = Shard(
+        replica = self.running[number] = Replica(
             number,
             driver,
             machine,
@@ -125,19 +125,19 @@ class ReplicaRegistry:
             has_time=self._pacer.has_time,
         )
         if is_shard:
-            self.resting.add(shard)
+            self.quiescence.add(replica)
         else:
             self.clock.drivers = [*self.clock.drivers, driver]  # it may be inside the old list
         if number != MAP_GROUP:
-            self.serving[number] = shard
+            self.serving[number] = replica
         if is_cell:
-            self.locks.begin(shard)
+            self.locks.begin(replica)
         elif is_shard:
-            insort(self.shards, shard, key=attrgetter("number"))
-            self.router.add(shard)
+            insort(self.shards, replica, key=attrgetter("number"))
+            self.router.add(replica)
         if born:
             skip_lease_wait(driver)
-        return shard
+        return replica
 
     def _store(self) -> Store:
         level, reply_bytes_max = self.peers.level, self.config.limits.client_output_bytes_max
@@ -160,44 +160,46 @@ class ReplicaRegistry:
         self.serving.pop(group, None)
         self.sizes.pop(group, None)
         self._born.pop(group, None)
-        if (shard := self.running.pop(group, None)) is not None:
-            self.clock.drivers = [each for each in self.clock.drivers if each is not shard.driver]
+        if (replica := self.running.pop(group, None)) is not None:
+            self.clock.drivers = [each for each in self.clock.drivers if each is not replica.driver]
             if group == CELL_GROUP:
                 self.locks.end()
             elif group != MAP_GROUP:
-                self.shards.remove(shard)
-                self.resting.remove(group)
-                self.router.lose(shard)
-            shard.driver.close()
-            shard.end_waits(-1.0)
+                self.shards.remove(replica)
+                self.quiescence.remove(group)
+                self.router.remove(replica)
+            replica.driver.close()
+            replica.time_out_commands(-1.0)
         self.wal.drop(group, done)
 
     def drivers(self) -> dict[int, Driver]:
         """Return the driver of each replica that runs."""
-        return {number: shard.driver for number, shard in self.running.items()}
+        return {number: replica.driver for number, replica in self.running.items()}
 
     def snapshot_files(self) -> dict[int, SnapshotFile]:
         """Return the newest snapshot of each replica that has one."""
-        files = ((number, snapshot_file(shard.driver)) for number, shard in self.running.items())
+        files = (
+            (number, snapshot_file(replica.driver)) for number, replica in self.running.items()
+        )
         return {number: file for number, file in files if file is not None}
 
-    def changed(self) -> dict[int, Shard]:
+    def changed(self) -> dict[int, Replica]:
         """The serving replicas that may have changed since the last call: the others rest."""
         serving, before = self.serving, self._awake
-        self._awake = {number for number, shard in serving.items() if not shard.rests}
+        self._awake = {number for number, replica in serving.items() if not replica.is_quiesced}
         found = {it: serving[it] for it in sorted(before | self._awake) if it in serving}
-        self.sizes.update((number, shard.machine.size) for number, shard in found.items())
+        self.sizes.update((number, replica.machine.size) for number, replica in found.items())
         return found
 
     def receive(self, messages: Sequence[tuple[int, Message]]) -> None:
         """Hand out a peer's messages.  Those for another life of a replica belong to nobody."""
         running = self.running
-        by_shard: dict[Shard, list[Message]] = {}
+        by_shard: dict[Replica, list[Message]] = {}
         for number, message in messages:
-            if (shard := running.get(number)) is not None and message.to == shard.core.id:
-                by_shard.setdefault(shard, []).append(message)
-        for shard, together in by_shard.items():
-            shard.receive(together)
+            if (replica := running.get(number)) is not None and message.to == replica.core.id:
+                by_shard.setdefault(replica, []).append(message)
+        for replica, together in by_shard.items():
+            replica.receive(together)
 
     def is_up(self, node: str) -> bool:
         """Whether another node is connected, answers, and is not stopping."""
@@ -208,20 +210,22 @@ class ReplicaRegistry:
         """Hand over each group that this node leads, if another node can lead it."""
         deadline_s = self.clock.now_s() + DRAIN_SECONDS_MAX
         again_s = 2 * self.config.election_ms / 1000
-        due_s: dict[Shard, float] = {}
+        due_s: dict[Replica, float] = {}
         while (now_s := self.clock.now_s()) < deadline_s:
             led = [each for each in self.running.values() if each.leads and each.failed is None]
-            heirs = {shard: self._heir(shard) for shard in led}
+            heirs = {replica: self._heir(replica) for replica in led}
             if not any(heirs.values()):
                 return
-            for shard, heir in heirs.items():
-                if heir is not None and now_s >= due_s.get(shard, 0.0):
-                    due_s[shard] = now_s + again_s
+            for replica, heir in heirs.items():
+                if heir is not None and now_s >= due_s.get(replica, 0.0):
+                    due_s[replica] = now_s + again_s
                     with contextlib.suppress(RingleaderError):  # no longer the leader
-                        shard.transfer(heir)
+                        replica.transfer(heir)
             wake()
             await asyncio.sleep(self.config.tick_ms / 1000)
 
-    def _heir(self, shard: Shard) -> str | None:
+    def _heir(self, replica: Replica) -> str | None:
         """The next leader: preferred nodes first, then voters that only the group knows of."""
-        return shard.heir(filter(self.is_up, (*self.spec(shard.number).replicas, *shard.held())))
+        return replica.best_transferee(
+            filter(self.is_up, (*self.spec(replica.number).replicas, *replica.match_indexes()))
+        )

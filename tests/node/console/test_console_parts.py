@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from ringleader.node.console import access, gather, locks, overview, site
 from ringleader.node.console.pace import Pace, Shared
-from ringleader.runtime.base.scheduler import Work
+from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.membership.planner.goal import finish
@@ -166,7 +166,7 @@ def test_viewers_share_one_result_and_one_question_to_a_node_that_hangs() -> Non
     asked: list[str] = []
 
     async def run() -> None:
-        pace = Pace(Work(asyncio.get_running_loop().call_soon))
+        pace = Pace(Scheduler(asyncio.get_running_loop().call_soon))
         answer: asyncio.Future[int] = asyncio.Future()
 
         async def question(what: str) -> int:

@@ -51,7 +51,7 @@ def test_the_wall_clock_is_the_systems() -> None:
     clock = made(system)
     for _ in range(100):
         system.pass_s(0.1)
-        assert clock.follow() == 0.0
+        assert clock.slew() == 0.0
         assert clock.wall_ms() == pytest.approx(system.wall_ms, abs=1.001)
     assert clock.jumps == 0
 
@@ -61,19 +61,19 @@ def test_a_jump_is_told_once_and_followed_slowly(jump_ms: float) -> None:
     system = System()
     clock = made(system)
     system.pass_s(0.1)
-    clock.follow()
+    clock.slew()
     before = clock.wall_ms()
     system.wall_ms += jump_ms
-    assert clock.follow() == pytest.approx(jump_ms, abs=10)
+    assert clock.slew() == pytest.approx(jump_ms, abs=10)
     assert abs(clock.wall_ms() - before) <= 1
     for _ in range(10):
         system.pass_s(0.1)
-        assert clock.follow() == 0.0
+        assert clock.slew() == 0.0
     assert clock.jumps == 1
     assert clock.wall_ms() - before == pytest.approx(1000 + (50 if jump_ms > 0 else -50), abs=2)
     for _ in range(1000):
         system.pass_s(abs(jump_ms) / 1000 / 40)
-        clock.follow()
+        clock.slew()
     assert clock.wall_ms() == pytest.approx(system.wall_ms, abs=2)
 
 
@@ -83,7 +83,7 @@ def test_small_differences_are_no_jumps() -> None:
     for _ in range(50):
         system.pass_s(0.1)
         system.wall_ms += 20  # somebody adjusts it, quickly
-        assert clock.follow() == 0.0
+        assert clock.slew() == 0.0
     assert clock.jumps == 0
 
 
@@ -120,11 +120,16 @@ class World:
         for _ in range(round(seconds * 4)):
             self.true.pass_s(0.25)
             for clock in self.clocks.values():
-                clock.follow()
+                clock.slew()
                 clock.catch_up()
                 for name, peer in self.clocks.items():
                     if peer is not clock:
-                        clock.hear(name, int(self.true.wall_ms + self.errors[name]), 0, peer.tell())
+                        clock.record_peer_clock(
+                            name,
+                            int(self.true.wall_ms + self.errors[name]),
+                            0,
+                            peer.advertised_ahead_ms(),
+                        )
                     if clock.is_set:
                         worst_ms = max(worst_ms, abs(clock.wall_ms() - self.true.wall_ms))
         return worst_ms
@@ -198,15 +203,15 @@ def test_old_readings_do_not_count() -> None:
     world.run(0.25)
     clock = world.clocks["a"]
     world.true.pass_s(60)
-    clock.hear("c", int(world.true.wall_ms) - 60_000, 60_000, None)
-    clock.hear("d", int(world.true.wall_ms), 0, None)
+    clock.record_peer_clock("c", int(world.true.wall_ms) - 60_000, 60_000, None)
+    clock.record_peer_clock("d", int(world.true.wall_ms), 0, None)
     assert not clock.is_set
 
 
 def test_slow_answers_do_not_spoil_a_right_clock() -> None:
     world = World(3, a=0)
     for name in "bc":
-        world.clocks["a"].hear(name, int(world.true.wall_ms), 2500, None)
+        world.clocks["a"].record_peer_clock(name, int(world.true.wall_ms), 2500, None)
     assert world.is_set
     assert world.run(1) == 0
 
@@ -234,9 +239,9 @@ def test_a_machine_that_was_frozen_takes_the_others_time_at_once() -> None:
 
 def test_the_majority_follows_the_nodes() -> None:
     clock = NodeClock(0.01, nodes=7, elapsed_s=lambda: 0.0, system_wall_ms=lambda: 1e6)
-    clock.hear("removed", 10**6, 0, 0)
-    clock.use(["a", "b", "c"], leads_alone=False)
-    clock.follow()
+    clock.record_peer_clock("removed", 10**6, 0, 0)
+    clock.set_nodes(["a", "b", "c"], leads_alone=False)
+    clock.slew()
     assert not clock.is_set
-    clock.hear("b", 10**6, 0, 0)
+    clock.record_peer_clock("b", 10**6, 0, 0)
     assert clock.is_set

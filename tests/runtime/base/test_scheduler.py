@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from ringleader.limits import SCHEDULER_LANE_JOBS_MAX
-from ringleader.runtime.base.scheduler import Lane, Later, Work
+from ringleader.runtime.base.scheduler import DeferredReply, Scheduler, SerialQueue
 
 
 class Loop:
@@ -16,7 +16,7 @@ class Loop:
     def __init__(self) -> None:
         self.steps: list[object] = []
         self.due: list[Callable[[], None]] = []
-        self.work = Work(self.due.append, clock_s=lambda: len(self.steps) * 0.0011)
+        self.scheduler = Scheduler(self.due.append, clock_s=lambda: len(self.steps) * 0.0011)
 
     def job(self, name: object, count: int) -> Iterator[None]:
         for _ in range(count):
@@ -35,19 +35,19 @@ class Loop:
 def test_jobs_share_one_budget() -> None:
     loop = Loop()
     for name in range(24):
-        loop.work.add(loop.job(name, 3))
+        loop.scheduler.add(loop.job(name, 3))
     assert max(loop.turns()) == 4
     assert loop.steps == [*range(24)] * 3
 
 
 def test_a_job_sleeps_until_its_reply() -> None:
-    loop, later = Loop(), Later()
+    loop, later = Loop(), DeferredReply()
 
-    def job() -> Iterator[Later]:
+    def job() -> Iterator[DeferredReply]:
         yield later
         loop.steps.append(later.reply)
 
-    loop.work.add(job())
+    loop.scheduler.add(job())
     assert loop.turns() == [0]
     later.resolve(7)
     loop.turns()
@@ -57,7 +57,7 @@ def test_a_job_sleeps_until_its_reply() -> None:
 @pytest.mark.parametrize("count", [5, 2 * SCHEDULER_LANE_JOBS_MAX])
 def test_a_lane_keeps_its_order_and_its_bound(count: int) -> None:
     loop = Loop()
-    lane = Lane(loop.work)
+    lane = SerialQueue(loop.scheduler)
     for name in range(count):
         lane.add(loop.job(name, 3))
     assert len(loop.steps) == max(2, 3 * (count - SCHEDULER_LANE_JOBS_MAX))
@@ -67,7 +67,7 @@ def test_a_lane_keeps_its_order_and_its_bound(count: int) -> None:
 
 def test_a_bug_ends_only_its_job() -> None:
     loop = Loop()
-    lane = Lane(loop.work)
+    lane = SerialQueue(loop.scheduler)
     lane.add(loop.job("a", 3))
     lane.add(None for at in [0] if 1 / at)
     lane.add(loop.job("b", 1))
@@ -80,9 +80,9 @@ def test_a_bug_ends_only_its_job() -> None:
 def test_a_lane_gets_as_much_time_as_a_long_job() -> None:
     due: list[Callable[[], None]] = []
     spent_s: list[float] = []
-    work = Work(due.append, clock_s=lambda: sum(spent_s))
-    work.add(spent_s.append(0.001) for _ in range(100))
-    Lane(work).add(spent_s.append(0.00005) for _ in range(1000))
+    scheduler = Scheduler(due.append, clock_s=lambda: sum(spent_s))
+    scheduler.add(spent_s.append(0.001) for _ in range(100))
+    SerialQueue(scheduler).add(spent_s.append(0.00005) for _ in range(1000))
     while due:
         due.pop()()
     assert spent_s[-40:] == [0.001] * 40

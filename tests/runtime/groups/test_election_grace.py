@@ -10,7 +10,7 @@ from support import node_group
 from support.node_group import TICK_S, NodeGroup
 
 from ringleader.limits import DISK_BUSY_BYTES
-from ringleader.runtime.groups.election_grace import Patience
+from ringleader.runtime.groups.election_grace import ElectionGrace
 
 
 @pytest.fixture(params=["raft", "paxos"])
@@ -18,7 +18,7 @@ def group(request: pytest.FixtureRequest) -> Any:
     group: Any = NodeGroup(consensus=request.param)
     group.wal = SimpleNamespace(written_bytes=0, is_saving=False)
     for node in group.nodes.values():
-        node.time.drivers.insert(0, Patience({0: node.shards[0]}, group.wal, 10))
+        node.time.drivers.insert(0, ElectionGrace({0: node.shards[0]}, group.wal, 10))
     group.lead("a")
     return group
 
@@ -33,11 +33,11 @@ def test_a_follower_that_stalled_listens_before_it_campaigns(group: Any) -> None
 
 
 def test_slack_reaches_a_timeout_that_is_drawn(group: Any) -> None:
-    shard = group["b"].shards[0]
+    replica = group["b"].shards[0]
     for ticks in (100, 0):
-        shard.bear_delays(ticks)
+        replica.set_election_slack(ticks)
         group.tick(5)
-        assert (shard.core.deadline - shard.core.now > 100) == bool(ticks)
+        assert (replica.core.deadline - replica.core.now > 100) == bool(ticks)
 
 
 @pytest.mark.parametrize("slow", ["a", "bc", "abc"])
@@ -60,20 +60,20 @@ def test_a_busy_disk_may_be_slow_for_a_second(group: Any, load: str, slow: str) 
 
 def test_a_stall_is_not_blamed_on_the_disk(group: Any) -> None:
     node = group["b"]
-    shard = node.shards[0]
-    shard.driver.storage = SimpleNamespace(failed=None, write=lambda ready, done: None)
+    replica = node.shards[0]
+    replica.driver.storage = SimpleNamespace(failed=None, write=lambda ready, done: None)
     group["a"].ask("SET", "k", "v")
     group.tick(1)
     node.time.pass_s(500 * TICK_S)
     node.time.catch_up()
-    assert shard.disk_silent_ticks < 50
+    assert replica.disk_silent_ticks < 50
     group.tick(100)
-    assert 100 <= shard.disk_silent_ticks < 150
+    assert 100 <= replica.disk_silent_ticks < 150
 
 
 def test_a_group_that_begins_later_bears_the_disk(group: Any) -> None:
     groups: dict[int, Any] = {}
-    patience = Patience(groups, group.wal, 10)
+    patience = ElectionGrace(groups, group.wal, 10)
     group.wal.is_saving = True
     patience.tick()
     groups[0] = group["b"].shards[0]
@@ -84,7 +84,7 @@ def test_a_group_that_begins_later_bears_the_disk(group: Any) -> None:
 @pytest.mark.parametrize(("bulk_ticks", "timeouts"), [(0, 2), (10_000, 6)])
 def test_when_a_dead_leader_is_given_up(group: Any, bulk_ticks: int, timeouts: int) -> None:
     node, group.wal.is_saving = group["b"], True
-    node.shards[0].bear_bulk("", bulk_ticks)
+    node.shards[0].allow_for_large_frame("", bulk_ticks)
     group.tick(5)
     for _ in range(timeouts * node_group.CONFIG.election_ticks):
         node.time.pass_s(TICK_S)

@@ -13,7 +13,7 @@ from structlog.testing import CapturingLogger
 from ringleader.consensus import paxos, raft
 from ringleader.consensus.repair import LossNotice
 from ringleader.runtime.datadir.level import Level
-from ringleader.runtime.groups.repair import PERIOD_MS, Repairs
+from ringleader.runtime.groups.repair import PERIOD_MS, RepairMonitor
 from ringleader.runtime.membership.inspector import Inspector
 from ringleader.runtime.membership.map import cluster_map as maps
 from ringleader.runtime.monitor import state
@@ -29,7 +29,7 @@ class Watch:
     def __init__(self, group: Group, name: str, level: int) -> None:
         self.logger: Any = CapturingLogger()
         shards: Any = dict.fromkeys((0, 1), SimpleNamespace(core=group[name]))
-        self.repairs = Repairs(shards, Level(level), self.logger, str, PERIOD_MS)
+        self.repairs = RepairMonitor(shards, Level(level), self.logger, str, PERIOD_MS)
         assert self.said() == []
 
     def said(self) -> list[tuple[str, str, str]]:

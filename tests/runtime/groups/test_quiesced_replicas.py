@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from support.node_group import Answer, NodeGroup
 
-from ringleader.consensus.quiescence import Beat, Echo, Lull
+from ringleader.consensus.quiescence import CoalescedHeartbeat, CoalescedResponse, QuiesceRequest
 from ringleader.errors import FormatError
-from ringleader.runtime.base.scheduler import Work
-from ringleader.runtime.groups.expiry import Expiry
-from ringleader.runtime.groups.quiescence import Resting, pack, unpack
+from ringleader.runtime.base.scheduler import Scheduler
+from ringleader.runtime.groups.expiry import KeyExpiry
+from ringleader.runtime.groups.quiescence import NodeQuiescence, pack, unpack
 from ringleader.runtime.groups.routing import PENDING
 
 
@@ -22,14 +22,14 @@ class Group(NodeGroup):
         super().__init__(consensus=consensus)
         self.is_allowed = True
         self.data: list[tuple[str, str, bytes]] = []
-        self.resting = {name: self._resting(name) for name in self.nodes}
+        self.quiescence = {name: self._resting(name) for name in self.nodes}
 
-    def _resting(self, name: str) -> Resting:
+    def _resting(self, name: str) -> NodeQuiescence:
         def send(to: str, data: bytes) -> None:
             self.data.append((name, to, data))
 
         time: Any = self[name].time
-        resting = Resting(time, 15, 5, 1, send, lambda: self.is_allowed)
+        resting = NodeQuiescence(time, 15, 5, 1, send, lambda: self.is_allowed)
         resting.add(self[name].shards[0])
         time.drivers = [resting]
         return resting
@@ -39,11 +39,11 @@ class Group(NodeGroup):
         while self.data:
             sender, to, data = self.data.pop(0)
             if not self.is_cut(sender, to):
-                self.resting[to].receive(sender, data)
+                self.quiescence[to].receive(sender, data)
 
     @property
     def count(self) -> int:
-        return sum(each.rest.count for each in self.resting.values())
+        return sum(each.quiescer.count for each in self.quiescence.values())
 
 
 @pytest.fixture(params=["raft", "paxos"])
@@ -65,10 +65,10 @@ def test_a_leader_reads_at_once_unless_it_was_stopped(group: Group) -> None:
 
 
 def test_a_follower_serves_readonly(group: Group) -> None:
-    shard, answer = group["b"].shards[0], Answer()
-    assert shard.rests
-    shard.read_stale([b"GET", b"k"], answer, 0.5)
-    assert not shard.rests
+    replica, answer = group["b"].shards[0], Answer()
+    assert replica.quiescers
+    replica.read_stale([b"GET", b"k"], answer, 0.5)
+    assert not replica.quiescers
     group.settle()
     assert answer.got == [b"v"]
 
@@ -82,7 +82,7 @@ def test_a_leader_that_is_cut_off_serves_readonly(group: Group, ticks: int, repl
 
 def test_keys_expire(group: Group) -> None:
     group.tick(210)
-    Expiry(Work()).poll(group["a"].shards)
+    KeyExpiry(Scheduler()).poll(group["a"].shards)
     group.tick(10)
     assert not any(node.shards[0].machine.expires for node in group.nodes.values())
 
@@ -94,11 +94,14 @@ def test_nothing_rests_unless_allowed(group: Group) -> None:
 
 
 def test_bytes(group: Group) -> None:
-    beat = Beat(1, 2, 1 | 1 << 9, [Lull(0, "a", "b", 3, 4)])
-    stored = {"72940102c4020102919500a161a1620304": beat, "72940102c400c0": Echo(1, 2, 0)}
+    beat = CoalescedHeartbeat(1, 2, 1 | 1 << 9, [QuiesceRequest(0, "a", "b", 3, 4)])
+    stored = {
+        "72940102c4020102919500a161a1620304": beat,
+        "72940102c400c0": CoalescedResponse(1, 2, 0),
+    }
     for text, message in stored.items():
         assert (pack(message).hex(), unpack(bytes.fromhex(text))) == (text, message)
-    for long in (pack(Echo(1, 2, 1 << 4096)), pack(beat) + bytes(2**22)):
+    for long in (pack(CoalescedResponse(1, 2, 1 << 4096)), pack(beat) + bytes(2**22)):
         with pytest.raises(FormatError):
             unpack(long)
     random = Random(0)
@@ -106,6 +109,6 @@ def test_bytes(group: Group) -> None:
         data = bytearray.fromhex(random.choice([*stored]))
         data[random.randrange(len(data))] = random.randrange(256)
         with contextlib.suppress(FormatError):
-            group.resting[random.choice("ab")].receive("c", bytes(data))
+            group.quiescence[random.choice("ab")].receive("c", bytes(data))
     group.tick(200)
     assert group.count == 3

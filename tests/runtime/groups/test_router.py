@@ -17,7 +17,7 @@ from ringleader.limits import SHARD_QUEUE_COMMANDS_MAX
 from ringleader.node import views
 from ringleader.runtime.base.replies import ReplyError, pack
 from ringleader.runtime.groups import replica as shard_module
-from ringleader.runtime.groups.replica import BUSY, Shard
+from ringleader.runtime.groups.replica import BUSY, Replica
 from ringleader.runtime.groups.router import UNCERTAIN, Router
 from ringleader.runtime.groups.routing import PENDING, Origin
 from ringleader.runtime.peers.codec import PeerResponse
@@ -130,12 +130,12 @@ def test_reads_of_another_connection_do_not_wait(group: NodeGroup) -> None:
 
 
 def test_commands_of_one_turn_are_one_entry(group: NodeGroup) -> None:
-    shard = group["a"].shards[0]
-    before = shard.core.log.last
+    replica = group["a"].shards[0]
+    before = replica.core.log.last
     replies = [group["a"].ask("INCR", "k") for _ in range(100)]
     group.settle()
     assert [got for (got,) in replies] == list(range(1, 101))
-    assert shard.core.log.last == before + 1
+    assert replica.core.log.last == before + 1
 
 
 def begin(
@@ -181,14 +181,14 @@ def test_writes_begin_together_only_where_nothing_stands_in_the_way(
 
 
 def test_large_values_make_several_entries(group: NodeGroup) -> None:
-    shard = group["a"].shards[0]
-    before = shard.core.log.last
+    replica = group["a"].shards[0]
+    before = replica.core.log.last
     value = bytes(1_500_000)
     replies = [group["a"].ask("SET", f"k{at}", value) for at in range(5)]
     replies += [group["a"].ask("STRLEN", "k4")]
     group.settle()
     assert [got for (got,) in replies] == ["OK"] * 5 + [1_500_000]
-    assert shard.core.log.last > before + 1
+    assert replica.core.log.last > before + 1
 
 
 def test_a_queue_that_is_full_says_so(group: NodeGroup) -> None:
@@ -392,7 +392,7 @@ def test_a_replica_whose_disk_failed_leaves_its_commands_to_the_others(group: No
     written = node.ask("SET", "k", "v")
     group.settle()
     assert written == []
-    assert node.router.shards == [None]
+    assert node.router.local_replicas == [None]
     group.tick(90)
     assert written == ["OK"]
     assert b"k" not in node.shards[0].machine.data
@@ -405,13 +405,13 @@ def test_a_replica_whose_disk_failed_leaves_its_commands_to_the_others(group: No
 class Proposals:
     """A shard's driver, but proposals wait for the test to say what becomes of them."""
 
-    def __init__(self, shard: Shard) -> None:
-        self.inner: Any = shard.driver
+    def __init__(self, replica: Replica) -> None:
+        self.inner: Any = replica.driver
         self.dones: list[Callable[[Outcome], None]] = []
         #: What becomes of all of them at once; "": nothing.
         self.kind = ""
         self.count = 0
-        shard.driver = self  # type: ignore[assignment]
+        replica.driver = self  # type: ignore[assignment]
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.inner, name)
@@ -479,25 +479,25 @@ def test_nothing_overtakes_what_found_no_room(group: NodeGroup) -> None:
 
 
 def test_what_is_given_back_takes_along_what_came_after_it(group: NodeGroup) -> None:
-    node, shard = group["a"], group["a"].shards[0]
-    driver = Proposals(shard)
+    node, replica = group["a"], group["a"].shards[0]
+    driver = Proposals(replica)
     replies = [node.ask("APPEND", "k", "1")]
     node.turn()
     replies.append(node.ask("APPEND", "k", "2"))
     node.turn()
-    assert (len(driver.dones), shard.queued) == (1, 1)
-    shard.core.campaign()  # so that this was no leader without room
+    assert (len(driver.dones), replica.queued) == (1, 1)
+    replica.core.campaign()  # so that this was no leader without room
     driver.dones[0](Outcome("refused"))
-    assert (node.router.parked, shard.queued, shard.settled) == (2, 0, 2)
-    shard.driver = driver.inner
+    assert (node.router.parked, replica.queued, replica.settled) == (2, 0, 2)
+    replica.driver = driver.inner
     group.tick(30)
     assert replies == [[1], [2]]
 
 
 def test_commands_are_given_back_in_their_order(group: NodeGroup) -> None:
     """A later batch that ends first waits for the earlier one; nothing is proposed meanwhile."""
-    node, shard = group["a"], group["a"].shards[0]
-    driver = Proposals(shard)
+    node, replica = group["a"], group["a"].shards[0]
+    driver = Proposals(replica)
     first = node.ask("SET", "k", "1")
     node.turn()
     group.nodes["a"].time.pass_s(1.0)
@@ -505,29 +505,29 @@ def test_commands_are_given_back_in_their_order(group: NodeGroup) -> None:
     node.turn()
     assert len(driver.dones) == 2
     driver.dones[1](Outcome("refused"))
-    assert (node.router.parked, shard.settled) == (0, 0)
+    assert (node.router.parked, replica.settled) == (0, 0)
     third = node.ask("SET", "k", "3")
     node.time.pass_s(1.0)
-    shard.flush()
-    assert (len(driver.dones), shard.queued) == (2, 1)
+    replica.flush()
+    assert (len(driver.dones), replica.queued) == (2, 1)
     driver.dones[0](Outcome("applied", [["OK"]]))
     assert (first, second, third) == (["OK"], [], [])
-    assert (node.router.parked, shard.queued, shard.settled) == (2, 0, 3)
+    assert (node.router.parked, replica.queued, replica.settled) == (2, 0, 3)
 
 
 def test_a_batch_waits_for_those_of_an_earlier_term(group: NodeGroup) -> None:
     """They may be given back, and go first then."""
-    node, shard = group["a"], group["a"].shards[0]
-    driver = Proposals(shard)
+    node, replica = group["a"], group["a"].shards[0]
+    driver = Proposals(replica)
     node.ask("SET", "k", "1")
     node.turn()
-    shard.driver = driver.inner
+    replica.driver = driver.inner
     group.lead("b")
     group.lead("a")
-    shard.driver = driver  # type: ignore[assignment]
+    replica.driver = driver  # type: ignore[assignment]
     node.ask("SET", "k", "2")
     node.time.pass_s(1.0)
-    assert shard.flush()
+    assert replica.flush()
     driver.dones.pop()(Outcome("refused"))
     assert (driver.count, node.router.parked) == (1, 2)
 
@@ -537,10 +537,10 @@ def test_a_write_waits_until_new_voters_have_promised() -> None:
     group = NodeGroup(consensus="paxos")
     group["c"].up = False
     group.lead("a")
-    shard = group["a"].shards[0]
-    shard.driver.change_config(ConfChange(remove=["b"]))
+    replica = group["a"].shards[0]
+    replica.driver.change_config(ConfChange(remove=["b"]))
     group.tick(2)
-    assert not shard.core.is_changing
+    assert not replica.core.is_changing
     written = group["a"].ask("SET", "k", "v")
     group.settle()
     assert written == []
@@ -550,7 +550,7 @@ def test_a_write_waits_until_new_voters_have_promised() -> None:
 
 
 def test_patience_is_not_renewed(group: NodeGroup, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Shard, "is_pressed", False)
+    monkeypatch.setattr(Replica, "is_backpressured", False)
     node = group["a"]
     driver = Proposals(node.shards[0])
     driver.kind = "refused"
@@ -832,10 +832,10 @@ def test_reads_that_wait_are_given_back_in_order(group: NodeGroup) -> None:
     group.settle()
     group.tick(10)
     group.cut("a")
-    shard = old.shards[0]
-    while shard.driver.reads_now():
+    replica = old.shards[0]
+    while replica.driver.reads_now():
         group.tick()
-    assert shard.leads
+    assert replica.leads
     origin = Origin(0.5)
     first = old.ask("GET", "k", origin=origin)
     group.settle()
@@ -874,11 +874,11 @@ def test_stale_reads_that_were_given_back_are_answered(group: NodeGroup) -> None
     group.cut("a")
     origin = Origin(5.0)
     origin.readonly = True
-    errands = [("GET", "k")] * 2
+    pendings = [("GET", "k")] * 2
     node.router._parked[0] = []
-    replies = [node.ask(*args, origin=Origin(5.0)) for args in errands]
-    for errand in node.router._parked[0]:
-        errand.origin = origin
+    replies = [node.ask(*args, origin=Origin(5.0)) for args in pendings]
+    for pending in node.router._parked[0]:
+        pending.origin = origin
     group.tick(25)
     assert replies == [[b"v"], [b"v"]]
 
@@ -915,17 +915,17 @@ def test_a_new_leader_vouches_for_no_replica_before_it_answers(consensus: str) -
     node.ask("SET", "k", "v")
     group.settle()
     group.lead("b")
-    shard = group.lead("a")
+    replica = group.lead("a")
     assert node.router.wait(node.origin, 2, 100, Answer()) is PENDING
-    assert shard.heir("cb") == "b"
-    assert shard.status().lag["c"] > 0
-    assert views.shard_status(shard, "a", ["a", "b", "c"])["lag"] == {"b": 0}
-    as_target = views.shard_status(shard, "a", ["a", "b"])
-    assert as_target["lag"] == {"b": 0, "c": shard.core.log.last}
+    assert replica.best_transferee("cb") == "b"
+    assert replica.status().lag["c"] > 0
+    assert views.shard_status(replica, "a", ["a", "b", "c"])["lag"] == {"b": 0}
+    as_target = views.shard_status(replica, "a", ["a", "b"])
+    assert as_target["lag"] == {"b": 0, "c": replica.core.log.last}
     group.cuts = set()
     group.tick(30)
     assert node.router.wait(node.origin, 2, 100, Answer()) == 2
-    assert shard.status().lag == {"b": 0, "c": 0}
+    assert replica.status().lag == {"b": 0, "c": 0}
 
 
 def test_waits_of_clients_that_have_gone_are_dropped(group: NodeGroup) -> None:

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from support.node_group import NAMES, TICK_S, NodeGroup
 
-from ringleader.runtime.base.scheduler import Work
+from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.config.slots import SLOTS, slot_of
 from ringleader.services.store.machine import split_entries
 from ringleader.services.store.redis import cursors
@@ -60,9 +60,9 @@ class Splitting(NodeGroup):
         self.hosts = [holders, holders]
         self.parent: Any = self.lead("a")
         for node in self.nodes.values():
-            node.router.use([holders], [0] * SLOTS, [0])
-            node.router.shards.append(None)
-            node.router.patience_s = 10.0
+            node.router.use_map([holders], [0] * SLOTS, [0])
+            node.router.local_replicas.append(None)
+            node.router.timeout_s = 10.0
         self.links: dict[tuple[str, str], deque[Callable[[], None]]] = defaultdict(deque)
 
     def propose(self) -> None:
@@ -72,12 +72,12 @@ class Splitting(NodeGroup):
         self.parent.driver.propose([entry], lambda outcome: None)
 
     def tell(self, name: str) -> None:
-        self[name].router.use(self.hosts, TABLE, [1, 1])
+        self[name].router.use_map(self.hosts, TABLE, [1, 1])
 
     def bear(self) -> None:
         for node in self.nodes.values():
-            parent: Any = node.router.shards[0]
-            if parent and parent.machine.child_state and not node.router.shards[1]:
+            parent: Any = node.router.local_replicas[0]
+            if parent and parent.machine.child_state and not node.router.local_replicas[1]:
                 child: Any = node._shard(1)
                 child.machine.adopt(parent.machine.child_state)
                 node.router.add(child)
@@ -100,8 +100,8 @@ class Splitting(NodeGroup):
             node.late.clear()
             node.turn()
         for number, message in self.messages:
-            if shard := self[message.to].router.shards[number]:
-                self.links[message.sender, message.to].append(partial(shard.receive, [message]))
+            if replica := self[message.to].router.local_replicas[number]:
+                self.links[message.sender, message.to].append(partial(replica.receive, [message]))
         for sender, to, request, done in self.wire:
             back = partial(self._respond, self.links[to, sender], done)
             self.links[sender, to].append(partial(self._carry, sender, to, request, back))
@@ -255,7 +255,7 @@ def test_what_cannot_be_atomic_any_more_does_nothing(
 @pytest.mark.parametrize("steps", range(7))
 def test_a_job_that_chose_its_shards_before_the_split(group: Splitting, steps: int) -> None:
     due: list[Callable[[], None]] = []
-    group["c"].router.work = Work(due.append, clock_s=iter(range(10**6)).__next__)
+    group["c"].router.scheduler = Scheduler(due.append, clock_s=iter(range(10**6)).__next__)
     keys = [f"k{number}" for number in range(2100)]
     client, other = Client(group, "c"), Client(group, "c")
     client.send("MSET " + " 1 ".join(keys) + " 1")
@@ -308,7 +308,7 @@ def test_a_replica_that_no_leader_talks_to_holds_up_nobody(mode: str) -> None:
 
 def test_the_queue_does_not_overtake_the_second_of_two_lost_batches() -> None:
     group = NodeGroup()
-    shard, node = group.lead("a"), group["a"]
+    replica, node = group.lead("a"), group["a"]
     group.cut("a")
     replies = []
     for tail in "xy":
@@ -317,7 +317,7 @@ def test_the_queue_does_not_overtake_the_second_of_two_lost_batches() -> None:
     replies.append(node.ask("APPEND", "k", "z"))
     node.dirty.clear()  # its turn does not come
     group.tick(45)
-    assert (shard.inflight, shard.queued) == (2, 1)
+    assert (replica.inflight, replica.queued) == (2, 1)
     group.cuts.clear()
     group.tick(20)
     assert replies == [[1], [2], [3]]

@@ -10,7 +10,7 @@ import pytest
 from ringleader.consensus.membership import Membership
 from ringleader.consensus.paxos.progress import Progress as PaxosProgress
 from ringleader.consensus.raft.progress import Progress as RaftProgress
-from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.registry import ReplicaRegistry
 from ringleader.services.store.machine.store import Store
 
@@ -23,7 +23,9 @@ def heir_of(progress: dict[str, Any], commit: int = 10, **peers: str) -> str | N
     driver: Any = SimpleNamespace(core=core)
     clock: Any = None
     ignore: Any = None
-    shard = Shard(0, driver, Store(), clock, on_dirty=ignore, on_refused=ignore, on_unknown=ignore)
+    replica = Replica(
+        0, driver, Store(), clock, on_dirty=ignore, on_refused=ignore, on_unknown=ignore
+    )
     groups: Any = ReplicaRegistry.__new__(ReplicaRegistry)
     groups.spec = lambda number: SimpleNamespace(replicas=("a", "b", "c", "d"))
     groups.peers = SimpleNamespace(
@@ -31,7 +33,7 @@ def heir_of(progress: dict[str, Any], commit: int = 10, **peers: str) -> str | N
         silent=lambda name: peers.get(name) == "silent",
         draining=lambda name: peers.get(name) == "draining",
     )
-    return ReplicaRegistry._heir(groups, shard)
+    return ReplicaRegistry._heir(groups, replica)
 
 
 def heir(held: dict[str, int], **peers: str) -> str | None:

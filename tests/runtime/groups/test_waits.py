@@ -18,9 +18,9 @@ def run(group: NodeGroup, seconds: float) -> None:
     for _ in range(round(seconds / TICK_S)):
         group.tick()
         for node in group.nodes.values():
-            for shard in node.shards:
-                shard.poll()
-                shard.end_waits(node.router.patience_s)
+            for replica in node.shards:
+                replica.poll()
+                replica.time_out_commands(node.router.timeout_s)
 
 
 def reader() -> Origin:
@@ -45,7 +45,7 @@ def test_all_is_answered_while_links_break_for_good(consensus: str, seed: int) -
             origin = random.choice([node.origin, Origin(0.5), reader()])
             asked.append((node.name, command, node.ask(*command, origin=origin)))
             run(group, random.choice([0, 0.01, 0.1]))
-    run(group, 1.1 * group["a"].router.patience_s)
+    run(group, 1.1 * group["a"].router.timeout_s)
     assert [each for each in asked if not each[2]] == []
 
 
@@ -53,7 +53,7 @@ def test_a_stale_read_ends_though_every_probe_is_lost(consensus: str) -> None:
     group = NodeGroup(consensus=consensus)
     group["b"].shards[0]._probe = lambda now_s: None  # type: ignore[method-assign]
     read = group["b"].ask("GET", "k", origin=reader())
-    run(group, 1.1 * group["b"].router.patience_s)
+    run(group, 1.1 * group["b"].router.timeout_s)
     assert read[0].text.startswith("STALE")
 
 
@@ -71,19 +71,19 @@ def test_a_stale_read_does_not_see_half_of_a_batch(
     group = NodeGroup(consensus=consensus)
     group.lead("a")
     run(group, 0.1)
-    shard, answer = group["a"].shards[0], Answer()
+    replica, answer = group["a"].shards[0], Answer()
 
     def set_half(store: Store, pairs: list[bytes]) -> None:
         store.set(*pairs[:2])
-        if store is shard.machine:
+        if store is replica.machine:
             raise MemoryError
 
     monkeypatch.setattr(Store, "set_all", set_half)
-    shard.enqueue(b"MSET k 1 l 1".split(), Answer())
+    replica.enqueue(b"MSET k 1 l 1".split(), Answer())
     with pytest.raises(MemoryError):
         group.settle()
-    assert shard.read_stale(b"MGET k l".split(), answer, 3600.0) is PENDING
-    shard.end_waits(5.0)
+    assert replica.read_stale(b"MGET k l".split(), answer, 3600.0) is PENDING
+    replica.time_out_commands(5.0)
     assert answer.got == [ReplyError("STALE shard 0 has failed on this node")]
 
 

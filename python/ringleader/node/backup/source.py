@@ -23,8 +23,8 @@ from ringleader.node.backup.file import name_of
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.groups.replica import Shard
-from ringleader.runtime.groups.routing import PENDING, Origin, Waiting
+from ringleader.runtime.groups.replica import Replica
+from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
 from ringleader.services.locks.cell import Cell
 from ringleader.services.locks.hosting.service import LockService
 from ringleader.services.locks.tree import CONFIG
@@ -39,8 +39,8 @@ class _Transfer:
     is_packing  whether a thread owns `cut` and `rest`.
     """
 
-    def __init__(self, waiter: Waiting, until_s: float) -> None:
-        self.waiter: Waiting | None = waiter
+    def __init__(self, waiter: ReplyWaiter, until_s: float) -> None:
+        self.waiter: ReplyWaiter | None = waiter
         self.until_s = until_s
         self.cut: Any = None
         self.rest = memoryview(b"")
@@ -66,7 +66,7 @@ class _Transfer:
 class BackupSource:
     """The transfers of a node.  `restored` is that of `disks.Disks`."""
 
-    def __init__(self, groups: Mapping[int, Shard], locks: LockService, restored: bytes) -> None:
+    def __init__(self, groups: Mapping[int, Replica], locks: LockService, restored: bytes) -> None:
         self._groups = groups
         self._locks = locks
         self._restored = restored
@@ -80,35 +80,37 @@ class BackupSource:
     def layout(self) -> bytes:
         return outline.encode(self._config)
 
-    def begin(self, origin: Origin, group: int, password: bytes, waiter: Waiting) -> Reply:
+    def begin(self, origin: Origin, group: int, password: bytes, waiter: ReplyWaiter) -> Reply:
         """Cut a group for this client.  Raises `CommandError` to refuse."""
         self.poll()
         if origin in self._transfers:
             raise CommandError("ERR this connection has not read its last backup to the end")
         if len(self._transfers) >= BACKUPS_MAX:
             raise CommandError(f"TRYAGAIN this node serves {BACKUPS_MAX} backups already")
-        if (shard := self._groups.get(group)) is None:
+        if (replica := self._groups.get(group)) is None:
             raise CommandError(f"TRYAGAIN this node runs no replica of {name_of(group)}")
         until_s = self._loop.time() + self._config.limits.patience_ms / 1000
         transfer = self._transfers[origin] = _Transfer(waiter, until_s)
         # Not within this call: a waiter must not be resolved before PENDING is returned.
-        cut = partial(self._cut, origin, transfer, shard, password)
-        self._loop.call_soon(self._ask, transfer, shard, cut)
+        cut = partial(self._cut, origin, transfer, replica, password)
+        self._loop.call_soon(self._ask, transfer, replica, cut)
         return PENDING
 
-    def _ask(self, transfer: _Transfer, shard: Shard, cut: partial[None]) -> None:
+    def _ask(self, transfer: _Transfer, replica: Replica, cut: partial[None]) -> None:
         """Ask until the replica is current: a question is lost if the leader changes."""
-        if transfer.waiter is not None and not transfer.is_packing and shard.failed is None:
-            shard.when_current(cut)
+        if transfer.waiter is not None and not transfer.is_packing and replica.failed is None:
+            replica.when_current(cut)
             self._locks.wake()
-            self._loop.call_later(self._config.election_ms / 1000, self._ask, transfer, shard, cut)
+            self._loop.call_later(
+                self._config.election_ms / 1000, self._ask, transfer, replica, cut
+            )
 
-    def _cut(self, origin: Origin, transfer: _Transfer, shard: Shard, password: bytes) -> None:
+    def _cut(self, origin: Origin, transfer: _Transfer, replica: Replica, password: bytes) -> None:
         if transfer.waiter is None or transfer.is_packing:
             return  # given up, or an earlier question was answered
-        machine: Any = shard.machine
+        machine: Any = replica.machine
         cell = self._locks.cell
-        if shard.number == CELL_GROUP and not (cell and _may_copy(cell, password)):
+        if replica.number == CELL_GROUP and not (cell and _may_copy(cell, password)):
             why = "NOPERM a backup of the lock service needs the password in locks.super_file"
             self._end(origin, ReplyError(why))
             return
@@ -122,12 +124,12 @@ class BackupSource:
             self._config.identity().cluster_id,
             int(self._locks.lock_membership.is_founded),
         )
-        index = shard.status().applied
-        self._locks.logger.info("serving a backup", of=name_of(shard.number), index=index)
-        generation = 0 if shard.number == CELL_GROUP else machine.generation
+        index = replica.status().applied
+        self._locks.logger.info("serving a backup", of=name_of(replica.number), index=index)
+        generation = 0 if replica.number == CELL_GROUP else machine.generation
         transfer.answer([cluster, self._restored, has_cell, index, machine.count, generation])
 
-    def next(self, origin: Origin, waiter: Waiting) -> Reply:
+    def next(self, origin: Origin, waiter: ReplyWaiter) -> Reply:
         """Pack this client's next piece.  Raises `CommandError` to refuse."""
         if (transfer := self._transfers.get(origin)) is None:
             raise CommandError("TRYAGAIN this connection has no backup, or it was idle too long")

@@ -67,6 +67,6 @@ async def find(host: Host, key: bytes) -> dict[str, Any]:
     return found | {
         "slot": slot,
         "shard": number,
-        "replicas": router.replicas[number],
+        "replicas": router.nodes_of_shard[number],
         "leader": router.known_leader(number),
     }

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Coroutine, Generator, Iterator
 from typing import Any, Final, Generic, TypeAlias, TypeVar
 
-from ringleader.runtime.base.scheduler import Work
+from ringleader.runtime.base.scheduler import Scheduler
 
 T = TypeVar("T")
 #: Yields often.  `Pace` makes steps of that.
@@ -25,7 +25,7 @@ class Unavailable(Exception):
 class Pace:
     """Runs the console's work.  `spent_s` is the CPU time of all its steps."""
 
-    def __init__(self, work: Work) -> None:
+    def __init__(self, work: Scheduler) -> None:
         self.spent_s = 0.0
         self._work = work
         self._tasks: set[asyncio.Task[Any]] = set()

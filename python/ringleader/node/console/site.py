@@ -69,8 +69,9 @@ class Console:
         self._host = host
         self._files = files()
         self._access = Access(host)
-        self._pace = pace = Pace(host.peers.work)
-        self._locks_pace = Pace(host.peers.work)  # a long survey must not make the overview rest
+        self._pace = pace = Pace(host.peers.scheduler)
+        # A long survey must not make the overview rest.
+        self._locks_pace = Pace(host.peers.scheduler)
         self.locks = Locks(host, self._locks_pace)
         overview = Overview(host, pace)
         self._lines = overview.gatherer.own

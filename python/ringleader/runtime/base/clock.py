@@ -102,7 +102,7 @@ class NodeClock:
         #: wall_ms() = this + elapsed milliseconds.
         self._offset_ms = system_wall_ms() - self._start_s * 1000
 
-    def use(self, names: Collection[str], *, leads_alone: bool) -> None:
+    def set_nodes(self, names: Collection[str], *, leads_alone: bool) -> None:
         """These are all nodes of the cluster now, this one included."""
         self._majority = len(names) // 2 + 1
         self._leads_alone = leads_alone
@@ -123,7 +123,7 @@ class NodeClock:
                 driver.tick(passed if self.is_set else 0)  # with 0, it still applies its log
         return now_s
 
-    def follow(self) -> float:
+    def slew(self) -> float:
         """Move `wall_ms` towards the right time.  Returns the ms by which the system's clock has
         just jumped, or 0.  Called several times per second."""
         now_s = self.now_s()
@@ -155,15 +155,18 @@ class NodeClock:
 
     # --- the clocks of peers ----------------------------------------------------------------------
 
-    def tell(self) -> int | None:
+    def advertised_ahead_ms(self) -> int | None:
         """For peers: about how far the system's clock is ahead of `wall_ms`; None for a guess."""
         ahead_ms = self._own_ms() - self._offset_ms
         if abs(ahead_ms - self._told_ms) > CLOCK_SKEW_MS_MAX / 5:  # each change costs a HELLO
             self._told_ms = round(ahead_ms)
         return self._told_ms if self._is_sure else None
 
-    def hear(self, peer: str, wall_ms: int, rtt_ms: float, ahead_ms: int | None) -> None:
-        """A peer's system clock at some moment of the last `rtt_ms`, and its `tell()`."""
+    def record_peer_clock(
+        self, peer: str, wall_ms: int, rtt_ms: float, ahead_ms: int | None
+    ) -> None:
+        """A peer's system clock at some moment of the last `rtt_ms`, and its
+        `advertised_ahead_ms()`."""
         self._set()  # after a stall, the wait begins again
         now_s, own_ms = self.now_s(), self._own_ms()
         offset_ms = wall_ms + rtt_ms / 2 - now_s * 1000

@@ -21,7 +21,7 @@ import msgspec
 
 from ringleader.errors import FormatError, RingleaderError
 from ringleader.limits import REPLY_DEPTH_MAX
-from ringleader.runtime.base.scheduler import Later, Steps
+from ringleader.runtime.base.scheduler import DeferredReply, Steps
 
 #: One of the values above.
 Reply: TypeAlias = Any
@@ -88,7 +88,7 @@ class Push(list[Any]):
     __slots__ = ()
 
 
-class Stream:
+class ReplyStream:
     """A long string, or array or map of strings, read once; `streams.py` encodes it.
 
     Attributes:
@@ -106,7 +106,7 @@ class Stream:
         """Find `count`.  Like `pieces`, it raises `CommandError` if the source is lost."""
         raise NotImplementedError
 
-    def pieces(self) -> Iterator[bytes | Later | None]:
+    def pieces(self) -> Iterator[bytes | DeferredReply | None]:
         """The encoded items, between the steps of a job."""
         raise NotImplementedError
 
@@ -116,7 +116,7 @@ class Stream:
 
 
 @final
-class Handle(bytes):
+class StreamHandle(bytes):
     """Stands for a stream in a packed reply."""
 
     __slots__ = ()
@@ -228,25 +228,25 @@ _encode = msgspec.msgpack.Encoder().encode
 _Ext = msgspec.msgpack.Ext
 
 
-def pack(value: Reply, lend: Callable[[Stream], Reply] | None = None) -> bytes:
-    """A reply in msgpack, for another node.  `lend` replaces each stream.
+def pack(value: Reply, export: Callable[[ReplyStream], Reply] | None = None) -> bytes:
+    """A reply in msgpack, for another node.  `export` replaces each stream.
 
     Raises:
         TypeError: `value` is not a reply, or is a `Push`.
     """
     if value.__class__ not in _PLAIN:
-        value = _to_wire(value, lend)
+        value = _to_wire(value, export)
     return _encode(value)
 
 
-def _to_wire(value: Reply, lend: Callable[[Stream], Reply] | None = None) -> Any:
+def _to_wire(value: Reply, export: Callable[[ReplyStream], Reply] | None = None) -> Any:
     kind = value.__class__
     if kind in _PLAIN:
         return value
     if kind is list or kind is tuple:
         if _PLAIN.issuperset(map(type, value)):
             return value
-        return [item if item.__class__ in _PLAIN else _to_wire(item, lend) for item in value]
+        return [item if item.__class__ in _PLAIN else _to_wire(item, export) for item in value]
     if kind is dict:
         return {
             key: item if item.__class__ in _PLAIN else _to_wire(item) for key, item in value.items()
@@ -257,18 +257,18 @@ def _to_wire(value: Reply, lend: Callable[[Stream], Reply] | None = None) -> Any
         return _Ext(_EXT_NULL_ARRAY, b"")
     if kind is set or kind is frozenset:
         return _Ext(_EXT_SET, _encode([_to_wire(item) for item in value]))
-    if kind is Handle:
+    if kind is StreamHandle:
         return _Ext(_EXT_STREAM, bytes(value))
-    if lend is not None and isinstance(value, Stream):
-        return _to_wire(lend(value))
+    if export is not None and isinstance(value, ReplyStream):
+        return _to_wire(export(value))
     raise TypeError(f"{kind.__name__} cannot be sent to another node")
 
 
 def _from_ext(
-    code: int, data: memoryview, borrow: Callable[[bytes], Stream] | None = None
+    code: int, data: memoryview, open_remote: Callable[[bytes], ReplyStream] | None = None
 ) -> Reply:
-    if code == _EXT_STREAM and borrow is not None:
-        return borrow(bytes(data))
+    if code == _EXT_STREAM and open_remote is not None:
+        return open_remote(bytes(data))
     if code == _EXT_ERROR:
         text = bytes(data).decode(errors="surrogateescape")
         if _one_line(text) is not text:
@@ -291,17 +291,21 @@ def _from_ext(
 _decode = msgspec.msgpack.Decoder(ext_hook=_from_ext).decode
 
 
-def unpack(data: bytes | bytearray, borrow: Callable[[bytes], Stream] | None = None) -> Reply:
-    """The inverse of `pack`.  Tuples come back as lists.  `borrow` replaces each handle.
+def unpack(
+    data: bytes | bytearray, open_remote: Callable[[bytes], ReplyStream] | None = None
+) -> Reply:
+    """The inverse of `pack`.  Tuples come back as lists.  `open_remote` replaces each handle.
 
     Raises:
         FormatError: the bytes are not a packed reply.
     """
     try:
-        if borrow is None:
+        if open_remote is None:
             value = _decode(data)
         else:
-            value = msgspec.msgpack.decode(data, ext_hook=partial(_from_ext, borrow=borrow))
+            value = msgspec.msgpack.decode(
+                data, ext_hook=partial(_from_ext, open_remote=open_remote)
+            )
     except FormatError:
         raise
     except (msgspec.DecodeError, ValueError, TypeError, OverflowError, RecursionError) as error:
@@ -322,7 +326,7 @@ def _check(value: Any, depth: int) -> None:
     elif kind is str:
         if _one_line(value) is not value:
             raise FormatError("a simple string of several lines")
-    elif value is NULL_ARRAY or isinstance(value, Stream):
+    elif value is NULL_ARRAY or isinstance(value, ReplyStream):
         return
     elif depth == 0:
         raise FormatError(f"a reply nested deeper than {REPLY_DEPTH_MAX}")

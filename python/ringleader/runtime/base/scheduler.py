@@ -1,7 +1,9 @@
 """Long work in short steps, with one time budget for the whole node.
 
-A *job* is a generator.  It yields None after about a millisecond of work, or a `Later` to sleep
-until that is resolved.  Jobs take turns, for `SCHEDULER_TURN_SECONDS` in each turn of the event loop.
+A *job* is a generator.  It yields None after about a millisecond of work, or a
+`DeferredReply` to sleep
+until that is resolved.  Jobs take turns, for `SCHEDULER_TURN_SECONDS` in each turn of the
+event loop.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ T = TypeVar("T")
 
 
 @final
-class Later:
+class DeferredReply:
     """A reply that one job waits for.  It serves as a command's waiter."""
 
     __slots__ = ("is_done", "reply", "wake")
@@ -35,13 +37,13 @@ class Later:
             wake()
 
 
-Job: TypeAlias = Iterator[Later | None]
+Job: TypeAlias = Iterator[DeferredReply | None]
 #: A part of a job, with a result: `result = yield from steps`.
-Steps: TypeAlias = Generator[Later | None, None, T]
+Steps: TypeAlias = Generator[DeferredReply | None, None, T]
 
 
 @final
-class Work:
+class Scheduler:
     """The queue of jobs.
 
     Args:
@@ -99,15 +101,15 @@ class Work:
 
 
 @final
-class Lane:
+class SerialQueue:
     """Runs jobs that never sleep, strictly in order.
 
     Most are short and urgent, so they run at once.  Whenever that has added up to half of a turn's
-    budget, the lane goes through the queue of `work` until it is empty.
+    budget, the lane goes through the queue of `scheduler` until it is empty.
     """
 
-    def __init__(self, work: Work) -> None:
-        self._work = work
+    def __init__(self, scheduler: Scheduler) -> None:
+        self._scheduler = scheduler
         self._jobs: deque[Iterator[None]] = deque()
         self._spent_s = 0.0
 
@@ -117,14 +119,14 @@ class Lane:
         if self._jobs:
             self._jobs.append(job)
             return
-        clock_s = self._work.clock_s
+        clock_s = self._scheduler.clock_s
         since_s = clock_s() - self._spent_s
         for _ in job:
             self._spent_s = clock_s() - since_s
             if self._spent_s > SCHEDULER_TURN_SECONDS / 2:
                 self._spent_s = 0.0
                 self._jobs.append(job)
-                self._work.add(self._steps())
+                self._scheduler.add(self._steps())
                 return
 
     def finish(self) -> None:
@@ -133,7 +135,7 @@ class Lane:
 
     def _steps(self) -> Job:
         """Short steps add up to one of the usual length, or other jobs would starve the lane."""
-        jobs, clock_s = self._jobs, self._work.clock_s
+        jobs, clock_s = self._jobs, self._scheduler.clock_s
         since_s = clock_s()
         while jobs:
             try:
@@ -141,7 +143,7 @@ class Lane:
             except StopIteration:
                 jobs.popleft()
             except Exception:
-                self._work.add(self._steps())
+                self._scheduler.add(self._steps())
                 raise
             if clock_s() - since_s >= SCHEDULER_TURN_SECONDS / 4:
                 yield None

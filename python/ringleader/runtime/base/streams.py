@@ -1,6 +1,7 @@
 """Long replies, made and encoded piece by piece.
 
-A `Stream` shows the state at the moment of its command, however late it is read.  Nothing is made
+A `ReplyStream` shows the state at the moment of its command, however late it is read.
+Nothing is made
 before the reader asks for it.  Dropping the last reference frees what a stream holds.
 """
 
@@ -16,19 +17,19 @@ from ringleader.runtime.base.replies import (
     CommandError,
     Reply,
     ReplyError,
-    Stream,
+    ReplyStream,
     encode,
     pack,
     unpack,
 )
-from ringleader.runtime.base.scheduler import Later, Steps
+from ringleader.runtime.base.scheduler import DeferredReply, Steps
 
 _NESTED: Final = (list, tuple, dict)
 _STRINGS: Final = frozenset((bytes, str))
 _FLAT: Final = frozenset((bytes, int, str, type(None)))
 
 
-class Source(Protocol):
+class ItemSource(Protocol):
     """A store's long read: lists of items, and their total number if it is known."""
 
     is_map: bool
@@ -39,14 +40,14 @@ class Source(Protocol):
 
 
 @final
-class Listing(Stream):
+class ListingStream(ReplyStream):
     """A long read of a local store.
 
     RESP sends the number of items first.  If that is not known, a second source is opened at once:
     one counts, and the other sends.  So the reply is never in memory as a whole.
     """
 
-    def __init__(self, source: Source, again: Callable[[], Source | None]) -> None:
+    def __init__(self, source: ItemSource, again: Callable[[], ItemSource | None]) -> None:
         super().__init__(source.count, b"%" if source.is_map else b"*")
         self._sources = [source]
         self._items: Iterable[list[bytes]] = source
@@ -71,7 +72,7 @@ class Listing(Stream):
             self.count = count
         return self.count
 
-    def pieces(self) -> Iterator[bytes | Later | None]:
+    def pieces(self) -> Iterator[bytes | DeferredReply | None]:
         for items in self._items:
             yield None
             yield from _bulks(items)
@@ -82,7 +83,7 @@ class Listing(Stream):
 
 
 @final
-class Value(Stream):
+class StringStream(ReplyStream):
     """One long string."""
 
     def __init__(self, value: bytes) -> None:
@@ -101,7 +102,7 @@ class Value(Stream):
 
 
 @final
-class Packed(Stream):
+class PackedStream(ReplyStream):
     """A list or map of strings, kept as one object.  Millions of separate strings would hold up the
     event loop whenever they are freed, or the garbage collector visits them."""
 
@@ -124,10 +125,10 @@ class Packed(Stream):
 
 
 @final
-class Joined(Stream):
+class JoinedStream(ReplyStream):
     """The items of several streams and lists, as one array."""
 
-    def __init__(self, parts: Iterable[Stream | list[bytes]]) -> None:
+    def __init__(self, parts: Iterable[ReplyStream | list[bytes]]) -> None:
         super().__init__(None, b"*")
         self._parts = deque(parts)
 
@@ -137,7 +138,7 @@ class Joined(Stream):
             count += len(part) if isinstance(part, list) else (yield from part.counted())
         return count
 
-    def pieces(self) -> Iterator[bytes | Later | None]:
+    def pieces(self) -> Iterator[bytes | DeferredReply | None]:
         while self._parts:
             part = self._parts.popleft()
             yield from _bulks(part) if isinstance(part, list) else part.pieces()
@@ -171,7 +172,7 @@ def room_after(reply: Reply, room: int = SCHEDULER_STEP_ITEMS) -> int:
     """`room` less the items of a reply, at all depths.  Below 0, it is too long for one step."""
     kind = reply.__class__
     if kind not in _NESTED:
-        return -1 if isinstance(reply, Stream) else room
+        return -1 if isinstance(reply, ReplyStream) else room
     room -= len(reply)
     items = reply.values() if kind is dict else reply
     if room >= 0 and not _FLAT.issuperset(map(type, items)):
@@ -186,7 +187,7 @@ def held_bytes(reply: Reply) -> int:
     kind = reply.__class__
     if kind is bytes or kind is str:
         return len(reply)
-    if kind is Packed:
+    if kind is PackedStream:
         return len(reply.data)
     if kind not in _NESTED:
         return 0
@@ -228,9 +229,9 @@ def _head(count: int, kind: bytes, protocol: int) -> bytes:
     return b"%b%d\r\n" % (kind, count)
 
 
-def parts_of(reply: Reply, protocol: int) -> Iterator[list[bytes] | Stream]:
+def parts_of(reply: Reply, protocol: int) -> Iterator[list[bytes] | ReplyStream]:
     """`encode` in steps.  Streams are left as they are."""
-    if isinstance(reply, Stream):
+    if isinstance(reply, ReplyStream):
         yield reply
     elif room_after(reply) >= 0:
         yield _without_head([reply], protocol)
@@ -246,7 +247,7 @@ def parts_of(reply: Reply, protocol: int) -> Iterator[list[bytes] | Stream]:
                 yield from parts_of(items.pop(), protocol)
 
 
-def bytes_of(stream: Stream, protocol: int) -> Iterator[bytes | Later | None]:
+def bytes_of(stream: ReplyStream, protocol: int) -> Iterator[bytes | DeferredReply | None]:
     """A stream with its head, or the error that came before its first byte.
 
     Raises:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 
 
-class Arrivals:
+class ArrivalTimes:
     """Marks that say: all commands up to this number had arrived by this time."""
 
     def __init__(self) -> None:

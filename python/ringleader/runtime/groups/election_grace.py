@@ -10,15 +10,15 @@ from collections.abc import Mapping
 from typing import final
 
 from ringleader.limits import DISK_BUSY_BYTES, DISK_SILENT_S
-from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.replica import Replica
 from ringleader.storage.wal import Wal
 
 
 @final
-class Patience:
+class ElectionGrace:
     """A `clock.Ticking` that must get the ticks before the drivers of `groups` do."""
 
-    def __init__(self, groups: Mapping[int, Shard], wal: Wal, tick_ms: int) -> None:
+    def __init__(self, groups: Mapping[int, Replica], wal: Wal, tick_ms: int) -> None:
         self._groups = groups
         self._wal = wal
         self._period_ticks = max(1, int(DISK_SILENT_S * 1000 / tick_ms))
@@ -36,14 +36,14 @@ class Patience:
     def _bear_stall(self, count: int) -> None:
         """While this node stood still, heartbeats waited in its sockets.  So a stall counts as one
         missed heartbeat at most.  A node that always stalls still campaigns in the end."""
-        for shard in self._groups.values():
-            core = shard.core
-            is_awake = shard.driver.on_wake is None  # `Rest` excuses the others
-            if is_awake and not shard.leads and count > core.config.heartbeat_ticks:
+        for replica in self._groups.values():
+            core = replica.core
+            is_awake = replica.driver.on_wake is None  # `Quiescer` excuses the others
+            if is_awake and not replica.leads and count > core.config.heartbeat_ticks:
                 core.deadline += count - core.config.heartbeat_ticks
                 # The core would learn of the stall from a late timer, and excuse its disk.
                 if count > core.config.election_ticks and core.deadline > core.now + count:
-                    shard.stall = range(core.now, core.now + count)
+                    replica.stall = range(core.now, core.now + count)
 
     def _bear_disk(self, count: int) -> None:
         """Beside a snapshot or heavy writes, a sound disk can take longer than an election timeout
@@ -56,5 +56,5 @@ class Patience:
         is_busy = self._recent_bytes > (0 if self._is_busy else DISK_BUSY_BYTES)
         if is_busy != self._is_busy or len(self._groups) != self._groups_count:
             self._is_busy, self._groups_count = is_busy, len(self._groups)
-            for shard in self._groups.values():
-                shard.core.disk_slack_ticks = self._period_ticks if self._is_busy else 0
+            for replica in self._groups.values():
+                replica.core.disk_slack_ticks = self._period_ticks if self._is_busy else 0

@@ -36,7 +36,7 @@ class ShardTransport:
         self.peers.send(self.number, messages)
 
 
-def driver_of(
+def make_driver(
     config: ClusterConfig,
     name: str,
     spec: ShardLayout,

@@ -1,17 +1,17 @@
-"""What a `Shard` needs from its node, and what it reports."""
+"""What a `Replica` needs from its node, and what it reports."""
 
 from __future__ import annotations
 
 from typing import Any, NamedTuple, Protocol
 
 
-class Waiter(Protocol):
+class ReplyWaiter(Protocol):
     """Receives the reply to a command."""
 
     def resolve(self, reply: Any) -> None: ...
 
 
-class Clock(Protocol):
+class ReplicaClock(Protocol):
     """A shard's source of time.
 
     now_s       seconds of a clock that never goes back and runs while the process is stopped.
@@ -25,7 +25,7 @@ class Clock(Protocol):
         ...
 
 
-class Meter(Protocol):
+class CommandMeter(Protocol):
     """Counts commands; implemented by `metrics.Metrics`."""
 
     def commands(
@@ -33,7 +33,7 @@ class Meter(Protocol):
     ) -> None: ...
 
 
-class Unmetered:
+class NullMeter:
     """Counts nothing."""
 
     def commands(self, kind: str, outcome: str, count: int, seconds: float | None = None) -> None:

@@ -12,7 +12,7 @@ from typing import Any, Protocol
 from ringleader.consensus import driver
 
 
-class Command(Protocol):
+class RoutedCommand(Protocol):
     """The part of a command that routing needs.
 
     is_write    whether it may change the machine: then it goes through the log.
@@ -22,11 +22,11 @@ class Command(Protocol):
     def is_write(self) -> bool: ...
 
 
-class Commands(Protocol):
+class CommandTable(Protocol):
     """The table of a machine's commands; a module can be one."""
 
     def find(self, name: bytes, /) -> Any:
-        """The `Command` of this name, or None."""
+        """The `RoutedCommand` of this name, or None."""
         ...
 
     def may_grow(self, command: Any, args: list[bytes], /) -> bool:
@@ -34,14 +34,19 @@ class Commands(Protocol):
         ...
 
     def divided(
-        self, command: Any, args: list[bytes], shard_of_slot: Sequence[int], heirs: Sequence[int], /
+        self,
+        command: Any,
+        args: list[bytes],
+        shard_of_slot: Sequence[int],
+        children: Sequence[int],
+        /,
     ) -> tuple[list[tuple[int, list[bytes]]], Callable[[list[Any]], Any]]:
-        """For a command whose shard was split into `heirs`: its parts with their shards, and how
+        """For a command whose shard was split into `children`: its parts with their shards, and how
         their replies become one.  Raises `CommandError` if it cannot be divided."""
         ...
 
 
-class Machine(driver.StateMachine, Protocol):
+class ReplicaMachine(driver.StateMachine, Protocol):
     """A state machine with its own time.
 
     now         the latest time of any batch, in ms since 1970; it never goes back.

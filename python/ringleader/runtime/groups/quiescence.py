@@ -8,11 +8,16 @@ from typing import Annotated, Final, final
 
 import msgspec
 
-from ringleader.consensus.quiescence import Beat, Echo, Lull, Rest
+from ringleader.consensus.quiescence import (
+    CoalescedHeartbeat,
+    CoalescedResponse,
+    Quiescer,
+    QuiesceRequest,
+)
 from ringleader.errors import FormatError
 from ringleader.limits import SHARDS_MAX
 from ringleader.runtime.datadir.replica_ids import node_of
-from ringleader.runtime.groups.replica import Clock, Shard
+from ringleader.runtime.groups.replica import Replica, ReplicaClock
 
 #: The first byte of this module's node data.
 MARK: Final = b"r"
@@ -22,30 +27,34 @@ _BEATS_KEPT: Final = 32
 _BYTES_MAX: Final = 1024 * SHARDS_MAX
 
 _Bits = Annotated[bytes, msgspec.Meta(max_length=SHARDS_MAX // 8)]
-_Lulls = Annotated[list[Lull], msgspec.Meta(max_length=SHARDS_MAX)]
-_decode = msgspec.msgpack.Decoder(tuple[int, int, _Bits, _Lulls | None]).decode
+_Requests = Annotated[list[QuiesceRequest], msgspec.Meta(max_length=SHARDS_MAX)]
+_decode = msgspec.msgpack.Decoder(tuple[int, int, _Bits, _Requests | None]).decode
 
 
-def pack(message: Beat | Echo) -> bytes:
+def pack(message: CoalescedHeartbeat | CoalescedResponse) -> bytes:
     bits = message.groups.to_bytes((message.groups.bit_length() + 7) // 8, "little")
-    lulls = message.lulls if isinstance(message, Beat) else None
-    return MARK + msgspec.msgpack.encode((message.boot, message.tick, bits, lulls))
+    requests = message.requests if isinstance(message, CoalescedHeartbeat) else None
+    return MARK + msgspec.msgpack.encode((message.boot, message.tick, bits, requests))
 
 
-def unpack(data: bytes) -> Beat | Echo:
+def unpack(data: bytes) -> CoalescedHeartbeat | CoalescedResponse:
     """Raises `FormatError` for bytes that `pack` did not make."""
     if len(data) > _BYTES_MAX:
         raise FormatError(f"a beat of {len(data)} bytes is too long")
     try:
-        boot, tick, bits, lulls = _decode(data[len(MARK) :])
+        boot, tick, bits, requests = _decode(data[len(MARK) :])
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise FormatError(f"invalid beat: {error}") from error
     groups = int.from_bytes(bits, "little")
-    return Echo(boot, tick, groups) if lulls is None else Beat(boot, tick, groups, lulls)
+    return (
+        CoalescedResponse(boot, tick, groups)
+        if requests is None
+        else CoalescedHeartbeat(boot, tick, groups, requests)
+    )
 
 
 @final
-class Resting:
+class NodeQuiescence:
     """A `clock.Ticking` that stands for the drivers of all shards.
 
     Args:
@@ -56,41 +65,43 @@ class Resting:
 
     def __init__(
         self,
-        clock: Clock,
+        clock: ReplicaClock,
         election_ticks: int,
         heartbeat_ticks: int,
         boot: int,
         send: Callable[[str, bytes], object],
         is_allowed: Callable[[], bool],
     ) -> None:
-        self.rest = Rest(election_ticks, heartbeat_ticks, boot, node_of, self._pass, self._freshen)
+        self.quiescer = Quiescer(
+            election_ticks, heartbeat_ticks, boot, node_of, self._pass, self._freshen
+        )
         self._clock = clock
         self._send = send
         self._is_allowed = is_allowed
-        self._shards: dict[int, Shard] = {}
+        self._replicas: dict[int, Replica] = {}
         #: Tick -> a time before its beats left.
         self._beaten_s: dict[int, float] = {}
 
-    def add(self, shard: Shard) -> None:
-        self._shards[shard.number] = shard
-        self.rest.add(shard.number, shard.driver)
+    def add(self, replica: Replica) -> None:
+        self._replicas[replica.number] = replica
+        self.quiescer.add(replica.number, replica.driver)
 
     def remove(self, number: int) -> None:
-        self.rest.remove(number)
-        del self._shards[number]
+        self.quiescer.remove(number)
+        del self._replicas[number]
 
     def tick(self, count: int = 1) -> None:
-        self.rest.allow(self._is_allowed())
-        self.rest.tick(count)
+        self.quiescer.allow(self._is_allowed())
+        self.quiescer.tick(count)
 
     def receive(self, peer: str, data: bytes) -> None:
         """Handle node data that begins with `MARK`.  Raises `FormatError` if it is invalid."""
         message = unpack(data)
         self._clock.catch_up()
-        self.rest.receive(peer, message)
+        self.quiescer.receive(peer, message)
 
-    def _pass(self, peer: str, message: Beat | Echo) -> None:
-        if isinstance(message, Beat):
+    def _pass(self, peer: str, message: CoalescedHeartbeat | CoalescedResponse) -> None:
+        if isinstance(message, CoalescedHeartbeat):
             self._beaten_s.setdefault(message.tick, self._clock.now_s())
             if len(self._beaten_s) > _BEATS_KEPT:
                 del self._beaten_s[next(iter(self._beaten_s))]
@@ -98,5 +109,5 @@ class Resting:
 
     def _freshen(self, number: int, tick: int) -> None:
         """A leader that is cut off still serves READONLY reads, up to their bound."""
-        shard = self._shards[number]
-        shard.fresh_s = max(shard.fresh_s, self._beaten_s.get(tick, shard.fresh_s))
+        replica = self._replicas[number]
+        replica.fresh_s = max(replica.fresh_s, self._beaten_s.get(tick, replica.fresh_s))

@@ -13,7 +13,7 @@ other.  They need a quorum of the other replicas.
 
 If a shard has only one other replica, there is no such quorum.  But then every quorum included
 both.  So the other replica has every acknowledged entry and knows every leader, and the node may
-vote again at once, from an empty log (`Pair`).
+vote again at once, from an empty log (`TwoReplicaRejoin`).
 
 A file beside the log lists the shards that are still being fetched, so that a restart continues
 the work.  The file is written before the log is moved aside.  If the node stops in between, the
@@ -39,7 +39,7 @@ from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 
 if TYPE_CHECKING:
-    from ringleader.runtime.groups.replica import Shard
+    from ringleader.runtime.groups.replica import Replica
 
 #: Requests to a leader.  They concern the shard and the sender of the request.
 LEAVE: Final = b"MEMBER.LEAVE"
@@ -58,34 +58,34 @@ BEHIND_MAX: Final = 16
 # --- the leader's side -------------------------------------------------------------------------
 
 
-def grant(shard: Shard, name: str, wish: bytes) -> bytes:
+def grant(replica: Replica, name: str, action: bytes) -> bytes:
     """Take the next step towards a node's request.  Returns WAIT, or DONE if no step is left.
 
     Raises:
         RingleaderError: not possible now: ask again.
     """
-    core = shard.core
+    core = replica.core
     if core.is_changing:
         return WAIT
     membership = core.membership
-    if wish == LEAVE:
+    if action == LEAVE:
         if name not in membership.members:
             return DONE
-        shard.driver.change_config(ConfChange(remove=[name]))
+        replica.driver.change_config(ConfChange(remove=[name]))
         return WAIT
     if name in membership.voters:
         return DONE
     if name not in membership.members:
-        shard.driver.change_config(ConfChange(learners=[name]))
+        replica.driver.change_config(ConfChange(learners=[name]))
         return WAIT
     progress = core.progress.get(name)
     if progress is not None and progress.held() + BEHIND_MAX >= core.commit:
-        shard.driver.change_config(ConfChange(voters=[name]))
+        replica.driver.change_config(ConfChange(voters=[name]))
     return WAIT
 
 
 def serve(
-    shard: Shard | None,
+    replica: Replica | None,
     replicas: Iterable[str],
     name: str,
     request: PeerRequest,
@@ -100,25 +100,25 @@ def serve(
     """
 
     def refuse() -> None:
-        leader = "" if shard is None or shard.leader is None else str(shard.leader)
+        leader = "" if replica is None or replica.leader is None else str(replica.leader)
         respond(PeerResponse(request.id, "refused", b"", leader))
 
     def answer(outcome: Outcome) -> None:
-        assert shard is not None
-        if outcome.kind != "applied" or not shard.leads:
+        assert replica is not None
+        if outcome.kind != "applied" or not replica.leads:
             refuse()
             return
         reply = WAIT
         with contextlib.suppress(RingleaderError):  # another change is pending: the node asks again
-            reply = grant(shard, name, request.args[0])
+            reply = grant(replica, name, request.args[0])
         respond(PeerResponse(request.id, "done", pack(reply), ""))
 
-    if shard is None or name not in replicas:
+    if replica is None or name not in replicas:
         refuse()
         return
-    shard.clock.catch_up()
-    if shard.leads:
-        shard.driver.read(answer)
+    replica.clock.catch_up()
+    if replica.leads:
+        replica.driver.read(answer)
     else:
         refuse()
 
@@ -126,7 +126,7 @@ def serve(
 # --- the returning node's side -----------------------------------------------------------------
 
 
-def lacking(
+def groups_without_quorum(
     name: str, groups: Iterable[ShardLayout], is_up: Callable[[str], bool]
 ) -> dict[int, list[str]]:
     """For each group with too few other replicas to fetch from: those that are not up."""
@@ -139,8 +139,8 @@ def lacking(
     return found
 
 
-def in_words(lacks: Mapping[int, Iterable[str]]) -> str:
-    """What a node waits for, from the result of `lacking`."""
+def describe(lacks: Mapping[int, Iterable[str]]) -> str:
+    """What a node waits for, from the result of `groups_without_quorum`."""
     shards = [str(number) for number in sorted(lacks) if number < SHARDS_MAX]
     groups = [f"shard {', '.join(shards[:8])}{', ...' if shards[8:] else ''}"] if shards else []
     if CELL_GROUP in lacks:
@@ -152,7 +152,7 @@ def in_words(lacks: Mapping[int, Iterable[str]]) -> str:
     return f"it waits for the other replicas of {' and '.join(groups)} ({why})"
 
 
-class Returning(Protocol):
+class Rejoin(Protocol):
     """The return of one replica to its shard; `step()` is called every `PERIOD_S`."""
 
     number: int
@@ -161,7 +161,7 @@ class Returning(Protocol):
     def step(self) -> None: ...
 
 
-class Rejoining:
+class QuorumRejoin:
     """The return of one replica to a shard with two or more others.
 
     Args:
@@ -179,7 +179,7 @@ class Rejoining:
     def __init__(
         self,
         number: int,
-        wish: bytes,
+        action: bytes,
         others: Iterable[str],
         call: Callable[[str, PeerRequest, Callable[[PeerResponse], None]], Any],
         connected: Callable[[str], bool],
@@ -187,7 +187,7 @@ class Rejoining:
         on_joined: Callable[[int], None],
     ) -> None:
         self.number = number
-        self.wish = wish
+        self.action = action
         self.others = list(others)
         self.call = call
         self.connected = connected
@@ -206,7 +206,7 @@ class Rejoining:
             self._whom += 1
             return
         self._asking = True
-        self.call(whom, PeerRequest(0, self.number, "write", [self.wish], 2000), self._answered)
+        self.call(whom, PeerRequest(0, self.number, "write", [self.action], 2000), self._answered)
 
     def _answered(self, response: PeerResponse) -> None:
         self._asking = False
@@ -216,15 +216,15 @@ class Rejoining:
             else:
                 self._whom += 1
         elif response.reply == pack(DONE):
-            if self.wish == LEAVE:
-                self.wish = JOIN
+            if self.action == LEAVE:
+                self.action = JOIN
                 self.on_left(self.number)
             else:
                 self.is_done = True
                 self.on_joined(self.number)
 
 
-class Pair:
+class TwoReplicaRejoin:
     """The return of one replica to a shard with one other.
 
     Args:
@@ -240,15 +240,15 @@ class Pair:
     def __init__(
         self,
         number: int,
-        shard: Shard | None,
+        replica: Replica | None,
         other: str,
         call: Callable[[str, PeerRequest, Callable[[PeerResponse], None]], Any],
         is_whole: Callable[[str], bool],
-        begin: Callable[[int], Shard],
+        begin: Callable[[int], Replica],
         on_joined: Callable[[int], None],
     ) -> None:
         self.number = number
-        self.shard = shard
+        self.replica = replica
         self.other = other
         self.call = call
         self.is_whole = is_whole
@@ -262,17 +262,17 @@ class Pair:
         if self.is_done or self._asking or not self.is_whole(self.other):
             return
         self._asking = True
-        if self.shard is None:
+        if self.replica is None:
             request = PeerRequest(0, self.number, "write", [LEAVE], 2000)
             self.call(self.other, request, self._answered)
         else:
-            self.shard.driver.read(self._read)
+            self.replica.driver.read(self._read)
 
     def _answered(self, response: PeerResponse) -> None:
         self._asking = False
         # A node that still leads assumes that this node has its old log, until it steps down.
-        if self.shard is None and response.status == "refused" and not response.leader:
-            self.shard = self.begin(self.number)
+        if self.replica is None and response.status == "refused" and not response.leader:
+            self.replica = self.begin(self.number)
 
     def _read(self, outcome: Outcome) -> None:
         self._asking = False

@@ -10,7 +10,7 @@ A node pulls only while its client reads, and only a few pieces ahead.  So heart
 connection wait for little.  A stream outlives a change of the leader, but not its node.
 
 From level 5 on, a long array of any replies, such as that of a transaction, is a stream too.  The
-client's node pulls all of it in steps (`Relay.collected`), and then has the same array.
+client's node pulls all of it in steps (`StreamRelay.collected`), and then has the same array.
 
 A few streams get their first piece before their turn.  Otherwise each reply of a pipeline would
 cost a round trip of its own.
@@ -41,9 +41,15 @@ from ringleader.limits import (
     STREAMS_SERVED_MAX,
 )
 from ringleader.runtime.base import replies
-from ringleader.runtime.base.replies import CommandError, Handle, Reply, ReplyError, Stream
-from ringleader.runtime.base.scheduler import Job, Later, Steps, Work
-from ringleader.runtime.base.streams import Value, held_bytes, in_pieces, is_long, portions
+from ringleader.runtime.base.replies import (
+    CommandError,
+    Reply,
+    ReplyError,
+    ReplyStream,
+    StreamHandle,
+)
+from ringleader.runtime.base.scheduler import DeferredReply, Job, Scheduler, Steps
+from ringleader.runtime.base.streams import StringStream, held_bytes, in_pieces, is_long, portions
 from ringleader.runtime.datadir.level import FIRST, Level
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.peer import Done, Responder
@@ -52,18 +58,18 @@ from ringleader.runtime.peers.peer import Done, Responder
 NO_SHARD: Final = SHARDS_MAX
 _LEVEL: Final = 3
 _ARRAYS_LEVEL: Final = 5
-#: The `Stream.kind` of an array of any replies.
+#: The `ReplyStream.kind` of an array of any replies.
 ARRAY: Final = b"a"
 #: Precedes each packed part of such an array, and holds its size.
 _PART: Final = struct.Struct("<I")
 _COUNT, _NEXT, _KEEP = b"STREAM.COUNT", b"STREAM.NEXT", b"STREAM.KEEP"
-#: The id, `Stream.count` or -1, and `Stream.kind`.
+#: The id, `ReplyStream.count` or -1, and `ReplyStream.kind`.
 _HANDLE: Final = struct.Struct("<16sqc")
 _LOST: Final = "TRYAGAIN the leader was lost before it answered this read"
 _TOO_MANY: Final = ReplyError(f"TRYAGAIN the leader has {STREAMS_SERVED_MAX} long replies unread")
 
 
-def _held_bytes(stream: Stream) -> int:
+def _held_bytes(stream: ReplyStream) -> int:
     """The memory that a stream holds beside the store.  Measuring an array would take too long."""
     if stream.kind == ARRAY:
         return STREAM_VALUE_BYTES
@@ -71,11 +77,11 @@ def _held_bytes(stream: Stream) -> int:
 
 
 @final
-class _Loan:
+class _ExportedStream:
     """A stream that another node reads.  Each of its `pulls` has a time for its answer: a reader
     cannot tell a busy node from a lost one."""
 
-    def __init__(self, stream: Stream, now_s: Callable[[], float]) -> None:
+    def __init__(self, stream: ReplyStream, now_s: Callable[[], float]) -> None:
         self._now_s = now_s
         self.wanted_s = now_s()
         self.is_done = False
@@ -110,13 +116,13 @@ class _Loan:
 
 
 @final
-class _Array(Stream):
+class _Array(ReplyStream):
     """A long array of any replies, as a sequence of packed arrays of its next items."""
 
-    def __init__(self, items: list[Reply], lend: Callable[[Stream], Reply]) -> None:
+    def __init__(self, items: list[Reply], export: Callable[[ReplyStream], Reply]) -> None:
         super().__init__(len(items), ARRAY)
         self._portions = portions(items)
-        self._lend = lend
+        self._export = export
 
     def counted(self) -> Steps[int]:
         yield None
@@ -124,21 +130,21 @@ class _Array(Stream):
 
     def pieces(self) -> Iterator[bytes]:
         for items in self._portions:
-            packed = replies.pack(items, self._lend)
+            packed = replies.pack(items, self._export)
             yield from in_pieces([_PART.pack(len(packed)), packed])
 
 
 @final
-class _Borrowed(Stream):
+class _RemoteStream(ReplyStream):
     """A stream that another node holds."""
 
-    def __init__(self, relay: Relay, peer: str, handle: bytes) -> None:
+    def __init__(self, relay: StreamRelay, peer: str, handle: bytes) -> None:
         if len(handle) != _HANDLE.size or handle[-1] not in b"*%$" + ARRAY:
             raise FormatError("not the handle of a stream")
         self.id, count, kind = _HANDLE.unpack(handle)
         super().__init__(count if count >= 0 else None, kind)
         self.peer = peer
-        self.pulls: deque[Later] = deque()
+        self.pulls: deque[DeferredReply] = deque()
         self._relay = relay
 
     def counted(self) -> Steps[int]:
@@ -149,7 +155,7 @@ class _Borrowed(Stream):
             self.count = count
         return self.count
 
-    def pieces(self) -> Iterator[bytes | Later | None]:
+    def pieces(self) -> Iterator[bytes | DeferredReply | None]:
         relay, peer, pulls = self._relay, self.peer, self.pulls
         relay.on_read(self)
         offset = 0
@@ -169,7 +175,7 @@ class _Borrowed(Stream):
                 case _:
                     raise CommandError(_LOST)
 
-    def _answer(self, later: Later) -> Steps[Reply]:
+    def _answer(self, later: DeferredReply) -> Steps[Reply]:
         """The reply to a request; None if the peer, or the way to it, was too busy for it."""
         yield later
         status = later.reply.status
@@ -200,12 +206,12 @@ class RemoteWaiter:
             self.respond(PeerResponse(self.id, "unknown"))  # not packed: the reply would be dropped
         else:
             if is_long and len(reply) > STREAM_VALUE_BYTES:
-                reply = Value(reply)
+                reply = StringStream(reply)
             self.respond(PeerResponse(self.id, "done", self.pack(reply), ""))
 
 
 @final
-class Relay:
+class StreamRelay:
     """Both ends of one node.  `asked` counts its unanswered requests, by peer."""
 
     def __init__(
@@ -213,45 +219,47 @@ class Relay:
         call: Callable[[str, PeerRequest, Done], bool],
         connected: Callable[[str], bool],
         now_s: Callable[[], float],
-        work: Work,
+        scheduler: Scheduler,
         level: Level | None,
     ) -> None:
         self._call = call
         self.connected = connected
         self._now_s = now_s
-        self._work = work
+        self._scheduler = scheduler
         self.level = level or Level(FIRST)
-        self.loans: dict[bytes, _Loan] = {}
-        self._lent_bytes = 0
+        self.exported: dict[bytes, _ExportedStream] = {}
+        self._exported_bytes = 0
         self.asked: Counter[str] = Counter()
-        self._borrowed: WeakSet[_Borrowed] = WeakSet()
+        self._remote_streams: WeakSet[_RemoteStream] = WeakSet()
         #: Streams that nobody reads yet: with their first pull, and without it, oldest first.
-        self._early: WeakSet[_Borrowed] = WeakSet()
-        self._unasked: WeakValueDictionary[bytes, _Borrowed] = WeakValueDictionary()
+        self._early: WeakSet[_RemoteStream] = WeakSet()
+        self._unasked: WeakValueDictionary[bytes, _RemoteStream] = WeakValueDictionary()
         self._due_s = 0.0
 
-    def lend(self, stream: Stream) -> Reply:
+    def export(self, stream: ReplyStream) -> Reply:
         """What to send instead of a stream.  An older release needs all of it at once."""
         if self.level.active < _LEVEL:
             return stream.whole()
         if _held_bytes(stream) and not self._has_room:
             return stream.whole()
-        if len(self.loans) >= STREAMS_SERVED_MAX:
+        if len(self.exported) >= STREAMS_SERVED_MAX:
             return _TOO_MANY
         id = os.urandom(16)  # means nothing after a restart
-        self.loans[id] = loan = _Loan(stream, self._now_s)
-        self._lent_bytes += loan.held_bytes
-        return Handle(_HANDLE.pack(id, -1 if stream.count is None else stream.count, stream.kind))
+        self.exported[id] = source = _ExportedStream(stream, self._now_s)
+        self._exported_bytes += source.held_bytes
+        return StreamHandle(
+            _HANDLE.pack(id, -1 if stream.count is None else stream.count, stream.kind)
+        )
 
     @property
     def _has_room(self) -> bool:
         """Whether a reply that could also be sent whole may be lent.  The others need room too."""
-        has_slot = len(self.loans) < STREAMS_SERVED_MAX // 2
-        return has_slot and self._lent_bytes < STREAM_VALUES_BYTES_MAX
+        has_slot = len(self.exported) < STREAMS_SERVED_MAX // 2
+        return has_slot and self._exported_bytes < STREAM_VALUES_BYTES_MAX
 
     def _end(self, id: bytes) -> None:
-        if loan := self.loans.pop(id, None):
-            self._lent_bytes -= loan.held_bytes
+        if source := self.exported.pop(id, None):
+            self._exported_bytes -= source.held_bytes
 
     def pack(self, reply: Reply) -> bytes:
         """Pack a reply for another node.  What would take long is lent as a stream instead."""
@@ -261,18 +269,18 @@ class Relay:
             and self._has_room
             and is_long(reply, STREAM_ARRAY_ITEMS)
         ):
-            reply = _Array(reply, self.lend)
-        return replies.pack(reply, self.lend)
+            reply = _Array(reply, self.export)
+        return replies.pack(reply, self.export)
 
-    def collected(self, stream: Stream) -> Steps[list[Reply]]:
+    def collected(self, stream: ReplyStream) -> Steps[list[Reply]]:
         """Pull all items of a borrowed stream of the kind `ARRAY`.
 
         Raises:
             CommandError: its node was lost.
             FormatError: its bytes are invalid.
         """
-        assert isinstance(stream, _Borrowed)
-        borrow = partial(self.borrow, stream.peer, stream.args)
+        assert isinstance(stream, _RemoteStream)
+        open_remote = partial(self.open_remote, stream.peer, stream.args)
         items: list[Reply] = []
         data = bytearray()
         for piece in stream.pieces():
@@ -284,7 +292,7 @@ class Relay:
                 end = _PART.size + _PART.unpack_from(data)[0]
                 if len(data) < end:
                     break
-                part = replies.unpack(data[_PART.size : end], borrow)
+                part = replies.unpack(data[_PART.size : end], open_remote)
                 if part.__class__ is not list or len(items) + len(part) > (stream.count or 0):
                     raise FormatError("a part of a long array is no array, or is too long")
                 items += part
@@ -294,17 +302,17 @@ class Relay:
             raise FormatError("a long array ends early")
         return items
 
-    def borrow(self, peer: str, args: list[bytes], handle: bytes) -> Stream:
+    def open_remote(self, peer: str, args: list[bytes], handle: bytes) -> ReplyStream:
         """The stream for a handle in the reply to `args`."""
-        stream = _Borrowed(self, peer, handle)
+        stream = _RemoteStream(self, peer, handle)
         stream.args = args
-        self._borrowed.add(stream)
+        self._remote_streams.add(stream)
         if stream.count is not None:
             self._unasked[stream.id] = stream
             self._pull_early()
         return stream
 
-    def on_read(self, stream: _Borrowed) -> None:
+    def on_read(self, stream: _RemoteStream) -> None:
         """From now on, the stream pulls by itself."""
         self._unasked.pop(stream.id, None)
         self._early.discard(stream)
@@ -318,9 +326,9 @@ class Relay:
             self._early.add(stream)
             stream.pulls.append(self.ask(stream.peer, _NEXT, stream.id))
 
-    def ask(self, peer: str, *args: bytes) -> Later:
+    def ask(self, peer: str, *args: bytes) -> DeferredReply:
         """Send a request.  The result is resolved with its `PeerResponse`."""
-        later = Later()
+        later = DeferredReply()
 
         def done(response: PeerResponse) -> None:
             self.asked[peer] -= 1
@@ -336,30 +344,32 @@ class Relay:
         """Answer a request for `NO_SHARD`."""
         match request.args:
             case [name, *ids] if name == _KEEP:
-                for id in self.loans.keys() & ids:
-                    self.loans[id].wanted_s = self._now_s()
+                for id in self.exported.keys() & ids:
+                    self.exported[id].wanted_s = self._now_s()
                 respond(PeerResponse(request.id, "done", replies.pack(None)))
-            case [name, id] if name in (_COUNT, _NEXT) and id in self.loans:
-                loan = self.loans[id]
-                loan.wanted_s = self._now_s()
-                loan.pulls.append((request, respond, loan.wanted_s + STREAM_PULL_SECONDS))
-                if len(loan.pulls) == 1:
-                    self._work.add(self._send(id, loan))
+            case [name, id] if name in (_COUNT, _NEXT) and id in self.exported:
+                source = self.exported[id]
+                source.wanted_s = self._now_s()
+                source.pulls.append((request, respond, source.wanted_s + STREAM_PULL_SECONDS))
+                if len(source.pulls) == 1:
+                    self._scheduler.add(self._send(id, source))
             case _:
                 respond(PeerResponse(request.id, "unknown"))
 
-    def _send(self, id: bytes, loan: _Loan) -> Job:
+    def _send(self, id: bytes, source: _ExportedStream) -> Job:
         try:
-            while loan.pulls:
-                request, respond, due_s = loan.pulls[0]
-                reply = yield from (loan.count if request.args[0] == _COUNT else loan.piece)(due_s)
+            while source.pulls:
+                request, respond, due_s = source.pulls[0]
+                reply = yield from (source.count if request.args[0] == _COUNT else source.piece)(
+                    due_s
+                )
                 respond(PeerResponse(request.id, "done", replies.pack(reply)))
-                loan.pulls.popleft()
+                source.pulls.popleft()
         except CommandError:
-            loan.is_done = True
-            for request, respond, _ in loan.pulls:
+            source.is_done = True
+            for request, respond, _ in source.pulls:
                 respond(PeerResponse(request.id, "unknown"))
-        if loan.is_done:
+        if source.is_done:
             self._end(id)
 
     def tick(self, now_s: float) -> None:
@@ -367,11 +377,11 @@ class Relay:
         if now_s < self._due_s:
             return
         self._due_s = now_s + STREAM_IDLE_SECONDS / 10
-        for id, loan in list(self.loans.items()):
-            if now_s - loan.wanted_s > STREAM_IDLE_SECONDS:
+        for id, source in list(self.exported.items()):
+            if now_s - source.wanted_s > STREAM_IDLE_SECONDS:
                 self._end(id)
         wanted: dict[str, list[bytes]] = {}
-        for stream in self._borrowed:
+        for stream in self._remote_streams:
             wanted.setdefault(stream.peer, []).append(stream.id)
         for peer, ids in wanted.items():
             self.ask(peer, _KEEP, *ids)

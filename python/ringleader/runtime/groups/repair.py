@@ -10,7 +10,7 @@ from structlog.typing import FilteringBoundLogger
 
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.datadir.replica_ids import node_of
-from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.state import Replica
 
 #: From this level on, every node understands the messages of `consensus.repair`.
 ANNOUNCED: Final = 5
@@ -19,13 +19,13 @@ PERIOD_MS: Final = 250
 
 
 @final
-class Repairs:
+class RepairMonitor:
     """A `clock.Ticking` that watches the replicas in `groups`, and tells them whether the level
     allows the messages of a repair.  `label` names a group for the log."""
 
     def __init__(
         self,
-        groups: Mapping[int, Shard],
+        groups: Mapping[int, Replica],
         level: Level,
         logger: FilteringBoundLogger,
         label: Callable[[int], str],
@@ -51,17 +51,17 @@ class Repairs:
         before, self._seen = self._seen, {}
         lost: defaultdict[str, list[str]] = defaultdict(list)
         repaired: defaultdict[str, list[str]] = defaultdict(list)
-        for number, shard in self._groups.items():
-            core = shard.core
+        for number, replica in self._groups.items():
+            core = replica.core
             core.announces_loss = announces
             for member, losses in core.losses.items():
                 # A node that leads no longer cannot know how the repair of another one ends.
-                replica = core if member == core.id else core.progress.get(member)
-                self._seen[number, member] = losses, replica is not None and replica.repairing
+                state = core if member == core.id else core.progress.get(member)
+                self._seen[number, member] = losses, state is not None and state.repairing
                 logged, was_repairing = before.get((number, member), (0, False))
                 if losses != logged:
                     lost[node_of(member)].append(self._label(number))
-                if (was_repairing or losses != logged) and replica and not replica.repairing:
+                if (was_repairing or losses != logged) and state and not state.repairing:
                     repaired[node_of(member)].append(self._label(number))
         for name, labels in lost.items():
             self._logger.error(

@@ -3,7 +3,7 @@
     commands of a turn ─► queue ─► a batch ─► Driver.propose ─► (log, disk, peers) ─► Machine.apply
     waiters ◄──────────────────── replies of the batch ◄────────────────────────────────────┘
 
-A `Shard` does no I/O and has no clock of its own: the node and the simulator call it.  It
+A `Replica` does no I/O and has no clock of its own: the node and the simulator call it.  It
 guarantees:
 
  1. For a write or an ordered command, `waiter.resolve(reply)` is called once, and only after the
@@ -18,14 +18,16 @@ guarantees:
  6. `read_stale` answers only from a state that has every write acknowledged more than `lag_max_s`
     ago.  The replica learns its age by occasional reads through the leader (*probes*): a read index
     requested at time t covers every write acknowledged before t.
- 7. No command waits here for longer than the patience of `end_waits`, plus two of its periods.
+ 7. No command waits here for longer than the patience of `time_out_commands`, plus two of
+ its periods.
  8. A command meets only a machine of the `generation` that it was routed by.  Else it is refused.
 
 A leader's time is its wall clock.  After a leader with a fast clock, the store's time may be ahead
 of it.  Time then continues from the store's, slowed by `CLOCK_SLEW`, until the wall clock has
 caught up (`time_ms`).
 
-Before a lease is trusted, `Clock.catch_up()` reports all elapsed ticks to all drivers.  So reads
+Before a lease is trusted, `ReplicaClock.catch_up()` reports all elapsed ticks to all
+drivers.  So reads
 are safe however long the process was stopped.
 """
 
@@ -61,21 +63,36 @@ from ringleader.limits import (
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.datadir.replica_ids import node_of
 from ringleader.runtime.groups import transferee
-from ringleader.runtime.groups.arrivals import Arrivals
-from ringleader.runtime.groups.interfaces import Clock, Meter, ReplicaStatus, Unmetered, Waiter
-from ringleader.runtime.groups.machine import Command, Machine
+from ringleader.runtime.groups.arrivals import ArrivalTimes
+from ringleader.runtime.groups.interfaces import (
+    CommandMeter,
+    NullMeter,
+    ReplicaClock,
+    ReplicaStatus,
+    ReplyWaiter,
+)
+from ringleader.runtime.groups.machine import ReplicaMachine, RoutedCommand
 from ringleader.runtime.groups.reads import ReadBudget, stale_error
 from ringleader.runtime.groups.routing import PENDING, Origin
 
-__all__ = ["BUSY", "UNSPEAKABLE", "Args", "Clock", "Meter", "ReplicaStatus", "Shard", "Waiter"]
+__all__ = [
+    "BUSY",
+    "REPLY_LOST",
+    "Args",
+    "CommandMeter",
+    "Replica",
+    "ReplicaClock",
+    "ReplicaStatus",
+    "ReplyWaiter",
+]
 
 #: The command was not executed: the queue is full.
 BUSY = ReplyError("TRYAGAIN too many commands wait for this shard: try again later")
 #: The command was executed, but its reply cannot be delivered.
-UNSPEAKABLE = ReplyError("UNCERTAIN internal error: this command took effect, its reply is lost")
+REPLY_LOST = ReplyError("UNCERTAIN internal error: this command took effect, its reply is lost")
 
 Args = list[bytes]
-_Read: TypeAlias = tuple[Command, Args, Waiter, Origin | None]
+_Read: TypeAlias = tuple[RoutedCommand, Args, ReplyWaiter, Origin | None]
 
 _log = structlog.get_logger("ringleader.shard")
 
@@ -92,78 +109,78 @@ class _Batch:
         "is_new",
         "last",
         "origins",
-        "shard",
+        "replica",
         "waiters",
     )
 
     def __init__(
         self,
-        shard: Shard,
+        replica: Replica,
         commands: list[Args],
-        waiters: list[Waiter],
+        waiters: list[ReplyWaiter],
         origins: list[Origin | None],
         last: int,
         begun_s: float,
     ) -> None:
-        self.shard = shard
+        self.replica = replica
         self.commands = commands
         self.waiters = waiters
         self.origins = origins
         self.last = last
         self.begun_s = begun_s
-        self.generation = shard.generation
+        self.generation = replica.generation
         #: True until `Driver.propose` returns.
         self.is_new = True
         self.ended = False
-        self.is_given_back = False
+        self.is_refused = False
 
     def done(self, outcome: Outcome) -> None:
         if self.ended:
-            return  # `end_waits` came first
-        shard = self.shard
-        shard.inflight -= 1
-        if not shard.inflight:
-            shard.machine.answering = False
+            return  # `time_out_commands` came first
+        replica = self.replica
+        replica.inflight -= 1
+        if not replica.inflight:
+            replica.machine.answering = False
         self.ended = True
         count = len(self.commands)
         kind = outcome.kind
-        is_too_much = kind == "refused" and self.is_new and shard.is_pressed
-        if self.generation != shard.machine.generation and [*outcome.results] == [None]:
+        is_too_much = kind == "refused" and self.is_new and replica.is_backpressured
+        if self.generation != replica.machine.generation and [*outcome.results] == [None]:
             kind = "refused"  # a split came before it in the log
         if kind == "refused" and not is_too_much:
-            self.is_given_back = shard._is_giving_back = True
-        given_back: list[_Batch] = []
-        batches = shard._batches
+            self.is_refused = replica._has_refused_batch = True
+        refused_batches: list[_Batch] = []
+        batches = replica._batches
         while batches and batches[0].ended:
-            if batches[0].is_given_back and shard.inflight:
+            if batches[0].is_refused and replica.inflight:
                 break  # the queue goes back with it, and must not overtake later batches
             batch = batches.popleft()
-            shard.settled = batch.last
-            if batch.is_given_back:
-                given_back.append(batch)
+            replica.settled = batch.last
+            if batch.is_refused:
+                refused_batches.append(batch)
         if kind == "applied":
-            took_s = shard.clock.now_s() - self.begun_s
-            shard.meter.commands("write", "ok", count, took_s)
-            shard._answer(self.waiters, outcome.results[0])
+            took_s = replica.clock.now_s() - self.begun_s
+            replica.meter.commands("write", "ok", count, took_s)
+            replica._answer(self.waiters, outcome.results[0])
         elif is_too_much:
-            shard.meter.commands("write", "refused", count)
-            shard._answer(self.waiters, [BUSY] * count)
+            replica.meter.commands("write", "refused", count)
+            replica._answer(self.waiters, [BUSY] * count)
         elif kind == "unknown":
-            shard.meter.commands("write", "unknown", count)
-            shard.on_unknown(shard, self.commands, self.waiters)
-        if given_back:
-            shard._give_back(given_back)
-        if shard.queued:
-            shard.on_dirty(shard)
+            replica.meter.commands("write", "unknown", count)
+            replica.on_unknown(replica, self.commands, self.waiters)
+        if refused_batches:
+            replica._refuse_batches(refused_batches)
+        if replica.queued:
+            replica.on_dirty(replica)
 
 
-class Shard:
+class Replica:
     """One replica of a shard; see the module's docstring.
 
     Args:
         number: the shard's number, the same on all nodes.
         driver: the group's driver, whose state machine is `machine`.
-        clock: see `Clock`.
+        clock: see `ReplicaClock`.
         on_dirty: called with the shard when it needs a `flush()` soon.
         on_refused: called with the shard, commands, their waiters and origins, and a time by which
             they had arrived; see rule 2.
@@ -175,7 +192,7 @@ class Shard:
         sequence    number of the last queued command; the first is 1.
         settled     all commands up to this number have an outcome.
         inflight    number of batches without an outcome.
-        reads, stale_reads      answered at once since `count_reads`.
+        reads, stale_reads      answered at once since `report_reads`.
         fresh_s     everything acknowledged before this time is in the store.
         generation  by which the caller routes.  Change it only when `drain` returns True.
         stall       the ticks of the node's last long stall that the core has not noticed.
@@ -185,13 +202,15 @@ class Shard:
         self,
         number: int,
         driver: Driver,
-        machine: Machine,
-        clock: Clock,
+        machine: ReplicaMachine,
+        clock: ReplicaClock,
         *,
-        on_dirty: Callable[[Shard], None],
-        on_refused: Callable[[Shard, list[Args], list[Waiter], list[Origin | None], float], None],
-        on_unknown: Callable[[Shard, list[Args], list[Waiter]], None],
-        meter: Meter | None = None,
+        on_dirty: Callable[[Replica], None],
+        on_refused: Callable[
+            [Replica, list[Args], list[ReplyWaiter], list[Origin | None], float], None
+        ],
+        on_unknown: Callable[[Replica, list[Args], list[ReplyWaiter]], None],
+        meter: CommandMeter | None = None,
         has_time: Callable[[], bool] = lambda: True,
     ) -> None:
         self.number = number
@@ -202,7 +221,7 @@ class Shard:
         self.on_dirty = on_dirty
         self.on_refused = on_refused
         self.on_unknown = on_unknown
-        self.meter: Meter = meter if meter is not None else Unmetered()
+        self.meter: CommandMeter = meter if meter is not None else NullMeter()
         self.generation = 0
         self._led_by: NodeId | None = None
         self._leader: NodeId | None = None
@@ -218,10 +237,10 @@ class Shard:
         self.stall = range(0)
         machine.answering = False  # True only while a batch is in flight
         self._commands: list[Args] = []
-        self._waiters: list[Waiter] = []
+        self._waiters: list[ReplyWaiter] = []
         self._origins: list[Origin | None] = []
         #: A batch was refused.  It is reported when all other batches have ended.
-        self._is_giving_back = False
+        self._has_refused_batch = False
         #: A time of the store, and `now_s` at that moment; used while the wall clock is behind.
         self._reached_ms = 0
         self._reached_s = 0.0
@@ -233,9 +252,9 @@ class Shard:
         self._waiting: list[list[_Read]] = []
         #: When each of these lists began.
         self._waiting_s: list[float] = []
-        self._arrivals = Arrivals()
+        self._arrivals = ArrivalTimes()
         #: Stale reads that wait for a probe: (args, waiter, lag_max_s, since when).
-        self._stale: list[tuple[Args, Waiter, float, float]] = []
+        self._stale: list[tuple[Args, ReplyWaiter, float, float]] = []
         #: The earliest time for another probe, unless the last one is answered.
         self._probe_due_s = 0.0
         self._expiring = False
@@ -277,12 +296,12 @@ class Shard:
         return self.driver.restoring
 
     @property
-    def is_astray(self) -> bool:
+    def has_wrong_generation(self) -> bool:
         """Whether the machine's slots are not those that the caller routes here (rule 8)."""
         return self.generation != self.machine.generation
 
     @property
-    def rests(self) -> bool:
+    def is_quiesced(self) -> bool:
         """Whether the group rests (`consensus.quiescence`), and nothing here needs attending."""
         is_used = self.reads or self.stale_reads or self._stale
         return self.driver.on_wake is not None and not is_used
@@ -294,7 +313,7 @@ class Shard:
 
     def status(self) -> ReplicaStatus:
         core, last = self.core, self.last_index
-        held = self.held() if self.leads else {}
+        held = self.match_indexes() if self.leads else {}
         return ReplicaStatus(
             role=core.role,
             term=core.term,
@@ -305,7 +324,7 @@ class Shard:
         )
 
     @property
-    def is_pressed(self) -> bool:
+    def is_backpressured(self) -> bool:
         """Whether the proposal just refused was refused because too much is in flight."""
         core = self.core
         return (
@@ -323,11 +342,11 @@ class Shard:
         return len(self._commands)
 
     @property
-    def frontier(self) -> int:
+    def projected_sequence(self) -> int:
         """The value of `sequence` if all waiting reads were moved into the queue now."""
         return self.sequence + sum(map(len, self._waiting))
 
-    def owes(self, after: int) -> bool:
+    def has_unanswered(self, after: int) -> bool:
         """Whether a caller whose last command has this number may have unanswered ones here."""
         return after > self.settled and (self.settled < self.sequence or bool(self._waiting))
 
@@ -337,22 +356,22 @@ class Shard:
         """Handle messages from the group's other replicas, in order."""
         self.driver.receive_all(messages)
 
-    def held(self) -> dict[str, int]:
+    def match_indexes(self) -> dict[str, int]:
         """For a leader: the index up to which each other node is known to hold the whole log."""
         return {node_of(peer.id): peer.held() for peer in self.core.progress.values()}
 
-    def heir(self, names: Iterable[str]) -> str | None:
+    def best_transferee(self, names: Iterable[str]) -> str | None:
         """The one of these nodes that should lead next; see `transferee.best`."""
         return transferee.best(self.core, names)
 
-    def transfer(self, heir: str) -> None:
+    def transfer(self, target: str) -> None:
         """Hand leadership to the replica on another node.
 
         Raises:
             RingleaderError: this replica does not lead, or the heir cannot.
         """
         voters = self.core.membership.voters
-        self.driver.transfer(next((id for id in voters if node_of(id) == heir), heir))
+        self.driver.transfer(next((id for id in voters if node_of(id) == target), target))
 
     def when_current(self, call: Callable[[], None]) -> None:
         """Call once reading the machine is linearizable: maybe at once, or never."""
@@ -362,13 +381,14 @@ class Shard:
         else:
             self.driver.read(lambda outcome: call() if outcome.kind == "applied" else None)
 
-    def bear_delays(self, ticks: int) -> None:
+    def set_election_slack(self, ticks: int) -> None:
         """Start elections this much later: messages take longer than configured."""
         self.core.slack_ticks = ticks
 
-    def bear_bulk(self, sender: str, ticks: int) -> None:
+    def allow_for_large_frame(self, sender: str, ticks: int) -> None:
         """Heartbeats and their answers wait behind a very large frame.  A leader allows for that
-        until `bear_delays`, a follower of `sender` until its next heartbeat.  No lease grows."""
+        until `set_election_slack`, a follower of `sender` until its next heartbeat.  No
+        lease grows."""
         core = self.core
         if self.leads:
             core.slack_ticks = max(core.slack_ticks, ticks)
@@ -407,7 +427,7 @@ class Shard:
 
     # --- commands ------------------------------------------------------------------------------
 
-    def enqueue(self, args: Args, waiter: Waiter, origin: Origin | None = None) -> int:
+    def enqueue(self, args: Args, waiter: ReplyWaiter, origin: Origin | None = None) -> int:
         """Queue a command.  Returns its sequence number, or 0 if the queue is full.
 
         Commands take effect in the order of the calls.  `origin` is passed to `on_refused`.
@@ -425,9 +445,11 @@ class Shard:
         self.sequence += 1
         return self.sequence
 
-    def enqueue_all(self, commands: list[Args], waiters: Sequence[Waiter], origin: Origin) -> int:
+    def enqueue_all(
+        self, commands: list[Args], waiters: Sequence[ReplyWaiter], origin: Origin
+    ) -> int:
         """`enqueue` for several commands of one caller: all of them are queued, or none."""
-        waiting_count = self.frontier - self.sequence  # they may go first
+        waiting_count = self.projected_sequence - self.sequence  # they may go first
         if len(self._commands) + waiting_count + len(commands) > SHARD_QUEUE_COMMANDS_MAX:
             return 0
         self.enqueue(commands[0], waiters[0], origin)
@@ -454,13 +476,14 @@ class Shard:
 
     def read(
         self,
-        command: Command,
+        command: RoutedCommand,
         args: Args,
-        waiter: Waiter,
+        waiter: ReplyWaiter,
         after: int = 0,
         origin: Origin | None = None,
     ) -> Any:
-        """The reply to a linearizable read, or PENDING.  After PENDING, note `frontier` and pass it
+        """The reply to a linearizable read, or PENDING.  After PENDING, note
+        `projected_sequence` and pass it
         as `after` in the same caller's next read.
 
         Args:
@@ -475,7 +498,7 @@ class Shard:
         if behind and self.settled < self.sequence:
             return PENDING if self.enqueue(args, waiter, origin) else BUSY
         if (behind and self._waiting) or self._budget.is_spent or not self.driver.reads_now():
-            waiting_count = self.frontier - self.sequence
+            waiting_count = self.projected_sequence - self.sequence
             if waiting_count + len(self._commands) >= SHARD_QUEUE_COMMANDS_MAX:
                 return BUSY  # they may all have to go through the queue
             if not self._reads:
@@ -517,10 +540,10 @@ class Shard:
             reads, self._reads = self._reads, []
             self.driver.read(lambda outcome: self._read_all(reads, outcome))
         now_s = self.clock.now_s()
-        while self._commands and not self._is_giving_back:
+        while self._commands and not self._has_refused_batch:
             if self.generation != self.machine.generation:
                 if not self.inflight:
-                    self._give_back([])
+                    self._refuse_batches([])
                 break
             if self.inflight and (
                 self.inflight >= SHARD_BATCHES_MAX
@@ -570,9 +593,9 @@ class Shard:
         self.driver.propose((payload,), batch.done)
         batch.is_new = False
 
-    def _give_back(self, batches: list[_Batch]) -> None:
+    def _refuse_batches(self, batches: list[_Batch]) -> None:
         """Report these batches as refused, and all queued commands with them."""
-        self._is_giving_back = False
+        self._has_refused_batch = False
         for batch in batches:
             self.meter.commands("write", "refused", len(batch.commands))
             since_s = self._arrivals.of(batch.last - len(batch.commands) + 1, batch.begun_s)
@@ -587,7 +610,7 @@ class Shard:
         since_s = self._arrivals.of(self.sequence - len(commands) + 1, self.clock.now_s())
         self.on_refused(self, commands, waiters, origins, since_s)
 
-    def _answer(self, waiters: list[Waiter], replies: list[Any]) -> None:
+    def _answer(self, waiters: list[ReplyWaiter], replies: list[Any]) -> None:
         """Give each waiter its reply.  If one raises, the others still get theirs."""
         if len(waiters) != len(replies):
             raise MisuseError(f"{len(replies)} replies for {len(waiters)} commands")
@@ -600,11 +623,11 @@ class Shard:
             except Exception as error:
                 self.on_fault(waiter, error)
 
-    def on_fault(self, waiter: Waiter, error: Exception) -> None:
+    def on_fault(self, waiter: ReplyWaiter, error: Exception) -> None:
         """Log that a waiter raised.  That is a bug, but no reason to stop the shard."""
         _log.error("could not deliver a reply", shard=self.number, exc_info=error)
         with contextlib.suppress(Exception):
-            waiter.resolve(UNSPEAKABLE)
+            waiter.resolve(REPLY_LOST)
 
     def _read_all(self, reads: list[_Read], outcome: Outcome) -> None:
         """Handle the outcome of a read barrier."""
@@ -612,7 +635,7 @@ class Shard:
             return  # they were answered, or went into the queue
         waiting = self._waiting
         refused = outcome.kind != "applied"
-        refused |= self.is_astray
+        refused |= self.has_wrong_generation
         # This barrier also covers earlier reads, which are answered first.  If it was refused, all
         # reads are refused in order, so that no later one overtakes.
         at = next(place for place, other in enumerate(waiting) if other is reads)
@@ -650,7 +673,7 @@ class Shard:
 
     # --- stale reads ---------------------------------------------------------------------------
 
-    def read_stale(self, args: Args, waiter: Waiter, lag_max_s: float) -> Any:
+    def read_stale(self, args: Args, waiter: ReplyWaiter, lag_max_s: float) -> Any:
         """Read from this replica, at most `lag_max_s` behind.  Returns the reply or PENDING."""
         now_s = self.clock.now_s()
         age_s = now_s - self.fresh_s
@@ -659,7 +682,7 @@ class Shard:
             age_s = now_s - self.fresh_s  # a lease answers the probe at once
         is_whole = not self.driver.restoring and not self.driver.defers(self._read_fresh)
         is_ready = is_whole and not self._budget.is_spent and self.driver.failed is None
-        if age_s <= lag_max_s and is_ready and not self.is_astray:
+        if age_s <= lag_max_s and is_ready and not self.has_wrong_generation:
             self.stale_reads += 1
             return self._read_here(args)
         if len(self._stale) >= SHARD_QUEUE_COMMANDS_MAX:
@@ -674,8 +697,8 @@ class Shard:
         self._budget.charge(self.clock.now_s() - since_s)
         return reply
 
-    def _answer_stale(self, args: Args, waiter: Waiter) -> None:
-        if self.is_astray:  # a leader answers it, as if it had come alone
+    def _answer_stale(self, args: Args, waiter: ReplyWaiter) -> None:
+        if self.has_wrong_generation:  # a leader answers it, as if it had come alone
             self.on_refused(self, [args], [waiter], [Origin(0.0)], self.clock.now_s())
         else:
             self._answer([waiter], [self._read_here(args)])
@@ -715,26 +738,26 @@ class Shard:
             else:
                 self._stale.append(item)
 
-    def end_waits(self, patience_s: float) -> None:
+    def time_out_commands(self, timeout_s: float) -> None:
         """Rule 7.  Called with `poll`.  The driver's own timeout does not cover the queue."""
         now_s = self.clock.now_s()
-        old_s = now_s - patience_s
+        old_s = now_s - timeout_s
         self._arrivals.note(self.sequence, now_s, self.settled)
         while self._batches and self._arrivals.of(self.settled + 1, now_s) < old_s:
             next(each for each in self._batches if not each.ended).done(Outcome("unknown"))
         if self._arrivals.of(self.settled + 1, now_s) < old_s:
-            self._give_back([])
+            self._refuse_batches([])
         if self._waiting and self._waiting_s[0] < old_s:
             self._read_all(self._waiting[0], Outcome("refused"))
         if self._stale:
             self._probe(now_s)  # the last one may have been lost, or refused before the read came
-            self._refuse_stale(now_s, patience_s)
+            self._refuse_stale(now_s, timeout_s)
 
-    def _refuse_stale(self, now_s: float, patience_s: float = math.inf) -> None:
+    def _refuse_stale(self, now_s: float, timeout_s: float = math.inf) -> None:
         waiting, self._stale = self._stale, []
         for item in waiting:
             _, waiter, lag_max_s, since_s = item
-            if now_s - since_s > min(lag_max_s, patience_s):
+            if now_s - since_s > min(lag_max_s, timeout_s):
                 waiter.resolve(self._too_old(lag_max_s))
             else:
                 self._stale.append(item)
@@ -743,7 +766,7 @@ class Shard:
         self.meter.commands("stale_read", "refused", 1)
         return stale_error(self.number, self.driver, self.clock.now_s() - self.fresh_s, lag_max_s)
 
-    def count_reads(self) -> None:
+    def report_reads(self) -> None:
         """Report the reads since the last call to the meter."""
         if self.reads:
             self.meter.commands("read", "ok", self.reads)
@@ -769,12 +792,12 @@ class Shard:
         return now_ms
 
     @property
-    def has_due(self) -> bool:
+    def has_expired_keys(self) -> bool:
         """Whether this replica leads, and has keys to remove."""
         due_ms = self.machine.next_due_ms if self.leads and self.failed is None else None
         return due_ms is not None and due_ms <= self.time_ms()
 
-    def pass_time(self, done: Callable[[Outcome], None]) -> None:
+    def propose_expiry(self, done: Callable[[Outcome], None]) -> None:
         """Propose an empty batch, which removes some due keys."""
         self.driver.propose((self.machine.encode(self.time_ms(), []),), done)
 

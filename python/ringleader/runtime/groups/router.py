@@ -32,13 +32,13 @@ from ringleader.consensus.constants import LEADER
 from ringleader.errors import FormatError
 from ringleader.limits import PENDING_COMMANDS_MAX, WAITS_PERIOD_S
 from ringleader.runtime.base import replies
-from ringleader.runtime.base.replies import CommandError, ReplyError, Stream
-from ringleader.runtime.base.scheduler import Job, Work
+from ringleader.runtime.base.replies import CommandError, ReplyError, ReplyStream
+from ringleader.runtime.base.scheduler import Job, Scheduler
 from ringleader.runtime.datadir.level import Level
-from ringleader.runtime.groups.expiry import Expiry
-from ringleader.runtime.groups.machine import Command, Commands
-from ringleader.runtime.groups.relay import ARRAY, NO_SHARD, Relay, RemoteWaiter
-from ringleader.runtime.groups.replica import BUSY, Args, Clock, Shard, Waiter
+from ringleader.runtime.groups.expiry import KeyExpiry
+from ringleader.runtime.groups.machine import CommandTable, RoutedCommand
+from ringleader.runtime.groups.relay import ARRAY, NO_SHARD, RemoteWaiter, StreamRelay
+from ringleader.runtime.groups.replica import BUSY, Args, Replica, ReplicaClock, ReplyWaiter
 from ringleader.runtime.groups.routing import PENDING, Gather, Origin
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.peer import Responder
@@ -53,7 +53,7 @@ REMOVED = ReplyError("TRYAGAIN this node was removed from the cluster: ask anoth
 FULL = ReplyError("OOM command not allowed when used memory > 'memory_bytes_max'")
 
 #: The default in `Origin.remote`: no command for this shard is on another node.
-_NOT_UNDER_WAY = (0, "", 0)
+_NONE_IN_FLIGHT = (0, "", 0)
 #: Matches no epoch, so later commands wait for those in flight.
 _BROKEN = -1
 #: Larger than the order of any errand.
@@ -61,7 +61,7 @@ _EARLIER = 2**62
 _GENERATION_SHIFT = 48
 
 
-class Calls(Protocol):
+class PeerCalls(Protocol):
     """The router's interface to the connections between nodes."""
 
     def call(
@@ -71,7 +71,7 @@ class Calls(Protocol):
     def silent(self, peer: str) -> bool: ...
 
 
-class _Errand:
+class _PendingCommand:
     """A command that is not executed yet.  It is also the command's waiter in the local shard.
 
     order       errands of a shard are tried in this order
@@ -99,10 +99,10 @@ class _Errand:
         self,
         router: Router,
         origin: Origin,
-        command: Command,
+        command: RoutedCommand,
         args: Args,
         number: int,
-        waiter: Waiter,
+        waiter: ReplyWaiter,
         since_s: float,
     ) -> None:
         self.router = router
@@ -111,8 +111,8 @@ class _Errand:
         self.args = args
         self.number = number
         self.waiter = waiter
-        self.order = router.take_order()
-        self.deadline_s = since_s + router.patience_s
+        self.order = router.next_order()
+        self.deadline_s = since_s + router.timeout_s
         self.peer = ""
         self.epoch = 0
         self.attempt = 0
@@ -131,7 +131,7 @@ class _Errand:
         router = self.router
         if not self.peer or attempt != self.attempt:
             return  # it was given up before
-        del router.under_way[self.peer][self.order]
+        del router.in_flight[self.peer][self.order]
         self.peer = ""
         remote = self.origin.remote
         count, peer, epoch = remote.pop(self.number)
@@ -143,8 +143,8 @@ class _Errand:
                 reply = replies.unpack(response.reply)
             except FormatError:
                 reply = self._with_streams(peer, response.reply)
-                if isinstance(reply, Stream) and reply.kind == ARRAY:
-                    router.work.add(self._collect(reply))
+                if isinstance(reply, ReplyStream) and reply.kind == ARRAY:
+                    router.scheduler.add(self._collect(reply))
                     return
             self.waiter.resolve(reply)
         elif status in ("refused", "unsent"):
@@ -163,12 +163,12 @@ class _Errand:
     def _with_streams(self, peer: str, packed: bytes) -> Any:
         """The second attempt to unpack a reply: few have a stream, and allowing one is slower."""
         try:
-            return replies.unpack(packed, partial(self.router.relay.borrow, peer, self.args))
+            return replies.unpack(packed, partial(self.router.relay.open_remote, peer, self.args))
         except FormatError:
             self.router.uncertain += 1
             return UNCERTAIN
 
-    def _collect(self, stream: Stream) -> Job:
+    def _collect(self, stream: ReplyStream) -> Job:
         """Pull a long array from the leader, and resolve the waiter with it."""
         reply: Any
         try:
@@ -190,7 +190,7 @@ class _Wait:
         marks: list[tuple[int, int]],
         count: int,
         deadline_s: float,
-        waiter: Waiter,
+        waiter: ReplyWaiter,
     ) -> None:
         self.origin = origin
         self.marks = marks
@@ -208,30 +208,30 @@ class Router:
         shard_of_slot: the shard of each of the 16384 slots.
         commands: the command table of the shards' machines.
         peers: the connections to other nodes.
-        clock: see `ringleader.runtime.groups.replica.Clock`.
+        clock: see `ringleader.runtime.groups.replica.ReplicaClock`.
         patience_s: how long a command waits for a leader before it is refused.
         work: runs long jobs; by default at once.
         level: decides whether other nodes get streams; by default not.
 
-    `shards[number]` is this node's replica, or None: see `add` and `lose`.
+    `shards[number]` is this node's replica, or None: see `add` and `remove`.
     """
 
     def __init__(
         self,
         name: str,
-        replicas: Sequence[Sequence[str]],
+        nodes_of_shard: Sequence[Sequence[str]],
         shard_of_slot: Sequence[int],
-        commands: Commands,
-        peers: Calls,
-        clock: Clock,
-        patience_s: float,
-        work: Work | None = None,
+        commands: CommandTable,
+        peers: PeerCalls,
+        clock: ReplicaClock,
+        timeout_s: float,
+        scheduler: Scheduler | None = None,
         level: Level | None = None,
     ) -> None:
         self.name = name
-        self.replicas = [tuple(names) for names in replicas]
+        self.nodes_of_shard = [tuple(names) for names in nodes_of_shard]
         self.shard_of_slot = list(shard_of_slot)
-        self.shard_count = len(self.replicas)
+        self.shard_count = len(self.nodes_of_shard)
         self._generations = [0] * self.shard_count
         #: The shards that were split; and the table and generations that wait for them to drain.
         self._draining: set[int] = set()
@@ -242,24 +242,24 @@ class Router:
         self.commands = commands
         self.peers = peers
         self.clock = clock
-        self.patience_s = patience_s
-        self.work = work or Work()
-        self.relay = Relay(peers.call, peers.connected, clock.now_s, self.work, level)
-        self.expiry = Expiry(self.work)
-        self.shards: list[Shard | None] = [None] * self.shard_count
+        self.timeout_s = timeout_s
+        self.scheduler = scheduler or Scheduler()
+        self.relay = StreamRelay(peers.call, peers.connected, clock.now_s, self.scheduler, level)
+        self.expiry = KeyExpiry(self.scheduler)
+        self.local_replicas: list[Replica | None] = [None] * self.shard_count
         #: Whether the local shards have reached the memory limit.
         self.is_full = False
         #: Shards without disk space, and the reply to writes that add data.
-        self.no_room: dict[int, ReplyError] = {}
+        self.disk_full_errors: dict[int, ReplyError] = {}
         #: This node's own problem, if any; appended to CLUSTERDOWN errors.
-        self.remark = ""
+        self.error_suffix = ""
         #: A removed node gets no new connection to another node, so no command waits for one.
         self.is_removed = False
         self.uncertain = 0
         self.forwarded = 0
         #: Errands on other nodes: node -> order -> errand.
-        self.under_way: dict[str, dict[int, _Errand]] = {}
-        self._parked: dict[int, list[_Errand]] = {}
+        self.in_flight: dict[str, dict[int, _PendingCommand]] = {}
+        self._parked: dict[int, list[_PendingCommand]] = {}
         self._parked_count = 0
         self._orders = 0
         #: Shard -> (term, node) of the latest claim to lead it; used for shards that are not here.
@@ -279,16 +279,17 @@ class Router:
 
     # --- a cluster that changes -----------------------------------------------------------------
 
-    def use(
+    def use_map(
         self,
-        replicas: Sequence[Sequence[str]],
+        nodes_of_shard: Sequence[Sequence[str]],
         shard_of_slot: Sequence[int],
         generations: Sequence[int],
     ) -> None:
-        """Route by a newer map.  `replicas` and `generations` are by shard, and may have grown."""
+        """Route by a newer map.  `nodes_of_shard` and `generations` are by shard, and may
+        have grown."""
         self._has_map = True
-        self.replicas = [tuple(names) for names in replicas]
-        self.shards += [None] * (len(replicas) - len(self.shards))
+        self.nodes_of_shard = [tuple(names) for names in nodes_of_shard]
+        self.local_replicas += [None] * (len(nodes_of_shard) - len(self.local_replicas))
         self._next = shard_of_slot, generations
         self._draining = {at for at, old in enumerate(self._generations) if generations[at] != old}
         for number in self._draining:
@@ -296,201 +297,220 @@ class Router:
         if self._draining:
             self._switch()
 
-    def add(self, shard: Shard) -> None:
+    def add(self, replica: Replica) -> None:
         """Use a local replica."""
-        number = shard.number
-        self.shards += [None] * (number + 1 - len(self.shards))
-        self.shards[number] = shard
+        number = replica.number
+        self.local_replicas += [None] * (number + 1 - len(self.local_replicas))
+        self.local_replicas[number] = replica
         self._unaware.add(number)
         is_routed = number < self.shard_count and number not in self._draining
-        shard.generation = self._generations[number] if is_routed else -1
+        replica.generation = self._generations[number] if is_routed else -1
 
     def _switch(self) -> None:
         """Take the next table, unless commands for a split shard are still under way."""
         numbers = sorted(self._draining)
-        here = [shard for number in numbers if (shard := self.shards[number]) and not shard.drain()]
-        away = (each.number for errands in self.under_way.values() for each in errands.values())
+        here = [
+            replica
+            for number in numbers
+            if (replica := self.local_replicas[number]) and not replica.drain()
+        ]
+        away = (each.number for pendings in self.in_flight.values() for each in pendings.values())
         if here or not self._draining.isdisjoint(away):
             return
-        among, self._draining = self.shard_count, set()
+        old_count, self._draining = self.shard_count, set()
         self.shard_of_slot[:], self._generations[:] = self._next
         self.shard_count = len(self._generations)
-        for shard, generation in zip(self.shards, self._generations, strict=False):
-            if shard is not None:
-                shard.generation = generation
+        for replica, generation in zip(self.local_replicas, self._generations, strict=False):
+            if replica is not None:
+                replica.generation = generation
         for number in numbers:
-            heirs = self._heirs(number, among)
-            for errand in self._unpark(number):
-                self._divide(errand, heirs)
+            children = self._children(number, old_count)
+            for pending in self._unpark(number):
+                self._divide(pending, children)
 
-    def _heirs(self, number: int, among: int) -> list[int]:
-        """A shard, and those that were split off it since there were `among`: they follow it."""
+    def _children(self, number: int, old_count: int) -> list[int]:
+        """A shard, and those that were split off it since there were `old_count`: they
+        follow it."""
         later = dict.fromkeys(self.shard_of_slot[self.shard_of_slot.index(number) :])
-        return list(takewhile(lambda each: each == number or each >= among, later))
+        return list(takewhile(lambda each: each == number or each >= old_count, later))
 
-    def _divide(self, errand: _Errand, heirs: list[int]) -> None:
+    def _divide(self, pending: _PendingCommand, children: list[int]) -> None:
         """Park the parts of an errand."""
-        command, since_s = errand.command, errand.deadline_s - self.patience_s
+        command, since_s = pending.command, pending.deadline_s - self.timeout_s
         try:
-            parts, merge = self.commands.divided(command, errand.args, self.shard_of_slot, heirs)
+            parts, merge = self.commands.divided(
+                command, pending.args, self.shard_of_slot, children
+            )
         except CommandError as error:
-            errand.waiter.resolve(error.reply)
+            pending.waiter.resolve(error.reply)
             return
-        gather = Gather(errand.waiter, len(parts), merge)
+        gather = Gather(pending.waiter, len(parts), merge)
         gather.answer()
         for at, (number, args) in enumerate(parts):
-            self.park(_Errand(self, errand.origin, command, args, number, gather.part(at), since_s))
+            self.park(
+                _PendingCommand(
+                    self, pending.origin, command, args, number, gather.part(at), since_s
+                )
+            )
 
-    def execute_divided(
-        self, among: int, origin: Origin, command: Command, args: Args, number: int, waiter: Waiter
+    def execute_after_split(
+        self,
+        old_count: int,
+        origin: Origin,
+        command: RoutedCommand,
+        args: Args,
+        number: int,
+        waiter: ReplyWaiter,
     ) -> Any:
-        """`execute` on what has become of shard `number` since there were `among` shards."""
-        errand = _Errand(self, origin, command, args, number, waiter, self.clock.now_s())
-        self._divide(errand, self._heirs(number, among))
+        """`execute` on what has become of shard `number` since there were `old_count` shards."""
+        pending = _PendingCommand(self, origin, command, args, number, waiter, self.clock.now_s())
+        self._divide(pending, self._children(number, old_count))
         return PENDING
 
     # --- commands of local clients --------------------------------------------------------------
 
     def execute(
-        self, origin: Origin, command: Command, args: Args, number: int, waiter: Waiter
+        self, origin: Origin, command: RoutedCommand, args: Args, number: int, waiter: ReplyWaiter
     ) -> Any:
         """The reply to a command on shard `number`, or PENDING: then `waiter.resolve(reply)` is
         called later, once."""
-        shard = self.shards[number]
-        if shard is not None:
+        replica = self.local_replicas[number]
+        if replica is not None:
             if (
-                shard.core.role_number == LEADER
+                replica.core.role_number == LEADER
                 and number not in self._parked
                 and number not in origin.remote
             ):
                 if command.is_write:
-                    if (self.is_full or self.no_room) and (no := self._full(number, command, args)):
+                    if (self.is_full or self.disk_full_errors) and (
+                        no := self._full(number, command, args)
+                    ):
                         return no
-                    sequence = shard.enqueue(args, waiter, origin)
+                    sequence = replica.enqueue(args, waiter, origin)
                     if not sequence:
                         return BUSY
                     origin.pending[number] = sequence
                     return PENDING
-                if not origin.readonly or shard.driver.reads_now():
+                if not origin.readonly or replica.driver.reads_now():
                     after = origin.pending.get(number, 0)
-                    reply = shard.read(command, args, waiter, after, origin)
+                    reply = replica.read(command, args, waiter, after, origin)
                     if reply is PENDING:
-                        origin.pending[number] = shard.frontier
+                        origin.pending[number] = replica.projected_sequence
                     return reply
-            if origin.readonly and not command.is_write and self._is_readable(shard):
-                reply = shard.read_stale(args, waiter, origin.lag_max_s)
-                if reply is PENDING and self.clock.now_s() - shard.fresh_s <= origin.lag_max_s:
+            if origin.readonly and not command.is_write and self._is_readable(replica):
+                reply = replica.read_stale(args, waiter, origin.lag_max_s)
+                if reply is PENDING and self.clock.now_s() - replica.fresh_s <= origin.lag_max_s:
                     origin.is_paused = True
                 return reply
         if self._parked_count >= PENDING_COMMANDS_MAX:
             return BUSY
-        errand = _Errand(self, origin, command, args, number, waiter, self.clock.now_s())
+        pending = _PendingCommand(self, origin, command, args, number, waiter, self.clock.now_s())
         if number in self._parked:
-            self.park(errand)
+            self.park(pending)
         else:
-            self._send(errand)
+            self._send(pending)
         return PENDING
 
     def begin_writes(
-        self, origin: Origin, commands: list[Args], number: int, waiters: Sequence[Waiter]
+        self, origin: Origin, commands: list[Args], number: int, waiters: Sequence[ReplyWaiter]
     ) -> bool:
         """`execute` for several writes on shard `number`.  True: all are PENDING.  False: nothing
         was done; call `execute` for each."""
-        shard = self.shards[number]
+        replica = self.local_replicas[number]
         if (
-            shard is None
-            or shard.core.role_number != LEADER
+            replica is None
+            or replica.core.role_number != LEADER
             or number in self._parked
             or number in origin.remote
             or self.is_full
-            or number in self.no_room
+            or number in self.disk_full_errors
         ):
             return False
-        sequence = shard.enqueue_all(commands, waiters, origin)
+        sequence = replica.enqueue_all(commands, waiters, origin)
         if sequence:
             origin.pending[number] = sequence
         return sequence > 0
 
-    def _send(self, errand: _Errand) -> None:
+    def _send(self, pending: _PendingCommand) -> None:
         """Send an errand to the shard's leader, or park it.
 
         It is parked while a former leader, here or on another node, has earlier commands of the
         same connection.  They may be refused, and must then be retried first.
         """
-        number = errand.number
-        shard = self.shards[number]
-        command, origin = errand.command, errand.origin
-        is_local = shard is not None and errand.is_local and self._is_readable(shard)
-        if shard is not None and is_local and not (shard.leads and shard.driver.reads_now()):
-            reply = shard.read_stale(errand.args, errand.waiter, origin.lag_max_s)
+        number = pending.number
+        replica = self.local_replicas[number]
+        command, origin = pending.command, pending.origin
+        is_local = replica is not None and pending.is_local and self._is_readable(replica)
+        if replica is not None and is_local and not (replica.leads and replica.driver.reads_now()):
+            reply = replica.read_stale(pending.args, pending.waiter, origin.lag_max_s)
             if reply is not PENDING:
-                errand.waiter.resolve(reply)
+                pending.waiter.resolve(reply)
             return
-        under_way, busy, epoch = origin.remote.get(number, _NOT_UNDER_WAY)
-        if shard is not None and shard.leads:
-            if under_way or shard.is_astray:
-                self.park(errand)
+        in_flight, busy, epoch = origin.remote.get(number, _NONE_IN_FLIGHT)
+        if replica is not None and replica.leads:
+            if in_flight or replica.has_wrong_generation:
+                self.park(pending)
                 return
             if command.is_write:
-                if no := self._full(number, command, errand.args):
-                    errand.waiter.resolve(no)
-                elif sequence := shard.enqueue(errand.args, errand, origin):
+                if no := self._full(number, command, pending.args):
+                    pending.waiter.resolve(no)
+                elif sequence := replica.enqueue(pending.args, pending, origin):
                     origin.pending[number] = sequence
                 else:
-                    errand.waiter.resolve(BUSY)
+                    pending.waiter.resolve(BUSY)
             else:
                 after = origin.pending.get(number, 0)
-                reply = shard.read(command, errand.args, errand, after, origin)
+                reply = replica.read(command, pending.args, pending, after, origin)
                 if reply is PENDING:
-                    origin.pending[number] = shard.frontier
+                    origin.pending[number] = replica.projected_sequence
                 else:
-                    errand.waiter.resolve(reply)
+                    pending.waiter.resolve(reply)
             return
         leader = self.leader_of(number)
         current = self._epochs.get((leader or "", number), 0)
         if (
             leader is None
             or leader == self.name
-            or (under_way and (busy != leader or epoch != current))
-            or (shard is not None and shard.owes(origin.pending.get(number, 0)))
+            or (in_flight and (busy != leader or epoch != current))
+            or (replica is not None and replica.has_unanswered(origin.pending.get(number, 0)))
             or not self.peers.connected(leader)
         ):
-            self.park(errand)
+            self.park(pending)
             return
-        origin.remote[number] = under_way + 1, leader, current
-        mode: Mode = "write" if command.is_write else "ordered" if under_way else "read"
-        budget_ms = max(1, int((errand.deadline_s - self.clock.now_s()) * 1000))
+        origin.remote[number] = in_flight + 1, leader, current
+        mode: Mode = "write" if command.is_write else "ordered" if in_flight else "read"
+        budget_ms = max(1, int((pending.deadline_s - self.clock.now_s()) * 1000))
         self.forwarded += 1
-        errand.peer, errand.epoch = leader, current
-        errand.attempt += 1
-        self.under_way.setdefault(leader, {})[errand.order] = errand
+        pending.peer, pending.epoch = leader, current
+        pending.attempt += 1
+        self.in_flight.setdefault(leader, {})[pending.order] = pending
         epoch = self._generations[number] << _GENERATION_SHIFT | current
-        request = PeerRequest(0, number, mode, errand.args, budget_ms, epoch)
-        if not self.peers.call(leader, request, partial(errand.answered, errand.attempt)):
-            origin.remote[number] = under_way + 1, leader, _BROKEN  # until "unsent" is reported
+        request = PeerRequest(0, number, mode, pending.args, budget_ms, epoch)
+        if not self.peers.call(leader, request, partial(pending.answered, pending.attempt)):
+            origin.remote[number] = in_flight + 1, leader, _BROKEN  # until "unsent" is reported
 
-    def _is_readable(self, shard: Shard) -> bool:
+    def _is_readable(self, replica: Replica) -> bool:
         """Whether READONLY reads stay here.  Not while the replica comes, goes or is split."""
         return not self._has_map or (
-            not shard.is_astray
-            and self.name in self.replicas[shard.number]
-            and not self._is_unaware(shard)
+            not replica.has_wrong_generation
+            and self.name in self.nodes_of_shard[replica.number]
+            and not self._is_unaware(replica)
         )
 
-    def take_order(self) -> int:
+    def next_order(self) -> int:
         """The order of the next errand."""
         self._orders += 1
         return self._orders
 
-    def park(self, errand: _Errand) -> None:
+    def park(self, pending: _PendingCommand) -> None:
         """Let an errand wait for a leader."""
         self._parked_count += 1
-        self._parked.setdefault(errand.number, []).append(errand)
+        self._parked.setdefault(pending.number, []).append(pending)
 
-    def _unpark(self, number: int) -> list[_Errand]:
-        errands = self._parked.pop(number)
-        self._parked_count -= len(errands)
-        return sorted(errands, key=_order)
+    def _unpark(self, number: int) -> list[_PendingCommand]:
+        pendings = self._parked.pop(number)
+        self._parked_count -= len(pendings)
+        return sorted(pendings, key=_order)
 
     def end_epoch(self, peer: str, number: int, epoch: int) -> None:
         """Begin a new epoch: after one refusal, the peer refuses the rest of this one."""
@@ -501,9 +521,9 @@ class Router:
         """Retry parked commands, and give up those past their deadline."""
         now_s = self.clock.now_s()
         self._stood_s, self._ticked_s = now_s - self._ticked_s, now_s
-        for peer, errands in self.under_way.items():
-            if errands and self.peers.silent(peer):
-                self._give_up(peer, errands)
+        for peer, pendings in self.in_flight.items():
+            if pendings and self.peers.silent(peer):
+                self._give_up(peer, pendings)
         if self._draining:
             self._switch()
         if self._parked:
@@ -512,63 +532,65 @@ class Router:
             self._check_waits()
         self.relay.tick(now_s)
 
-    def _give_up(self, peer: str, errands: dict[int, _Errand]) -> None:
+    def _give_up(self, peer: str, pendings: dict[int, _PendingCommand]) -> None:
         """Give up requests to a silent node, if their shard has another leader by now."""
-        for errand in list(errands.values()):
-            if self.leader_of(errand.number) not in (None, peer):
-                errand.answered(errand.attempt, PeerResponse(0, "lost"))
+        for pending in list(pendings.values()):
+            if self.leader_of(pending.number) not in (None, peer):
+                pending.answered(pending.attempt, PeerResponse(0, "lost"))
 
     def _retry(self) -> None:
         now_s = self.clock.now_s()
         for number in list(self._parked):
-            shard = self.shards[number]
+            replica = self.local_replicas[number]
             leader = self.leader_of(number)
             is_known = (
-                shard.leads and shard.core.transferee is None
-                if shard is not None and leader == self.name
+                replica.leads and replica.core.transferee is None
+                if replica is not None and leader == self.name
                 else leader is not None and self.peers.connected(leader)
             )
-            if not is_known and shard is None:
+            if not is_known and replica is None:
                 self._hints[number] = self._next_replica(number, leader)
-            errands = self._unpark(number)
+            pendings = self._unpark(number)
             if is_draining := number in self._draining:
                 self._parked[number] = []
             is_cut_off = self.is_removed and not all(
-                self.peers.connected(name) for name in self.replicas[number] if name != self.name
+                self.peers.connected(name)
+                for name in self.nodes_of_shard[number]
+                if name != self.name
             )
-            for errand in errands:
+            for pending in pendings:
                 if is_cut_off and not is_known:
-                    errand.waiter.resolve(REMOVED)
-                elif errand.deadline_s <= now_s:
-                    errand.waiter.resolve(self._given_up(number))
-                elif not is_draining and (is_known or (shard is not None and errand.is_local)):
-                    self._send(errand)
+                    pending.waiter.resolve(REMOVED)
+                elif pending.deadline_s <= now_s:
+                    pending.waiter.resolve(self._given_up(number))
+                elif not is_draining and (is_known or (replica is not None and pending.is_local)):
+                    self._send(pending)
                 else:
-                    self.park(errand)
+                    self.park(pending)
 
     def _given_up(self, number: int) -> ReplyError:
         return ReplyError(
             f"CLUSTERDOWN shard {number} had no leader that could be reached for "
-            f"{self.patience_s:g} s: this command was not executed{self.remark}"
+            f"{self.timeout_s:g} s: this command was not executed{self.error_suffix}"
         )
 
     # --- leaders --------------------------------------------------------------------------------
 
     def known_leader(self, number: int) -> str | None:
         """The leader of a shard, if it is known."""
-        shard = self.shards[number]
-        if shard is not None and not (number in self._unaware and self._is_unaware(shard)):
-            leader = shard.leader
+        replica = self.local_replicas[number]
+        if replica is not None and not (number in self._unaware and self._is_unaware(replica)):
+            leader = replica.leader
             return None if leader is None else str(leader)
         return self._claimant(number)
 
-    def _is_unaware(self, shard: Shard) -> bool:
+    def _is_unaware(self, replica: Replica) -> bool:
         """No leader talks to a replica that is not yet a member, or no longer one."""
         return (
             self._has_map
-            and shard.number in self._unaware
-            and (shard.leader is None or shard.term < self.claimed_term(shard.number))
-            and self._claimant(shard.number) is not None
+            and replica.number in self._unaware
+            and (replica.leader is None or replica.term < self.claimed_term(replica.number))
+            and self._claimant(replica.number) is not None
         )
 
     def _claimant(self, number: int) -> str | None:
@@ -578,18 +600,18 @@ class Router:
 
     def leader_of(self, number: int) -> str | None:
         """The node to try first for a shard: its leader, or the best guess."""
-        if self.shards[number] is not None:
+        if self.local_replicas[number] is not None:
             return self.known_leader(number)
         hint = self._hints.get(number)
         if hint is not None:
             return hint
         claim = self._claims.get(number)
-        return claim[1] if claim is not None else self.replicas[number][0]
+        return claim[1] if claim is not None else self.nodes_of_shard[number][0]
 
-    def lose(self, shard: Shard) -> None:
+    def remove(self, replica: Replica) -> None:
         """Stop using a failed replica.  Its commands go to the other replicas."""
-        if self.shards[shard.number] is shard:
-            self.shards[shard.number] = None
+        if self.local_replicas[replica.number] is replica:
+            self.local_replicas[replica.number] = None
 
     def claimed_term(self, number: int) -> int:
         """The term of the latest claim to lead a shard; 0 if there was none."""
@@ -598,23 +620,25 @@ class Router:
 
     def learn_refusal(self, number: int, leader: str) -> None:
         """A node has refused a request.  `leader` is its hint, or empty."""
-        if self.shards[number] is not None:
+        if self.local_replicas[number] is not None:
             return
-        if leader in self.replicas[number] or (self._has_map and leader not in ("", self.name)):
+        if leader in self.nodes_of_shard[number] or (
+            self._has_map and leader not in ("", self.name)
+        ):
             self._hints[number] = leader
         else:
             self._hints[number] = self._next_replica(number, self.leader_of(number))
 
     def _next_replica(self, number: int, after: str | None) -> str:
-        names = self.replicas[number]
+        names = self.nodes_of_shard[number]
         at = names.index(after) if after in names else -1
         return names[(at + 1) % len(names)]
 
     def claims(self) -> list[tuple[int, int]]:
         """The shards that this node leads, and the term of each."""
-        led = [shard for shard in self.shards if shard is not None and shard.leads]
-        self._unaware.difference_update(shard.number for shard in led)
-        return [(shard.number, shard.term) for shard in led]
+        led = [replica for replica in self.local_replicas if replica is not None and replica.leads]
+        self._unaware.difference_update(replica.number for replica in led)
+        return [(replica.number, replica.term) for replica in led]
 
     def learn_claims(self, peer: str, claims: Sequence[tuple[int, int]]) -> None:
         """Record the shards that a node claims to lead."""
@@ -622,14 +646,14 @@ class Router:
         for number, term in claims:
             if not 0 <= number < self.shard_count:
                 continue
-            if not self._has_map and peer not in self.replicas[number]:  # a map may be behind
+            if not self._has_map and peer not in self.nodes_of_shard[number]:  # a map may be behind
                 continue
             known = self._claims.get(number)
             if known is None or term >= known[0]:
                 self._claims[number] = (term, peer)
                 self._hints.pop(number, None)
-                shard = self.shards[number]
-                if shard is not None and (shard.leader is None or shard.term < term):
+                replica = self.local_replicas[number]
+                if replica is not None and (replica.leader is None or replica.term < term):
                     self._unaware.add(number)
                 else:
                     self._unaware.discard(number)
@@ -638,33 +662,33 @@ class Router:
 
     def refused(
         self,
-        shard: Shard,
+        replica: Replica,
         commands: list[Args],
-        waiters: list[Waiter],
+        waiters: list[ReplyWaiter],
         origins: list[Origin | None],
         since_s: float,
     ) -> None:
         """Commands that were certainly not executed."""
-        if shard.failed is not None:
-            self.lose(shard)
-        number, leader = shard.number, shard.leader
+        if replica.failed is not None:
+            self.remove(replica)
+        number, leader = replica.number, replica.leader
         hint = "" if leader is None or leader == self.name else str(leader)
         for args, waiter, origin in zip(commands, waiters, origins, strict=True):
             if type(waiter) is RemoteWaiter:
                 waiter.respond.refuse(waiter.id, number, waiter.epoch, hint)
                 continue
-            if type(waiter) is _Errand:
-                errand = waiter
+            if type(waiter) is _PendingCommand:
+                pending = waiter
             else:
                 command = self.commands.find(args[0])
                 assert command is not None, "only commands of the table are queued"
                 assert origin is not None, "commands of clients here have one"
-                errand = _Errand(self, origin, command, args, number, waiter, since_s)
+                pending = _PendingCommand(self, origin, command, args, number, waiter, since_s)
             # It is older than every parked errand.
-            errand.order = self.take_order() - _EARLIER
-            self.park(errand)
+            pending.order = self.next_order() - _EARLIER
+            self.park(pending)
 
-    def unknown(self, shard: Shard, commands: list[Args], waiters: list[Waiter]) -> None:
+    def unknown(self, replica: Replica, commands: list[Args], waiters: list[ReplyWaiter]) -> None:
         """Commands that may have been executed."""
         for args, waiter in zip(commands, waiters, strict=True):
             command = self.commands.find(args[0])
@@ -686,48 +710,50 @@ class Router:
         pack = self.relay.pack
         for request in requests:
             number, epoch = request.shard, request.epoch
-            shard = self.shards[number] if 0 <= number < self.shard_count else None
+            replica = self.local_replicas[number] if 0 <= number < self.shard_count else None
             args = request.args
             command = self.commands.find(args[0]) if args else None
             if (
-                shard is None
+                replica is None
                 or command is None
-                or not shard.leads
-                or epoch >> _GENERATION_SHIFT != shard.generation
+                or not replica.leads
+                or epoch >> _GENERATION_SHIFT != replica.generation
                 or stood_ms > request.budget_ms
                 or respond.refuses(number, epoch)
             ):
                 if number == NO_SHARD:
                     self.relay.serve(request, respond)
                     continue
-                leader = shard.leader if shard is not None else None
+                leader = replica.leader if replica is not None else None
                 respond.refuse(request.id, number, epoch, "" if leader is None else str(leader))
                 continue
             waiter = RemoteWaiter(request.id, epoch, respond, pack)
             if request.mode == "read" and not command.is_write:
-                reply = shard.read(command, args, waiter)
+                reply = replica.read(command, args, waiter)
                 if reply is not PENDING:
                     waiter.resolve(reply)
-            elif (self.is_full or self.no_room) and (no := self._full(number, command, args)):
+            elif (self.is_full or self.disk_full_errors) and (
+                no := self._full(number, command, args)
+            ):
                 waiter.resolve(no)
-            elif not shard.enqueue(args, waiter):
+            elif not replica.enqueue(args, waiter):
                 waiter.resolve(BUSY)
 
-    def _full(self, number: int, command: Command, args: Args) -> ReplyError | None:
+    def _full(self, number: int, command: RoutedCommand, args: Args) -> ReplyError | None:
         """The refusal of a write for which there is no memory or disk space."""
-        refusal = FULL if self.is_full else self.no_room.get(number)
+        refusal = FULL if self.is_full else self.disk_full_errors.get(number)
         return refusal if refusal and self.commands.may_grow(command, args) else None
 
     # --- WAIT -----------------------------------------------------------------------------------
 
-    def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: Waiter) -> Any:
+    def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: ReplyWaiter) -> Any:
         """The number of followers that hold all writes of this connection.  PENDING until there are
         `count`, or until the timeout (0: never).  A quorum always holds them.  For shards with a
         leader on another node, only that quorum is counted, so there is nothing to wait for."""
         marks = [
-            (number, shard.core.commit)
+            (number, replica.core.commit)
             for number in origin.pending
-            if (shard := self.shards[number]) is not None
+            if (replica := self.local_replicas[number]) is not None
         ]
         matches = self._matches()
         held = self._held(marks, matches)
@@ -741,17 +767,17 @@ class Router:
     def _matches(self) -> dict[int, list[int]]:
         """For each shard led here: the index that each follower is known to hold."""
         return {
-            shard.number: [*shard.held().values()]
-            for shard in self.shards
-            if shard is not None and shard.leads
+            replica.number: [*replica.match_indexes().values()]
+            for replica in self.local_replicas
+            if replica is not None and replica.leads
         }
 
     def _held(self, marks: Sequence[tuple[int, int]], matches: dict[int, list[int]]) -> int:
         """The number of followers known to hold each of these committed entries."""
-        least = min(len(names) for names in self.replicas)
+        least = min(len(names) for names in self.nodes_of_shard)
         held = [] if marks else [least // 2]
         for number, index in marks:
-            count = len(self.replicas[number]) // 2
+            count = len(self.nodes_of_shard[number]) // 2
             followers = matches.get(number, ())
             held.append(max(count, sum(match >= index for match in followers)))
         return min(held)
@@ -790,5 +816,5 @@ def _may_rise(marks: Sequence[tuple[int, int]], matches: dict[int, list[int]]) -
     return bool(marks) and all(number in matches for number, _ in marks)
 
 
-def _order(errand: _Errand) -> int:
-    return errand.order
+def _order(pending: _PendingCommand) -> int:
+    return pending.order

@@ -1,6 +1,7 @@
 """The interface between a client's session and its node: commands in, replies out.
 
-A `Session` passes each data command and its shard to `Router.execute`, which returns a reply or
+A `Session` passes each data command and its shard to `CommandRouter.execute`, which
+returns a reply or
 `PENDING`.  After `PENDING`, the command's waiter is resolved later, exactly once.
 """
 
@@ -11,9 +12,9 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Protocol, final
 
 from ringleader.runtime.base.replies import Reply
-from ringleader.runtime.base.scheduler import Work
+from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.datadir.level import Level
-from ringleader.runtime.groups.machine import Command
+from ringleader.runtime.groups.machine import RoutedCommand
 
 
 @final
@@ -30,7 +31,7 @@ class _Pending:
 PENDING: Final = _Pending()
 
 
-class Waiting(Protocol):
+class ReplyWaiter(Protocol):
     """Receives the reply to a `PENDING` command."""
 
     def resolve(self, reply: Reply) -> None: ...
@@ -99,7 +100,7 @@ class Topology:
         object.__setattr__(self, "by_name", {node.name: node for node in self.nodes})
 
 
-class Router(Protocol):
+class CommandRouter(Protocol):
     """Routes commands to shards.
 
     Attributes:
@@ -108,29 +109,38 @@ class Router(Protocol):
 
     shard_count: int
     shard_of_slot: list[int]
-    work: Work
+    scheduler: Scheduler
 
     def execute(
-        self, origin: Origin, command: Command, args: list[bytes], number: int, waiter: Waiting
+        self,
+        origin: Origin,
+        command: RoutedCommand,
+        args: list[bytes],
+        number: int,
+        waiter: ReplyWaiter,
     ) -> Reply:
         """The command's reply, or `PENDING`.  Its keys must all be in shard `number`, and its arity
         checked."""
         ...
 
-    def execute_divided(
+    def execute_after_split(
         self,
-        among: int,
+        old_count: int,
         origin: Origin,
-        command: Command,
+        command: RoutedCommand,
         args: list[bytes],
         number: int,
-        waiter: Waiting,
+        waiter: ReplyWaiter,
     ) -> Reply:
-        """`execute` on what has become of shard `number` since there were `among` shards."""
+        """`execute` on what has become of shard `number` since there were `old_count` shards."""
         ...
 
     def begin_writes(
-        self, origin: Origin, commands: list[list[bytes]], number: int, waiters: Sequence[Waiting]
+        self,
+        origin: Origin,
+        commands: list[list[bytes]],
+        number: int,
+        waiters: Sequence[ReplyWaiter],
     ) -> bool:
         """`execute` for several writes on one shard.  True: all are `PENDING`.  False: nothing was
         done; call `execute` for each."""
@@ -140,36 +150,36 @@ class Router(Protocol):
         """The node that leads a shard, if it is known."""
         ...
 
-    def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: Waiting) -> Reply:
+    def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: ReplyWaiter) -> Reply:
         """The number of followers that hold all writes of this connection.  `PENDING` until there
         are `count`, or until the timeout (0: never)."""
         ...
 
 
-def execute_since(
-    router: Router,
-    among: int,
+def execute_deferred(
+    router: CommandRouter,
+    old_count: int,
     origin: Origin,
-    command: Command,
+    command: RoutedCommand,
     args: list[bytes],
     number: int,
-    waiter: Waiting,
+    waiter: ReplyWaiter,
 ) -> Reply:
-    """`execute` for a job that chose the shard in an earlier turn, when there were `among`."""
-    if router.shard_count == among:
+    """`execute` for a job that chose the shard in an earlier turn, when there were `old_count`."""
+    if router.shard_count == old_count:
         return router.execute(origin, command, args, number, waiter)
-    return router.execute_divided(among, origin, command, args, number, waiter)
+    return router.execute_after_split(old_count, origin, command, args, number, waiter)
 
 
 class Backups(Protocol):
     """Serves CLUSTER BACKUP; see `node.backup.source`."""
 
-    def begin(self, origin: Origin, group: int, password: bytes, waiter: Waiting) -> Reply: ...
+    def begin(self, origin: Origin, group: int, password: bytes, waiter: ReplyWaiter) -> Reply: ...
     def layout(self) -> bytes: ...
-    def next(self, origin: Origin, waiter: Waiting) -> Reply: ...
+    def next(self, origin: Origin, waiter: ReplyWaiter) -> Reply: ...
 
 
-class Cluster(Protocol):
+class ClusterInfo(Protocol):
     """The node and its cluster, for INFO and CLUSTER."""
 
     name: str
@@ -191,12 +201,12 @@ class Cluster(Protocol):
 
 
 @final
-class Mapped:
+class MappedWaiter:
     """A waiter that passes on `change(reply)`."""
 
     __slots__ = ("_change", "_waiter")
 
-    def __init__(self, waiter: Waiting, change: Callable[[Reply], Reply]) -> None:
+    def __init__(self, waiter: ReplyWaiter, change: Callable[[Reply], Reply]) -> None:
         self._waiter = waiter
         self._change = change
 
@@ -215,7 +225,7 @@ class Gather:
     __slots__ = ("_merge", "_missing_count", "_replies", "_waiter", "_waiting")
 
     def __init__(
-        self, waiter: Waiting, part_count: int, merge: Callable[[list[Reply]], Reply]
+        self, waiter: ReplyWaiter, part_count: int, merge: Callable[[list[Reply]], Reply]
     ) -> None:
         self._waiter = waiter
         self._merge = merge
@@ -223,11 +233,11 @@ class Gather:
         self._missing_count = part_count
         self._waiting = False
 
-    def part(self, index: int) -> Part:
-        return Part(self, index)
+    def part(self, index: int) -> GatherPart:
+        return GatherPart(self, index)
 
     def put(self, index: int, reply: Reply) -> None:
-        """The reply of a part; `PENDING` when it will come through `Part.resolve`."""
+        """The reply of a part; `PENDING` when it will come through `GatherPart.resolve`."""
         if reply is PENDING:
             return
         self._replies[index] = reply
@@ -244,7 +254,7 @@ class Gather:
 
 
 @final
-class Part:
+class GatherPart:
     """The waiter of one part of a `Gather`."""
 
     __slots__ = ("_gather", "_index")

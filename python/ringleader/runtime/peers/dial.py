@@ -491,7 +491,7 @@ class Connections(ABC):
         if self.lock_membership is not None:
             more |= {"cell": self.lock_membership.id, "has_cell": self.lock_membership.is_founded}
         if self.clock is not None:
-            more["ahead_ms"] = self.clock.tell()
+            more["ahead_ms"] = self.clock.advertised_ahead_ms()
         return About(
             level.active, NEWEST, level.made_at, level.is_old, restored=self.restored, **more
         )

@@ -42,7 +42,7 @@ from ringleader.limits import (
     PEER_UNREAD_BYTES_MAX,
 )
 from ringleader.runtime.base import replies
-from ringleader.runtime.base.scheduler import Lane, Work
+from ringleader.runtime.base.scheduler import Scheduler, SerialQueue
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.disks import MEMBER, Disks
 from ringleader.runtime.datadir.level import Level
@@ -119,7 +119,7 @@ class Peers(Connections):
         on_data: Callable[[str, bytes], None] = lambda name, data: None,
         on_peer: Callable[[str, bool], None] = lambda name, connected: None,
         on_call: Callable[[], None] = lambda: None,
-        work: Work | None = None,
+        scheduler: Scheduler | None = None,
         level: Level | None = None,
         disks: Disks | None = None,
         credentials: Credentials | None = None,
@@ -151,9 +151,9 @@ class Peers(Connections):
         self._on_data = on_data
         self._on_peer = on_peer
         self._on_call = on_call
-        self.work = work or Work()
-        self._requests = Lane(self.work)
-        self._outcomes = Lane(self.work)
+        self.scheduler = scheduler or Scheduler()
+        self._requests = SerialQueue(self.scheduler)
+        self._outcomes = SerialQueue(self.scheduler)
         self._queue_bytes_max = queue_bytes_max
         self._quiet_ticks_max = max(2, round(silent_seconds / PEER_PING_SECONDS))
         #: Called with the sender of a very large frame; within `flush` with "".
@@ -508,7 +508,11 @@ class Peers(Connections):
             self._outcomes.add(self._tell(outcomes))
         elif kind == c.PING:
             peer.is_draining = value.draining
-            if self.clock is not None and link.told and link.told.ahead_ms != self.clock.tell():
+            if (
+                self.clock is not None
+                and link.told
+                and link.told.ahead_ms != self.clock.advertised_ahead_ms()
+            ):
                 self.announce()  # first, so that the peer reads the pong's clock correctly
             self._write(peer, link, [c.frame(c.PONG, c.Pong(value.number, self._wall_ms()))])
         elif kind == c.PONG:
@@ -597,7 +601,7 @@ class Peers(Connections):
         skew_ms = pong.wall_ms - (self._wall_ms() - rtt_ms / 2)
         peer.round_trips.append((rtt_ms, skew_ms))
         if self.clock is not None:
-            self.clock.hear(peer.name, pong.wall_ms, rtt_ms, peer.about.ahead_ms)
+            self.clock.record_peer_clock(peer.name, pong.wall_ms, rtt_ms, peer.about.ahead_ms)
         before = peer.smoothed_ms
         peer.smoothed_ms = rtt_ms if before is None else before + _ALPHA * (rtt_ms - before)
         skew = peer.skew_ms

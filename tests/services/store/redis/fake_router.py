@@ -6,16 +6,16 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from ringleader.runtime.base.replies import Reply, ReplyError
-from ringleader.runtime.base.scheduler import Work
+from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.config.slots import shard_ranges, shard_table
 from ringleader.runtime.datadir.level import NEWEST, Level
 from ringleader.runtime.groups.routing import (
     PENDING,
     NodeView,
     Origin,
+    ReplyWaiter,
     ShardView,
     Topology,
-    Waiting,
 )
 from ringleader.services.store.machine.commands import DataCommand, find
 from ringleader.services.store.machine.store import Store, encode_batch
@@ -49,7 +49,7 @@ class FakeRouter:
         self.level = Level(NEWEST)
         self.host = host
         self.port = 0
-        self.work = Work()
+        self.work = Scheduler()
         self.shard_count = shard_count
         self.shard_of_slot = tuple(shard_table(shard_count))
         self.deferred = deferred
@@ -59,14 +59,19 @@ class FakeRouter:
         self.widest_count = 0
         self.stores = [Store() for _ in range(shard_count)] if beside is None else beside.stores
         self.now_ms = NOW_MS
-        self.queues: list[list[tuple[list[bytes], Waiting]]] = [[] for _ in range(shard_count)]
+        self.queues: list[list[tuple[list[bytes], ReplyWaiter]]] = [[] for _ in range(shard_count)]
         self.is_dirty = False
         self.on_dirty: Any = None
         self.refusing: dict[int, ReplyError] = {}
         self._index = 0
 
     def execute(
-        self, origin: Origin, command: DataCommand, args: list[bytes], number: int, waiter: Waiting
+        self,
+        origin: Origin,
+        command: DataCommand,
+        args: list[bytes],
+        number: int,
+        waiter: ReplyWaiter,
     ) -> Reply:
         if self.refusing and number in self.refusing:
             return self.refusing[number]
@@ -85,7 +90,11 @@ class FakeRouter:
         return self.stores[number].read(args)
 
     def begin_writes(
-        self, origin: Origin, commands: list[list[bytes]], number: int, waiters: Sequence[Waiting]
+        self,
+        origin: Origin,
+        commands: list[list[bytes]],
+        number: int,
+        waiters: Sequence[ReplyWaiter],
     ) -> bool:
         if not self.deferred or number in self.refusing:
             return False
@@ -111,7 +120,7 @@ class FakeRouter:
                 for (_, waiter), reply in zip(queue, replies, strict=True):
                     waiter.resolve(reply)
 
-    def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: Waiting) -> Reply:
+    def wait(self, origin: Origin, count: int, timeout_ms: int, waiter: ReplyWaiter) -> Reply:
         return min(count, 2)
 
     def topology(self) -> Topology:

@@ -17,7 +17,7 @@ from support import node_group
 from ringleader.errors import FormatError
 from ringleader.runtime.base import replies, streams
 from ringleader.runtime.base.replies import NULL_ARRAY, ReplyError
-from ringleader.runtime.base.scheduler import Work
+from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.groups import reads, relay
 from ringleader.runtime.groups.routing import PENDING
 from ringleader.services.store.machine import stepwise
@@ -172,8 +172,8 @@ def test_packed_replies_leave_room_for_the_streams_of_long_reads(
     monkeypatch.setattr(relay, "STREAMS_SERVED_MAX", 8)
     lender = cluster(5)["a"].router.relay
     for _ in range(8):
-        lender.lend(streams.Packed(PAIRS))
-    assert isinstance(lender.lend(streams.Joined([PAIRS])), replies.Handle)
+        lender.lend(streams.PackedStream(PAIRS))
+    assert isinstance(lender.lend(streams.JoinedStream([PAIRS])), replies.StreamHandle)
 
 
 def test_a_transaction_with_too_large_a_reply_still_writes_but_stops_reading() -> None:
@@ -226,7 +226,7 @@ def test_a_long_array_is_a_stream_only_from_level_five_on(level: int) -> None:
 
 
 def collected(pieces: list[bytes], count: int) -> Any:
-    borrower = relay.Relay(lambda *_: True, lambda _: True, lambda: 0.0, Work(), None)
+    borrower = relay.StreamRelay(lambda *_: True, lambda _: True, lambda: 0.0, Scheduler(), None)
     stream = borrower.borrow("a", [], bytes(16) + count.to_bytes(8, "little") + b"a")
     stream.pieces = lambda: iter(pieces)
     return finished(borrower.collected(stream))[1]
@@ -262,7 +262,7 @@ def test_a_transaction_whose_long_reply_is_lost_is_uncertain() -> None:
 
 def test_many_commands_without_data_in_a_transaction_run_in_steps() -> None:
     talk, turns = Talk(), deque()
-    talk.router.work = Work(turns.append, clock_s=count().__next__)
+    talk.router.scheduler = Scheduler(turns.append, clock_s=count().__next__)
     for command in (["MULTI"], *[["ECHO", at] for at in range(50)], ["EXEC"]):
         talk.send(*command)
     assert talk.read()[-1] == b"QUEUED"

@@ -17,8 +17,8 @@ from support.resp import encoded
 from ringleader.errors import FormatError
 from ringleader.limits import STREAM_IDLE_SECONDS, STREAM_PULLS_AHEAD
 from ringleader.runtime.base import replies
-from ringleader.runtime.base.scheduler import Work
-from ringleader.runtime.base.streams import Listing, bytes_of
+from ringleader.runtime.base.scheduler import Scheduler
+from ringleader.runtime.base.streams import ListingStream, bytes_of
 from ringleader.runtime.datadir.level import Level
 from ringleader.services.store.redis.server import ClientSettings, RedisConnection, RedisServer
 from ringleader.services.store.redis.session import RedisSession
@@ -131,7 +131,7 @@ def test_a_large_frame_delays_elections_but_extends_no_lease(consensus: str) -> 
     group = NodeGroup(consensus=consensus)
     leader = group.lead("a")
     for node in group.nodes.values():
-        node.shards[0].bear_bulk("a", 60)
+        node.shards[0].allow_for_large_frame("a", 60)
     group.cut("a")
     group.tick(50)
     assert [group[name].shards[0].leader for name in NAMES] == ["a"] * 3
@@ -212,7 +212,7 @@ def test_a_busy_leader_answers_each_pull_before_its_reader_gives_up() -> None:
                 time.pass_s(0.1)  # the steps of a hundred other jobs
                 yield [bytes(500)]
 
-    stream = reader.borrow("a", [], lender.lend(Listing(Sparse(), Sparse)))
+    stream = reader.borrow("a", [], lender.lend(ListingStream(Sparse(), Sparse)))
     pieces = []
     for piece in bytes_of(stream, 2):
         pieces += [piece] if isinstance(piece, bytes) else []
@@ -257,7 +257,7 @@ def test_handles_keep_their_format_and_bad_ones_are_refused() -> None:
 def test_a_long_write_gives_a_shard_its_keys_at_once_and_outlives_its_client() -> None:
     router = FakeRouter(deferred=True)
     due: list[Callable[[], None]] = []
-    router.work = Work(due.append)
+    router.scheduler = Scheduler(due.append)
     talk = Talk(router)
     talk.send("MSET", *range(40_000))
     talk.session.close()

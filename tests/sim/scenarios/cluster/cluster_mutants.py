@@ -16,7 +16,7 @@ from support.injection import Changes, patched
 from support.mutants import Outcome, Story, Table, main
 from support.mutants import in_function as Mutant
 
-from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.membership import inspector, split
 from ringleader.runtime.membership.map import relocation
@@ -145,7 +145,7 @@ MUTANTS = {
     "paxos-move-ends-before-the-new-voters-know": Mutant(
         "1", leader._is_settled, "or core.terms_stay", "or True", "none", Lagging),
     "paxos-refuses-writes-during-a-change": Mutant(
-        "7", Shard.is_pressed.fget, "core.terms_stay or", "True or", "membership"),
+        "7", Replica.is_backpressured.fget, "core.terms_stay or", "True or", "membership"),
     "log-not-dropped": Mutant(
         "12", Replicas._drop, "self.host.drop_replica(number, dropped)", "dropped()", "none"),
     "removal-waits-for-a-hung-disk": Mutant(

@@ -16,7 +16,7 @@ from support.injection import Change, Changes, file_of, load
 from support.mutants import Mutant, Outcome, Table, by_name, main
 
 from ringleader.errors import InvariantViolation
-from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.replica import Replica
 from ringleader.services.store.machine import internal
 from ringleader.services.store.machine.store import Store
 from ringleader.sim.cluster import Cluster
@@ -25,7 +25,7 @@ from ringleader.sim.profiles import FAULTS, MS, PROFILES, SECOND, Faults, faults
 from ringleader.sim.scenarios.store.mirror import StoreModel
 from ringleader.sim.scenarios.store.scenario import StoreScenario
 
-SHARD, STORE, INTERNAL, MIRROR = map(file_of, (Shard, Store, internal, StoreModel))
+SHARD, STORE, INTERNAL, MIRROR = map(file_of, (Replica, Store, internal, StoreModel))
 
 #: So their seeds mean what they always did.
 USUAL = faults("network,crash,disk,clock,membership")
@@ -189,9 +189,9 @@ MUTANTS = (
         "a batch that ends settles those before it, which are under way",
         (
             SHARD,
-            "        batches = shard._batches\n",
-            "        batches = shard._batches\n"
-            "        shard.settled = max(shard.settled, self.last)\n",
+            "        batches = replica._batches\n",
+            "        batches = replica._batches\n"
+            "        replica.settled = max(replica.settled, self.last)\n",
         ),
         setting=_FULL,
     ),
@@ -226,10 +226,10 @@ MUTANTS = (
         "commands are given back before it is known what becomes of earlier ones",
         (
             SHARD,
-            "        given_back: list[_Batch] = []\n",
-            "        given_back: list[_Batch] = [self] if self.is_given_back else []\n",
+            "        refused_batches: list[_Batch] = []\n",
+            "        refused_batches: list[_Batch] = [self] if self.is_refused else []\n",
         ),
-        (SHARD, "            if batch.is_given_back:\n", "            if False:\n"),
+        (SHARD, "            if batch.is_refused:\n", "            if False:\n"),
         setting=_CUT_OFF,
     ),
     _mutant(
@@ -294,8 +294,8 @@ MUTANTS = (
         "the first batch to end stops the replies to those that are under way",
         (
             SHARD,
-            "        if not shard.inflight:\n            shard.machine.answering = False",
-            "        shard.machine.answering = False",
+            "        if not replica.inflight:\n            replica.machine.answering = False",
+            "        replica.machine.answering = False",
         ),
     ),
     _mutant(
@@ -305,8 +305,8 @@ MUTANTS = (
         "waiters get each other's replies",
         (
             SHARD,
-            "shard._answer(self.waiters, outcome.results[0])",
-            "shard._answer(self.waiters[::-1], outcome.results[0])",
+            "replica._answer(self.waiters, outcome.results[0])",
+            "replica._answer(self.waiters[::-1], outcome.results[0])",
         ),
     ),
     _mutant(

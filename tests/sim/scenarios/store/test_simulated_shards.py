@@ -137,7 +137,7 @@ def test_the_command_line() -> None:
 
 
 def test_the_command_line_says_how_to_see_it_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(replica.Shard, "poll", lambda self: None)
+    monkeypatch.setattr(replica.Replica, "poll", lambda self: None)
     arguments = ["--machine", "store", "--seed", "5", "--profile", "lan-3", "--duration", "2s"]
     result = CliRunner().invoke(app, ["simulate", *arguments, "--no-shrink"])
     assert result.exit_code == 1, result.output

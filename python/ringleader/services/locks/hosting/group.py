@@ -1,4 +1,4 @@
-"""A cell on a `Shard`.  No I/O: the node and the simulator both use it."""
+"""A cell on a `Replica`.  No I/O: the node and the simulator both use it."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 
 from ringleader.errors import MisuseError
 from ringleader.limits import BATCH_BYTES
-from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.replica import Replica
 from ringleader.services.locks import commands as c
 from ringleader.services.locks.cell import Cell
 from ringleader.services.locks.group import Settings
@@ -61,39 +61,39 @@ class CellGroup:
     def __init__(
         self,
         settings: Settings,
-        shard: Shard,
+        replica: Replica,
         send: Callable[[str, bytes], object],
         wake: Callable[[], None],
     ) -> None:
-        assert isinstance(shard.machine, CellMachine)
+        assert isinstance(replica.machine, CellMachine)
         self.name = settings.name
-        self.shard = shard
+        self.replica = replica
         self.wake = wake
-        self.now_s = shard.clock.now_s
-        self.time_ms = shard.time_ms
-        self.when_current = shard.when_current
+        self.now_s = replica.clock.now_s
+        self.time_ms = replica.time_ms
+        self.when_current = replica.when_current
         self._send = send
-        self._gate = Gate(shard.machine, self._enqueue)
-        self.cell = Cell(settings, shard.machine, self)
+        self._gate = Gate(replica.machine, self._enqueue)
+        self.cell = Cell(settings, replica.machine, self)
 
     def leadership(self) -> tuple[str | None, int]:
-        leader = self.shard.leader
-        return None if leader is None else str(leader), self.shard.term
+        leader = self.replica.leader
+        return None if leader is None else str(leader), self.replica.term
 
     def propose(self, commands: Sequence[Any]) -> None:
-        if self.shard.leads:
-            self._gate.settle(self.shard.settled)
+        if self.replica.leads:
+            self._gate.settle(self.replica.settled)
             self._gate.add(commands)
 
     def admit(self) -> None:
         if self._gate.waiting:
-            if self.shard.leads:
-                self._gate.settle(self.shard.settled)
+            if self.replica.leads:
+                self._gate.settle(self.replica.settled)
             else:
                 self._gate.clear()
 
     def _enqueue(self, command: Any) -> int:
-        return self.shard.enqueue(command, self)
+        return self.replica.enqueue(command, self)
 
     def send(self, node: str, message: c.Message) -> None:
         if node == self.name:

@@ -25,7 +25,7 @@ from ringleader.limits import CELL_GROUP
 from ringleader.runtime.config.cluster import ClusterConfig, Locks, NodeConfig
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.datadir.replica_ids import node_of
-from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.monitor.health import LocksStatus
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.state import cause
@@ -81,7 +81,7 @@ class LockService:
         self.wake = wake
         self.is_replica = peers.name in lock_membership.replicas
         self.port = LockListener(config, self.locks.clients_max)
-        self.shard: Shard | None = None
+        self.replica: Replica | None = None
         self.cell: Cell | None = None
         self._group: CellGroup | None = None
         self._said: str | None = None
@@ -117,13 +117,13 @@ class LockService:
 
     def _follow(self) -> None:
         """Tell the replica where the cell is, and let clients in once it has the data."""
-        if self.shard is None or self.cell is None or self.shard.failed is not None:
+        if self.replica is None or self.cell is None or self.replica.failed is not None:
             return
         names = tuple(sorted({*self.lock_membership.replicas, self._coming} - {""}))
         nodes = [self.config.node(name) for name in names if self._has_moved]
         self.cell.move(names, _listed(nodes), self.config.epoch)
         # The cell's own log comes first: the map may stand still in the middle of a move.
-        is_whole = self._coming != self.peers.name or self.shard.is_voter
+        is_whole = self._coming != self.peers.name or self.replica.is_voter
         self.port.cell = self.cell if is_whole else self.port.cell
         if self._is_started and not self.port.is_open and self._opening is None:
             self._opening = asyncio.create_task(self._open())
@@ -164,7 +164,7 @@ class LockService:
         self.logger.info("the lock service begins", nodes=",".join(self.lock_membership.replicas))
         return True
 
-    def begin(self, shard: Shard) -> None:
+    def begin(self, replica: Replica) -> None:
         locks = self.locks
         settings = Settings(
             name=self.peers.name,
@@ -180,8 +180,8 @@ class LockService:
             level=lambda: self.peers.level.active,
             measure=self._measure,
         )
-        self.shard = shard
-        self._group = CellGroup(settings, shard, self._send, self.wake)
+        self.replica = replica
+        self._group = CellGroup(settings, replica, self._send, self.wake)
         self.cell = self._group.cell
         self.set_passwords(self._secrets)
         self._follow()
@@ -192,11 +192,13 @@ class LockService:
         with suppress(OSError):
             values["open_file_descriptor_count"] = len(os.listdir("/dev/fd")) - 1
         if (
-            (shard := self.shard) is not None
-            and shard.leads
+            (replica := self.replica) is not None
+            and replica.leads
             and len(self.lock_membership.replicas) > 1
         ):
-            held = [at for name, at in shard.held().items() if self.peers.connected(name)]
+            held = [
+                at for name, at in replica.match_indexes().items() if self.peers.connected(name)
+            ]
             values["learners"] = values["followers"] = len(held)
             values["synced_followers"] = sum(at >= self._commits[0] for at in held)
         return values
@@ -204,7 +206,7 @@ class LockService:
     def end(self) -> None:
         """This node gives up its replica."""
         self.port.stop("replica has moved")
-        self.shard = self.cell = self._group = self._deaf = None
+        self.replica = self.cell = self._group = self._deaf = None
         self._logged = self.port.refused.copy()
 
     def set_passwords(self, config: ClusterConfig) -> None:
@@ -252,13 +254,13 @@ class LockService:
         if (waiting := self.waiting) and waiting != self._said:
             self.logger.warning("the lock service cannot begin yet", why=waiting)
         self._said = waiting
-        if self.shard is None or self.cell is None:
+        if self.replica is None or self.cell is None:
             return
-        if self.shard.failed is not None:
+        if self.replica.failed is not None:
             self.port.stop()
         self._follow()
-        self._commits = self._commits[1], self.shard.status().commit
-        self.shard.bound_log()
+        self._commits = self._commits[1], self.replica.status().commit
+        self.replica.bound_log()
         self.port.bound_memory()
         refused = self.cell.floor.refused + self.port.refused
         for why, count in (refused - self._logged).items():
@@ -269,15 +271,15 @@ class LockService:
         if not self.is_replica:
             return None
         port = self._own.locks_port
-        if self.shard is None or self.cell is None:
+        if self.replica is None or self.cell is None:
             return LocksStatus(port=port, waiting=self.waiting or "its replica has not begun")
-        shard, machine, floor = self.shard, self.cell.machine, self.cell.floor
+        replica, machine, floor = self.replica, self.cell.machine, self.cell.floor
         return LocksStatus(
             port=port,
             waiting=self._deaf,
-            failed=None if shard.failed is None else cause(shard.failed),
+            failed=None if replica.failed is None else cause(replica.failed),
             leader=self.cell.group.leadership()[0],
-            term=shard.term,
+            term=replica.term,
             zxid=machine.tree.zxid,
             znodes=len(machine.tree.nodes),
             bytes=machine.tree.size,

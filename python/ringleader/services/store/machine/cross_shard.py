@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from ringleader.runtime.base.replies import OK, Reply, ReplyError
-from ringleader.runtime.base.streams import Joined, room_after
+from ringleader.runtime.base.streams import JoinedStream, room_after
 
 Merge: TypeAlias = Callable[[list[Reply]], Reply]
 #: The shard and the arguments of each part, and the merge of their replies.
@@ -66,7 +66,7 @@ def _merge_keys(args: list[bytes], replies: list[Reply]) -> Reply:
         return error
     if room_after(replies) >= 0:
         return [item for part in replies for item in part]
-    stream = Joined(replies)
+    stream = JoinedStream(replies)
     stream.args = args
     return stream
 

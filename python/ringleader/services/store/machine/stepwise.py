@@ -19,7 +19,7 @@ from ringleader.limits import (
     STORE_UNPACKED_ITEMS_MAX,
 )
 from ringleader.runtime.base.replies import NULL_ARRAY, OK, CommandError, Reply
-from ringleader.runtime.base.streams import Packed, held_bytes, too_large
+from ringleader.runtime.base.streams import PackedStream, held_bytes, too_large
 from ringleader.services.store.machine.batches import BAD_BATCH, decoding
 from ringleader.services.store.machine.commands import BUG_ERRORS, KNOWN, find, has_arity
 from ringleader.services.store.machine.commands import Run as Function
@@ -183,7 +183,7 @@ class Runner:
     def _packed(self, strings: list[bytes] | dict[bytes, bytes]) -> Reply:
         self._listed += len(strings)
         is_long = self._listed > STORE_UNPACKED_ITEMS_MAX and len(strings) > STORE_PACKED_ITEMS_MIN
-        return Packed(strings) if is_long else strings
+        return PackedStream(strings) if is_long else strings
 
 
 def _parts(args: list[bytes], first: int) -> Iterator[list[bytes]]:

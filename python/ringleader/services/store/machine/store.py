@@ -30,7 +30,7 @@ from ringleader.limits import (
     STORE_STEP_ITEMS,
 )
 from ringleader.runtime.base.replies import INT64_MAX, OK, CommandError, Reply, ReplyError
-from ringleader.runtime.base.streams import Listing
+from ringleader.runtime.base.streams import ListingStream
 from ringleader.services.store.machine import long_reads, split_entries, stepwise
 from ringleader.services.store.machine.batches import (
     BAD_BATCH,
@@ -340,7 +340,7 @@ class Store(Keys):
         source = self.long_read(args, self.hide_ms)
         if source is None:
             return command.run(self, args)
-        stream = Listing(source, lambda: self.long_read(args, self.hide_ms))
+        stream = ListingStream(source, lambda: self.long_read(args, self.hide_ms))
         stream.args = args
         return stream
 

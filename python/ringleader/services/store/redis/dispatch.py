@@ -10,14 +10,14 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, final
 
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
-from ringleader.runtime.groups.routing import Gather, Waiting
+from ringleader.runtime.groups.routing import Gather, ReplyWaiter
 from ringleader.services.store.machine.commands import COMMANDS, DataCommand
 from ringleader.services.store.redis.requests import Oversized
 
 if TYPE_CHECKING:
     from ringleader.services.store.redis.session import RedisSession
 
-Run: TypeAlias = "Callable[[RedisSession, list[bytes], Waiting], Reply]"
+Run: TypeAlias = "Callable[[RedisSession, list[bytes], ReplyWaiter], Reply]"
 Translate: TypeAlias = "Callable[[list[bytes], int], tuple[DataCommand, list[bytes]]]"
 Planner: TypeAlias = "Callable[[RedisSession, list[bytes]], FanOut | None]"
 
@@ -33,7 +33,7 @@ class FanOut(NamedTuple):
     def run(
         self,
         session: RedisSession,
-        waiter: Waiting,
+        waiter: ReplyWaiter,
         known: tuple[int, Reply] = (-1, None),
         among: int = 0,
     ) -> Reply:
@@ -198,7 +198,7 @@ class Subcommands:
             "    Print this help.",
         ]
 
-    def run(self, session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    def run(self, session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
         """Run the subcommand that the second argument names.
 
         Raises:

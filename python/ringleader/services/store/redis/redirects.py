@@ -21,7 +21,7 @@ from ringleader.limits import MOVED_SECONDS
 from ringleader.runtime.base.replies import Reply, ReplyError
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.groups.routing import Origin, Router, Waiting
+from ringleader.runtime.groups.routing import CommandRouter, Origin, ReplyWaiter
 from ringleader.services.store.machine.commands import DataCommand
 
 
@@ -33,15 +33,20 @@ class PortRedirects:
         addresses: of the other nodes, by name.
     """
 
-    def __init__(self, router: Router) -> None:
+    def __init__(self, router: CommandRouter) -> None:
         self._router = router
         self.shards: dict[int, str] = {}
         self.addresses: dict[str, str] = {}
 
     def execute(
-        self, origin: Origin, command: DataCommand, args: list[bytes], number: int, waiter: Waiting
+        self,
+        origin: Origin,
+        command: DataCommand,
+        args: list[bytes],
+        number: int,
+        waiter: ReplyWaiter,
     ) -> Reply:
-        """`Router.execute`, or a redirect."""
+        """`CommandRouter.execute`, or a redirect."""
         if number in self.shards and (moved := self.reply(origin, command, args)):
             return ReplyError(moved)
         return self._router.execute(origin, command, args, number, waiter)
@@ -67,7 +72,7 @@ class PortRedirects:
 class Redirects:
     """Keeps the gates of a node's `first` and `second` port up to date."""
 
-    def __init__(self, name: str, router: Router, clock_s: Callable[[], float]) -> None:
+    def __init__(self, name: str, router: CommandRouter, clock_s: Callable[[], float]) -> None:
         self.first, self.second = PortRedirects(router), PortRedirects(router)
         self._name = name
         self._clock_s = clock_s

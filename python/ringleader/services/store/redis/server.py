@@ -51,7 +51,7 @@ from ringleader.limits import (
     CLIENTS_MAX,
     CLIENTS_OVER_LIMIT_CHECK_SECONDS,
 )
-from ringleader.runtime.groups.routing import Cluster, Router
+from ringleader.runtime.groups.routing import ClusterInfo, CommandRouter
 from ringleader.runtime.net.listener import TlsListener, is_local_connection, keep_alive
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.session import RedisSession
@@ -572,8 +572,8 @@ class RedisServer:
     def __init__(
         self,
         settings: ClientSettings,
-        router: Router,
-        cluster: Cluster,
+        router: CommandRouter,
+        cluster: ClusterInfo,
         *,
         logger: Logger | None = None,
     ) -> None:

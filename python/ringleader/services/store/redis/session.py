@@ -49,7 +49,7 @@ from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError,
 from ringleader.runtime.base.scheduler import Job
 from ringleader.runtime.base.streams import room_after
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.groups.routing import PENDING, Origin, Waiting, execute_since
+from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter, execute_deferred
 from ringleader.services.store.machine.commands import DataCommand, check_sizes, has_arity, keys_of
 from ringleader.services.store.machine.cross_shard import CROSSSLOT
 from ringleader.services.store.redis.dispatch import (
@@ -668,7 +668,7 @@ class RedisSession:
         command: DataCommand | None,
         local: LocalCommand | None,
         args: list[bytes],
-        waiter: Waiting,
+        waiter: ReplyWaiter,
     ) -> Reply:
         """Begin any command whose name is known: a reply, PENDING or BLOCKED."""
         transaction = self.transaction
@@ -696,7 +696,7 @@ class RedisSession:
                 transaction.failed = True
             return error.reply
 
-    def route(self, command: DataCommand, args: list[bytes], waiter: Waiting) -> Reply:
+    def route(self, command: DataCommand, args: list[bytes], waiter: ReplyWaiter) -> Reply:
         """Execute a data command on the shard of its keys.
 
         Raises:
@@ -713,7 +713,12 @@ class RedisSession:
         return self.execute(command, args, shard, waiter)
 
     def execute(
-        self, command: DataCommand, args: list[bytes], shard: int, waiter: Waiting, among: int = 0
+        self,
+        command: DataCommand,
+        args: list[bytes],
+        shard: int,
+        waiter: ReplyWaiter,
+        among: int = 0,
     ) -> Reply:
         """Execute a data command on a shard that the caller knows.  If that was chosen in an
         earlier turn, `among` is the number of shards of that time.
@@ -725,7 +730,7 @@ class RedisSession:
             check_sizes(command, args)
         if among:
             router = self.state.router
-            return execute_since(router, among, self.origin, command, args, shard, waiter)
+            return execute_deferred(router, among, self.origin, command, args, shard, waiter)
         return self._execute(self.origin, command, args, shard, waiter)
 
     def run_alone(self, job: Job) -> Reply:
@@ -734,7 +739,7 @@ class RedisSession:
         if self._pending:
             return BLOCKED
         self._reads_left = 0
-        self.state.router.work.add(job)
+        self.state.router.scheduler.add(job)
         return PENDING
 
     # --- state ----------------------------------------------------------------------------------

@@ -16,7 +16,7 @@ from ringleader.limits import (
     WEB_PAGE_WARNING_SECONDS,
 )
 from ringleader.runtime.config.password import plain
-from ringleader.runtime.groups.routing import Cluster, Router
+from ringleader.runtime.groups.routing import ClusterInfo, CommandRouter
 from ringleader.services.store.redis import stats
 from ringleader.services.store.redis.commands import cluster as cluster_commands
 from ringleader.services.store.redis.commands import (
@@ -83,8 +83,8 @@ class ServerState:
 
     def __init__(
         self,
-        router: Router,
-        cluster: Cluster,
+        router: CommandRouter,
+        cluster: ClusterInfo,
         *,
         password: str | None = None,
         second_password: str = "",

@@ -12,8 +12,8 @@ from ringleader.limits import (
     CLIENT_OUTPUT_TURN_BYTES,
     STREAM_PIECE_BYTES,
 )
-from ringleader.runtime.base.replies import Reply, Stream, encoded
-from ringleader.runtime.base.scheduler import Later
+from ringleader.runtime.base.replies import Reply, ReplyStream, encoded
+from ringleader.runtime.base.scheduler import DeferredReply
 from ringleader.runtime.base.streams import bytes_of, held_bytes, in_pieces, parts_of, too_large
 from ringleader.runtime.groups.routing import PENDING
 from ringleader.services.store.redis.stats import Client, CommandStats
@@ -97,7 +97,7 @@ class LongReply:
 
     def __init__(self, session: Owner, reply: Reply, protocol: int) -> None:
         self._session = session
-        self._args = reply.args if isinstance(reply, Stream) else []
+        self._args = reply.args if isinstance(reply, ReplyStream) else []
         self._pieces = _pieces(session, parts_of(reply, protocol), protocol)
         self._seconds = self._slept_s = 0.0
 
@@ -137,11 +137,11 @@ class LongReply:
 
 
 def _pieces(
-    session: Owner, parts: Iterator[list[bytes] | Stream], protocol: int
-) -> Iterator[bytes | Later | None]:
+    session: Owner, parts: Iterator[list[bytes] | ReplyStream], protocol: int
+) -> Iterator[bytes | DeferredReply | None]:
     """The limit of a reply is on what it holds in memory, so most streams do not count."""
     state = session.state
-    held: deque[tuple[list[bytes] | Stream, int]] = deque()
+    held: deque[tuple[list[bytes] | ReplyStream, int]] = deque()
     total = 0
     for part in parts:
         if isinstance(part, list):

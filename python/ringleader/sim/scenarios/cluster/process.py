@@ -17,7 +17,7 @@ from ringleader.limits import DISK_SILENT_S
 from ringleader.runtime.datadir.level import NEWEST
 from ringleader.runtime.datadir.replica_ids import member, node_of
 from ringleader.runtime.groups import quiescence
-from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.membership.agent import PERIOD_S, Agent
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Map, Step
@@ -129,14 +129,14 @@ class Process:
         nodes, table = [each.nodes for each in shards], _table(tuple(each.slots for each in shards))
         self.router = Router(self.name, nodes, table, commands, self.wire, self, PATIENCE_S)
         self.drivers: dict[int, Any] = {}
-        self.shards: dict[int, Shard] = {}
+        self.shards: dict[int, Replica] = {}
         self._born: dict[int, SplitLog] = {}
-        self._dirty: dict[Shard, None] = {}
-        self._late: set[Shard] = set()
+        self._dirty: dict[Replica, None] = {}
+        self._late: set[Replica] = set()
         self._ticks = 0
         self._ticked = computer.clock.now_us // TICK_US
         self._is_ending = False
-        self.resting = quiescence.Resting(
+        self.quiescence = quiescence.NodeQuiescence(
             self,
             site.config.election_ticks,
             site.config.heartbeat_ticks,
@@ -176,14 +176,14 @@ class Process:
             self._claim()
             self.wire.give_up()
             self.wal.mark()
-            for shard in [*self.shards.values()]:
-                if shard.rests:
+            for replica in [*self.shards.values()]:
+                if replica.is_quiesced:
                     self.truth.coverage["replicas seen at rest"] += 1
                 else:
-                    shard.poll()
-                shard.end_waits(PATIENCE_S)
-                if shard.failed is not None:
-                    self.router.lose(shard)
+                    replica.poll()
+                replica.time_out_commands(PATIENCE_S)
+                if replica.failed is not None:
+                    self.router.remove(replica)
 
     def _claim(self) -> None:
         claims = self.router.claims()
@@ -211,10 +211,10 @@ class Process:
             if not data.startswith(quiescence.MARK):
                 self.agent.receive(sender, data)
                 continue
-            for number, shard in self.shards.items():
-                if shard.rests:
-                    self.truth.groups[number].heard_us[shard.core.id, sender] = now_us
-            self.resting.receive(sender, data)
+            for number, replica in self.shards.items():
+                if replica.is_quiesced:
+                    self.truth.groups[number].heard_us[replica.core.id, sender] = now_us
+            self.quiescence.receive(sender, data)
         if frame.claims is not None:
             self.router.learn_claims(sender, frame.claims)
 
@@ -229,10 +229,10 @@ class Process:
         """As in a real node: propose, send, write, send."""
         computer, wire = self.computer, self.wire
         while self._dirty:
-            shard, _ = self._dirty.popitem()
-            if shard.flush() and shard not in self._late:
-                self._late.add(shard)
-                computer.later(TICK_US // 2, self._flush_late, shard)
+            replica, _ = self._dirty.popitem()
+            if replica.flush() and replica not in self._late:
+                self._late.add(replica)
+                computer.later(TICK_US // 2, self._flush_late, replica)
         for number, driver in self.drivers.items():
             self.truth.after(number, driver.core)
         if wire.frames:
@@ -248,9 +248,9 @@ class Process:
             computer.power = False
             computer.crash(self.site.election_us)
 
-    def _flush_late(self, shard: Shard) -> None:
-        self._late.remove(shard)
-        self._dirty[shard] = None
+    def _flush_late(self, replica: Replica) -> None:
+        self._late.remove(replica)
+        self._dirty[replica] = None
 
     def _state(self) -> NodeState:
         """Return the node's state.  The agent asks once for each report."""
@@ -286,7 +286,7 @@ class Process:
         now_us = self.computer.clock.now_us
         if count := now_us // TICK_US - self._ticked:
             self._ticked += count
-            self.resting.tick(count)
+            self.quiescence.tick(count)
             if driver := self.drivers.get(MAP_GROUP):
                 driver.tick(count)
         return now_us / 1e6
@@ -320,7 +320,7 @@ class Process:
             self.truth.violate(3, f"{self.name} goes back to epoch {map.epoch}")
         self.map, shards = map, map.shards
         table = _table(tuple(each.slots for each in shards))
-        self.router.use([it.nodes for it in shards], table, [it.generation for it in shards])
+        self.router.use_map([it.nodes for it in shards], table, [it.generation for it in shards])
         self.pace.use(map)
         if self.name in map.removed:
             self.truth.coverage["nodes that learn of their removal"] += 1
@@ -353,7 +353,7 @@ class Process:
         )
         driver.truth, driver.number = self.truth, group
         if machine is None:
-            self.shards[group] = Shard(
+            self.shards[group] = Replica(
                 group,
                 driver,
                 state,
@@ -363,7 +363,7 @@ class Process:
                 on_unknown=self.router.unknown,
             )
             self.router.add(self.shards[group])
-            self.resting.add(self.shards[group])
+            self.quiescence.add(self.shards[group])
         if born:
             skip_lease_wait(driver)
         return driver
@@ -390,14 +390,14 @@ class Process:
 
     def drop_replica(self, group: int, done: Callable[[], None]) -> None:
         self._born.pop(group, None)
-        if shard := self.shards.pop(group, None):
-            self.resting.remove(group)
-            self.router.lose(shard)
+        if replica := self.shards.pop(group, None):
+            self.quiescence.remove(group)
+            self.router.remove(replica)
         if driver := self.drivers.pop(group, None):
             self.truth.dropped(group, driver.core.id)
             driver.close()
-        if shard:
-            shard.end_waits(-1.0)
+        if replica:
+            replica.time_out_commands(-1.0)
         self.wal.drop(group, done)
 
     def size(self, group: int) -> int:

@@ -3,7 +3,7 @@
     mirror      a second, plain tree with sessions
     truth       what the log says has happened; `RULES` lists all that is checked
     expiry      how long a silent session must and may live, given the outages
-    replica     the real `Shard`, `CellGroup` and `Cell` on a simulated node, and their sockets
+    replica     the real `Replica`, `CellGroup` and `Cell` on a simulated node, and their sockets
     wire        requests as ZooKeeper's bytes
     session     a client's connection, pings, watches and cache; it checks every reply
     clients     what clients do: lock, write, read, check sequencers, hang and die

@@ -18,7 +18,7 @@ from ringleader.limits import (
     SHARD_GATHER_S,
 )
 from ringleader.locks.jute import Xid
-from ringleader.runtime.groups.replica import Clock, Shard
+from ringleader.runtime.groups.replica import Replica, ReplicaClock
 from ringleader.services.locks import commands as c
 from ringleader.services.locks.caches import Hold
 from ringleader.services.locks.connection import Speaker
@@ -121,10 +121,10 @@ class LateGroup(CellGroup):
         super().propose([*filter(self.passes, commands)])
 
 
-class Replica:
+class CellReplica:
     """One life of a node's process.  It takes turns as `node.node.Node` does."""
 
-    def __init__(self, truth: Truth, node: SimNode, time: Clock) -> None:
+    def __init__(self, truth: Truth, node: SimNode, time: ReplicaClock) -> None:
         cluster, machine = truth.cluster, node.machine.inner
         assert isinstance(machine, WatchedMachine)
         self.truth = truth
@@ -142,7 +142,7 @@ class Replica:
         self.deaf_us = 0
         self._holds: dict[int, Hold] = {}
         node.driver.forward = False
-        self.shard = Shard(
+        self.shard = Replica(
             0, node.driver, machine, time, on_dirty=self.wake, on_refused=ignore, on_unknown=ignore
         )
         settings = Settings(
@@ -270,7 +270,7 @@ class Socket:
     Bytes arrive in order, but late and in pieces.  b"" is the end.
     """
 
-    def __init__(self, replica: Replica, on_data: Callable[[Socket, bytes], None]) -> None:
+    def __init__(self, replica: CellReplica, on_data: Callable[[Socket, bytes], None]) -> None:
         self.replica = replica
         self.speaker: Speaker | None = None
         self._ends = (self._to_server, partial(on_data, self))

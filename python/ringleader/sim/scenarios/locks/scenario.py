@@ -31,7 +31,7 @@ from ringleader.sim.linearizability import Operation, check
 from ringleader.sim.scenarios.locks.clients import KEYS, Client, Service
 from ringleader.sim.scenarios.locks.library import LibraryClient
 from ringleader.sim.scenarios.locks.mirror import ZnodeModel
-from ringleader.sim.scenarios.locks.replica import Replica, WatchedMachine
+from ringleader.sim.scenarios.locks.replica import CellReplica, WatchedMachine
 from ringleader.sim.scenarios.locks.session import World
 from ringleader.sim.scenarios.locks.truth import RULES, Truth
 from ringleader.sim.scenarios.locks.wire import Request
@@ -77,7 +77,7 @@ class CellWorkload(Workload):
     def _start(self, node: SimNode) -> None:
         if node.id not in self._times:
             self._times[node.id] = NodeTime(node, Random(f"{self.cluster.seed}:wall:{node.id}"))
-        replica = self.world.replicas[node.id] = Replica(self.truth, node, self._times[node.id])
+        replica = self.world.replicas[node.id] = CellReplica(self.truth, node, self._times[node.id])
         replica.group.passes = self._passes
 
     # --- faults ---------------------------------------------------------------------------------

@@ -15,7 +15,7 @@ from ringleader.locks.jute import Event, Op, Reader, Xid
 from ringleader.services.locks import commands as c
 from ringleader.sim.clock import NodeClock
 from ringleader.sim.scenarios.locks import wire
-from ringleader.sim.scenarios.locks.replica import Replica, Socket
+from ringleader.sim.scenarios.locks.replica import CellReplica, Socket
 from ringleader.sim.scenarios.locks.truth import Truth
 from ringleader.sim.scenarios.locks.wire import Request
 
@@ -38,7 +38,7 @@ class World:
     """
 
     truth: Truth
-    replicas: dict[NodeId, Replica] = field(default_factory=dict)
+    replicas: dict[NodeId, CellReplica] = field(default_factory=dict)
     sessions: list[Session] = field(default_factory=list)
     requests: list[tuple[int, Request]] = field(default_factory=list)
     dead: set[int] = field(default_factory=set)

@@ -2,7 +2,7 @@
 
     mirror      a second, simple implementation of the commands
     scenario    `StoreScenario`: a `sim.workload.Scenario`
-                with a `runtime.groups.replica.Shard` on every
+                with a `runtime.groups.replica.Replica` on every
     node
     clients     the clients' commands, and the checks of their replies
 

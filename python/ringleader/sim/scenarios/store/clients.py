@@ -266,7 +266,7 @@ class Pipeline:
             record.lag_us = None
             reply = shard.read(found, args, record, connection.get(shard, 0))
             if reply is PENDING:
-                connection[shard] = shard.frontier
+                connection[shard] = shard.projected_sequence
         if reply is not PENDING:
             record.resolve(reply)
 
@@ -452,7 +452,7 @@ class ShardWorkload(Workload):
         self.batch_count = 0
         #: When all faults were healed, or None. From then on, due keys must expire.
         self.quiet_us: int | None = None
-        #: Time between calls of `Shard.poll`.
+        #: Time between calls of `Replica.poll`.
         self.period_us = self.random.choice((2, 10, 25)) * cluster.profile.tick_us
         self.pause_us = max(1, 2 * cluster.profile.tick_us)
         #: (true time, index): all entries up to the index were acknowledged by then.

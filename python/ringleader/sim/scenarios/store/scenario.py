@@ -1,4 +1,4 @@
-"""A `sim.workload.Scenario` whose machine is a `Store`, with a `Shard` above every driver.
+"""A `sim.workload.Scenario` whose machine is a `Store`, with a `Replica` above every driver.
 
 It adds these checks to the group's invariants, numbered as in `sim.checker`:
 

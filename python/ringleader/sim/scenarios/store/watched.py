@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from ringleader.consensus.driver import Driver, Outcome
 from ringleader.consensus.ready import BytesSource, SnapshotSource
 from ringleader.limits import CLOCK_SLEW, SHARD_GATHER_S
-from ringleader.runtime.groups.replica import Shard
+from ringleader.runtime.groups.replica import Replica
 from ringleader.services.store.machine.store import Store, decode_batch
 from ringleader.sim.scenarios.store.mirror import ModelState, StoreModel
 from ringleader.sim.workload import USER_COMMAND
@@ -243,8 +243,8 @@ class WatchedDriver:
         self.inner.propose([name + payload], settle)
 
 
-class WatchedShard(Shard):
-    """The real `Shard`, with checks around it.
+class WatchedShard(Replica):
+    """The real `Replica`, with checks around it.
 
     proposed    the first command of each batch whose outcome is not known.
     unanswered  commands, each with the time of the first `look` at it.
@@ -328,8 +328,8 @@ class WatchedShard(Shard):
             self.violate(16, f"uses time {told_ms}; wall clock {wall_ms}, store {now_ms}")
         return told_ms
 
-    def _give_back(self, batches: list[Any]) -> None:
-        super()._give_back(batches)
+    def _refuse_batches(self, batches: list[Any]) -> None:
+        super()._refuse_batches(batches)
         self.void_last = self.sequence
         self.workload.cluster.checker.coverage["batches given back"] += len(batches)
 
@@ -388,7 +388,7 @@ class WatchedShard(Shard):
         """Do a node's periodic work, and check that waits end and due keys expire."""
         self.poll()
         if self.lives:
-            self.end_waits(self.patience_s)
+            self.time_out_commands(self.patience_s)
         if not self.lives:
             return
         self._check_waits()

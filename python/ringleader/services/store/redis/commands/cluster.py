@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Final
 
 from ringleader.runtime.base.replies import OK, CommandError, Reply
 from ringleader.runtime.config.slots import SLOTS, slot_of
-from ringleader.runtime.groups.routing import NodeView, ShardView, Topology, Waiting
+from ringleader.runtime.groups.routing import NodeView, ReplyWaiter, ShardView, Topology
 from ringleader.services.store.machine.commands import INTERNAL
 from ringleader.services.store.redis.commands.connection import integer
 from ringleader.services.store.redis.dispatch import FanOut, LocalCommand, Subcommands, wrong_arity
@@ -66,7 +66,7 @@ def _advertised(topology: Topology) -> Topology:
     return replace(topology, nodes=tuple(nodes))
 
 
-def slots(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def slots(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     cluster = session.state.cluster
     topology = cluster.topology()
     rows: list[tuple[int, Reply]] = []
@@ -88,7 +88,7 @@ def _address(node: NodeView, port: int) -> Reply:
     return [node.host.encode(), port, node.id.encode(), {}]
 
 
-def shards(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def shards(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     cluster = session.state.cluster
     topology = _advertised(cluster.topology())
     replies: list[Reply] = []
@@ -134,7 +134,7 @@ def _ranges(led: Sequence[ShardView]) -> list[tuple[int, int]]:
     return joined
 
 
-def nodes(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def nodes(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     cluster = session.state.cluster
     topology = _advertised(cluster.topology())
     now_ms = int(session.state.clock_s() * 1000)
@@ -177,7 +177,7 @@ def nodes(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     return "".join(lines).encode()
 
 
-def info(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def info(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     cluster = session.state.cluster
     topology = cluster.topology()
     sizes = {
@@ -206,7 +206,7 @@ def info(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     return "".join(f"{key}:{value}\r\n" for key, value in fields.items()).encode()
 
 
-def keyslot(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def keyslot(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     return slot_of(args[2])
 
 
@@ -215,11 +215,11 @@ def _own(session: RedisSession) -> NodeView:
     return cluster.topology().by_name[cluster.name]
 
 
-def myid(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def myid(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     return _own(session).id.encode()
 
 
-def myshardid(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def myshardid(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """A node has many shards: this names the first one that it leads or follows."""
     topology = session.state.cluster.topology()
     name = session.state.cluster.name
@@ -228,7 +228,7 @@ def myshardid(session: RedisSession, args: list[bytes], waiter: Waiting) -> Repl
     return hashlib.sha1(b"shard %d" % number, usedforsecurity=False).hexdigest().encode()
 
 
-def links(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def links(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     cluster = session.state.cluster
     return [
         {
@@ -263,13 +263,13 @@ def _plan(session: RedisSession, args: list[bytes]) -> FanOut | None:
     return FanOut(INTERNAL[name], [name, *args[2:]], (shard,), itemgetter(0))
 
 
-def in_slot(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def in_slot(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     plan = _plan(session, args)
     assert plan is not None, "the arity is checked"
     return plan.run(session, waiter)
 
 
-def level(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def level(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Return the level in force, or raise it.  `ringleader cluster upgrade` uses this."""
     cluster = session.state.cluster
     if len(args) == 2:
@@ -284,7 +284,7 @@ def level(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     return OK
 
 
-def backup(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def backup(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Begin a group's snapshot, or return its next piece.  `ringleader backup` uses this."""
     if len(args) > 4:
         raise wrong_arity(b"cluster|backup")

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from ringleader.limits import CLIENT_NAME_BYTES_MAX
 from ringleader.runtime.base.replies import OK, CommandError, Reply
-from ringleader.runtime.groups.routing import Waiting
+from ringleader.runtime.groups.routing import ReplyWaiter
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands, wrong_arity
 
 if TYPE_CHECKING:
@@ -45,33 +45,33 @@ def text_of(value: bytes) -> str:
     return value.decode(errors="surrogateescape")
 
 
-def ping(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def ping(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     if len(args) > 2:
         raise wrong_arity(args[0])
     return args[1] if len(args) == 2 else "PONG"
 
 
-def echo(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def echo(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     return args[1]
 
 
-def select(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def select(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     if integer(args[1]):
         raise CommandError("ERR SELECT is not allowed in cluster mode")
     return OK
 
 
-def quit_(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def quit_(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     session.finish()
     return OK
 
 
-def reset(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def reset(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     session.reset()
     return "RESET"
 
 
-def readonly(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def readonly(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """READONLY [MAXLAG ms]: with MAXLAG, reads older than that are refused (ours, not Redis's)."""
     lag_max_s = session.state.lag_max_s
     if len(args) == 3 and args[1].upper() == b"MAXLAG":
@@ -86,18 +86,18 @@ def readonly(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply
     return OK
 
 
-def readwrite(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def readwrite(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     session.origin.readonly = False
     session.origin.lag_max_s = session.state.lag_max_s
     return OK
 
 
-def asking(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def asking(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Slots do not migrate key by key here: nothing to do."""
     return OK
 
 
-def wait(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def wait(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     count = integer(args[1])
     timeout_ms = integer(args[2], "ERR timeout is not an integer or out of range")
     if count < 0:
@@ -107,7 +107,7 @@ def wait(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     return session.state.router.wait(session.origin, count, timeout_ms, waiter)
 
 
-def wait_in_transaction(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def wait_in_transaction(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """As in Redis, it counts the replicas and waits for none."""
     return wait(session, [args[0], b"%d" % min(integer(args[1]), 0), args[2]], waiter)
 
@@ -123,7 +123,7 @@ def _authenticate(session: RedisSession, user: bytes, password: bytes) -> None:
     session.authenticated()
 
 
-def auth(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def auth(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     if len(args) > 3:
         raise CommandError(SYNTAX)
     if len(args) == 2 and not session.state.has_password:
@@ -135,7 +135,7 @@ def auth(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     return OK
 
 
-def hello(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def hello(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     protocol = session.protocol
     position = 1
     if len(args) > 1:
@@ -194,20 +194,20 @@ def _is_on(value: bytes) -> bool:
     return value.upper() == b"ON"
 
 
-def client_id(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def client_id(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     return session.id
 
 
-def client_getname(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def client_getname(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     return session.name or None
 
 
-def client_setname(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def client_setname(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     session.name = _checked_name(args[2])
     return OK
 
 
-def client_setinfo(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def client_setinfo(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     option = args[2].upper()
     value = args[3]
     if option not in (b"LIB-NAME", b"LIB-VER"):
@@ -256,11 +256,11 @@ def _encoded(text: str) -> bytes:
     return text.encode(errors="surrogateescape")
 
 
-def client_info(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def client_info(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     return _encoded(_line(session) + "\n")
 
 
-def client_list(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def client_list(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     sessions = session.state.sessions
     chosen = list(sessions.values())
     if len(args) > 3 and args[2].upper() == b"ID":
@@ -281,7 +281,7 @@ def _client_type(text: bytes) -> bytes:
     return kind
 
 
-def client_kill(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def client_kill(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     everyone = list(session.state.sessions.values())
     if len(args) == 3:
         address = text_of(args[2])
@@ -333,17 +333,17 @@ def _kill(session: RedisSession, other: RedisSession) -> None:
         other.kill()
 
 
-def client_no_evict(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def client_no_evict(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     session.evictable = not _is_on(args[2])
     return OK
 
 
-def client_no_touch(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def client_no_touch(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     session.touches = not _is_on(args[2])
     return OK
 
 
-def client_reply(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def client_reply(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     mode = args[2].upper()
     if mode == b"ON":
         session.speak()
@@ -355,17 +355,17 @@ def client_reply(session: RedisSession, args: list[bytes], waiter: Waiting) -> R
     raise CommandError(SYNTAX)
 
 
-def client_tracking(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def client_tracking(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     if len(args) == 3 and args[2].upper() == b"OFF":
         return OK
     raise CommandError("ERR client-side caching is not supported: CLIENT TRACKING stays off")
 
 
-def client_trackinginfo(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def client_trackinginfo(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     return {b"flags": [b"off"], b"redirect": -1, b"prefixes": []}
 
 
-def client_getredir(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def client_getredir(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     return -1
 
 

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Final
 
 from ringleader.limits import FAN_OUT_ARGS_MAX, SCHEDULER_STEP_ITEMS
 from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
-from ringleader.runtime.base.scheduler import Job, Later, Steps
+from ringleader.runtime.base.scheduler import DeferredReply, Job, Steps
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.groups.routing import PENDING, Gather, Waiting, execute_since
+from ringleader.runtime.groups.routing import PENDING, Gather, ReplyWaiter, execute_deferred
 from ringleader.services.store.machine.commands import COMMANDS as DATA
 from ringleader.services.store.machine.commands import (
     INTERNAL,
@@ -31,7 +31,9 @@ if TYPE_CHECKING:
     from ringleader.services.store.redis.session import RedisSession
 
 
-def _long(session: RedisSession, command: DataCommand, args: list[bytes], waiter: Waiting) -> Job:
+def _long(
+    session: RedisSession, command: DataCommand, args: list[bytes], waiter: ReplyWaiter
+) -> Job:
     """A command with many keys, in steps.  It goes on if the client leaves."""
     stats = session.state.stats
     began_s = stats.clock_s()
@@ -80,11 +82,11 @@ def _in_waves(
     """The replies of the parts, up to the first wave with an error.  A part is atomic, so it is one
     step.  Parts that are sent together would also be applied in one turn."""
     replies: list[Reply] = []
-    wave: list[Later] = []
+    wave: list[DeferredReply] = []
     router, count = session.state.router, 0
     for number, part in parts.items():
-        wave.append(later := Later())
-        reply = execute_since(router, shard_count, session.origin, command, part, number, later)
+        wave.append(later := DeferredReply())
+        reply = execute_deferred(router, shard_count, session.origin, command, part, number, later)
         if reply is not PENDING:
             later.resolve(reply)
         yield None
@@ -103,7 +105,7 @@ def _splitter(name: bytes) -> Run:
     command = DATA[name]
     step = command.step
 
-    def run(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    def run(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
         if step == 2 and len(args) % 2 == 0:
             raise wrong_arity(args[0])
         if len(args) > 2 * SCHEDULER_STEP_ITEMS:
@@ -178,7 +180,7 @@ def scan(session: RedisSession, args: list[bytes]) -> FanOut:
 def _planned(
     name: str, arity: int, plan: Callable[[RedisSession, list[bytes]], FanOut], flags: str
 ) -> LocalCommand:
-    def run(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+    def run(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
         return plan(session, args).run(session, waiter)
 
     return LocalCommand(name, arity, run, f"{flags} alone", plan=plan)

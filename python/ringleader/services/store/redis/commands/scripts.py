@@ -11,7 +11,7 @@ import hashlib
 from typing import TYPE_CHECKING, Final
 
 from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
-from ringleader.runtime.groups.routing import Mapped, Waiting
+from ringleader.runtime.groups.routing import MappedWaiter, ReplyWaiter
 from ringleader.services.store.machine.commands import INTERNAL, KNOWN, DataCommand
 from ringleader.services.store.redis.commands.connection import integer
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands
@@ -111,26 +111,26 @@ def translate(args: list[bytes], level: int) -> tuple[DataCommand, list[bytes]]:
     return command, [command.name, *args[3 : 4 + count]]
 
 
-def eval_(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def eval_(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     command, translated = translate(args, session.state.cluster.level.active)
     if command.name.startswith(b"INCRBY"):
-        mapped = Mapped(waiter, _counted)
+        mapped = MappedWaiter(waiter, _counted)
         return mapped.answer(session.route(command, translated, mapped))
     return session.route(command, translated, waiter)
 
 
-def script_load(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def script_load(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     sha1 = sha1_of(args[2])
     if sha1 not in SCRIPTS:
         raise CommandError(_UNSUPPORTED)
     return sha1
 
 
-def script_exists(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def script_exists(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     return [int(sha1.lower() in SCRIPTS) for sha1 in args[2:]]
 
 
-def script_flush(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def script_flush(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Does nothing: the known scripts are built in."""
     if len(args) > 3 or (len(args) == 3 and args[2].upper() not in (b"ASYNC", b"SYNC")):
         raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")

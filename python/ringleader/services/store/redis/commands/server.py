@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from ringleader.limits import SLOWLOG_ENTRIES, SLOWLOG_SECONDS
 from ringleader.runtime.base.replies import OK, CommandError, Reply
-from ringleader.runtime.groups.routing import Waiting
+from ringleader.runtime.groups.routing import ReplyWaiter
 from ringleader.services.store.machine.commands import INTERNAL, check_level, has_arity, keys_of
 from ringleader.services.store.machine.globs import matcher
 from ringleader.services.store.machine.numbers import parse_int
@@ -69,22 +69,22 @@ def _described(state: ServerState, name: bytes) -> Reply:
     ]
 
 
-def command(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def command(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     if len(args) == 1:
         return [_described(session.state, name) for name in _names(session.state)]
     return _COMMAND.run(session, args, waiter)
 
 
-def command_count(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def command_count(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     return len(_names(session.state))
 
 
-def command_info(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def command_info(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     state = session.state
     return [_described(state, name) for name in args[2:] or _names(state)]
 
 
-def command_docs(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def command_docs(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     state = session.state
     docs: dict[bytes, dict[bytes, bytes]] = {}
     for name in args[2:] or _names(state):
@@ -99,7 +99,7 @@ def command_docs(session: RedisSession, args: list[bytes], waiter: Waiting) -> R
     return docs
 
 
-def command_list(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def command_list(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     names = [name.lower() for name in _names(session.state)]
     if len(args) == 2:
         return names
@@ -109,7 +109,7 @@ def command_list(session: RedisSession, args: list[bytes], waiter: Waiting) -> R
     return [name for name in names if match(name)]
 
 
-def command_getkeys(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def command_getkeys(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     given = args[2:]
     entry = session.state.table.get(given[0].upper())
     if entry is None:
@@ -208,7 +208,7 @@ def _sections(state: ServerState) -> dict[str, dict[str, Any]]:
     return sections
 
 
-def info(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def info(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     sections = _sections(session.state)
     wanted = {text_of(arg).lower() for arg in args[1:]}
     if wanted & {"commandstats", "all", "everything"}:
@@ -256,7 +256,7 @@ def _settings(state: ServerState) -> dict[bytes, bytes]:
     return {key.encode(): str(value).encode() for key, value in settings.items()}
 
 
-def config_get(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def config_get(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     matches = [matcher(arg.lower()) for arg in args[2:]]
     return {
         key: value
@@ -265,14 +265,14 @@ def config_get(session: RedisSession, args: list[bytes], waiter: Waiting) -> Rep
     }
 
 
-def config_refused(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def config_refused(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     raise CommandError(
         f"ERR CONFIG {text_of(args[1]).upper()} is not supported: "
         "settings are in the cluster file, and a node reads them when it starts"
     )
 
 
-def config_resetstat(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def config_resetstat(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     session.state.reset_counts()
     return OK
 
@@ -296,7 +296,7 @@ _CONFIG: Final = Subcommands(
 # --- SLOWLOG -------------------------------------------------------------------------------------
 
 
-def slowlog_get(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def slowlog_get(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     if len(args) > 3:
         raise wrong_arity(b"slowlog|get")
     count = parse_int(args[2]) if len(args) == 3 else 10
@@ -305,11 +305,11 @@ def slowlog_get(session: RedisSession, args: list[bytes], waiter: Waiting) -> Re
     return list(islice(session.state.stats.slow, None if count < 0 else count))
 
 
-def slowlog_len(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def slowlog_len(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     return len(session.state.stats.slow)
 
 
-def slowlog_reset(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def slowlog_reset(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     session.state.stats.slow.clear()
     return OK
 
@@ -331,11 +331,11 @@ _SLOWLOG: Final = Subcommands(
 # --- TIME, MEMORY, OBJECT ----------------------------------------------------------------------
 
 
-def time(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def time(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     return [b"%d" % part for part in divmod(int(session.state.clock_s() * 10**6), 10**6)]
 
 
-def about_key(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def about_key(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     data = INTERNAL[args[0].upper()]
     check_level(data, session.state.cluster.level.active)
     return session.route(data, args, waiter)

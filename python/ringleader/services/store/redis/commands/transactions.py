@@ -25,10 +25,10 @@ from ringleader.limits import (
     TRANSACTION_LOCAL_COMMANDS,
 )
 from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
-from ringleader.runtime.base.scheduler import Job, Later, Steps
+from ringleader.runtime.base.scheduler import DeferredReply, Job, Steps
 from ringleader.runtime.base.streams import held_bytes, too_large
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.groups.routing import PENDING, Mapped, Waiting
+from ringleader.runtime.groups.routing import PENDING, MappedWaiter, ReplyWaiter
 from ringleader.services.store.machine.commands import (
     INTERNAL,
     DataCommand,
@@ -66,7 +66,7 @@ def _one_shard(session: RedisSession, keys: Iterable[bytes], slots: Iterable[int
     return numbers
 
 
-def _awaited(later: Later, reply: Reply) -> Steps[Reply]:
+def _awaited(later: DeferredReply, reply: Reply) -> Steps[Reply]:
     yield later if reply is PENDING else None
     return later.reply if reply is PENDING else reply
 
@@ -140,7 +140,7 @@ class Transaction:
         self._order.append(None)
         return "QUEUED"
 
-    def execute(self, waiter: Waiting) -> Reply:
+    def execute(self, waiter: ReplyWaiter) -> Reply:
         """The replies of all commands, PENDING or BLOCKED.
 
         Raises:
@@ -154,21 +154,21 @@ class Transaction:
             return session.run_alone(self._job(steps, waiter))
         if shard < 0:
             return self._merge([], waiter)
-        mapped = Mapped(waiter, partial(self._answered, waiter))
+        mapped = MappedWaiter(waiter, partial(self._answered, waiter))
         args = exec_args(watched.items(), self._data)
         return mapped.answer(session.execute(_EXEC, args, shard, mapped))
 
-    def _answered(self, waiter: Waiting, reply: Reply) -> Reply:
+    def _answered(self, waiter: ReplyWaiter, reply: Reply) -> Reply:
         """Merge the shard's replies with those of the local commands."""
         return self._merge(reply, waiter) if reply.__class__ is list else reply
 
-    def _merge(self, replies: list[Reply], waiter: Waiting) -> Reply:
+    def _merge(self, replies: list[Reply], waiter: ReplyWaiter) -> Reply:
         if len(replies) == len(self._order):
             return replies
         left = iter(replies)
         return [self._local(*queued, waiter) if queued else next(left) for queued in self._order]
 
-    def _local(self, local: LocalCommand, args: list[bytes], waiter: Waiting) -> Reply:
+    def _local(self, local: LocalCommand, args: list[bytes], waiter: ReplyWaiter) -> Reply:
         if local.run is unwatch:  # EXEC has already cleared the watches
             return OK
         run = wait_in_transaction if local.name == b"WAIT" else local.run
@@ -177,7 +177,7 @@ class Transaction:
         except CommandError as error:
             return error.reply
 
-    def _job(self, steps: Steps[Reply], waiter: Waiting) -> Job:
+    def _job(self, steps: Steps[Reply], waiter: ReplyWaiter) -> Job:
         try:
             reply = yield from steps
         except CommandError as error:
@@ -205,14 +205,17 @@ class Transaction:
             raise CommandError(SPLIT_MEANWHILE)
         replies: Reply = []
         if commands or watched:
-            later, args = Later(), exec_args(watched.items(), commands)
+            later, args = DeferredReply(), exec_args(watched.items(), commands)
             replies = yield from _awaited(later, session.execute(_EXEC, args, shard, later))
             if replies.__class__ is not list:
                 return replies
         merged, left = [], iter(replies)
         size, most = 0, session.state.output_bytes_max
         for queued in self._order:
-            plan, later = plans.popleft(), Later()  # freeing all plans at once would take long
+            plan, later = (
+                plans.popleft(),
+                DeferredReply(),
+            )  # freeing all plans at once would take long
             if isinstance(plan, FanOut):
                 own = next(left) if shard in plan.shards else None
                 reply = plan.run(session, later, (shard, own), shard_count)
@@ -233,7 +236,7 @@ class Transaction:
             return error.reply
 
 
-def multi(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def multi(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     if session.transaction is not None:
         raise CommandError("ERR MULTI calls can not be nested")
     session.transaction = Transaction(session)
@@ -241,7 +244,7 @@ def multi(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     return OK
 
 
-def exec_(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def exec_(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     transaction = session.transaction
     if transaction is None:
         raise CommandError("ERR EXEC without MULTI")
@@ -258,7 +261,7 @@ def exec_(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
     return reply
 
 
-def discard(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def discard(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     if session.transaction is None:
         raise CommandError("ERR DISCARD without MULTI")
     if session.watches_in_flight:
@@ -273,21 +276,21 @@ def _forget(session: RedisSession) -> None:
     session.settle_plain()
 
 
-def unwatch(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def unwatch(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     if session.watches_in_flight:
         return BLOCKED
     session.watched = {}
     return OK
 
 
-def watch(session: RedisSession, args: list[bytes], waiter: Waiting) -> Reply:
+def watch(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     if session.transaction is not None:
         raise CommandError("ERR WATCH inside MULTI is not allowed")
     keys = args[1:]
     (shard,) = _one_shard(session, [*keys, *session.watched])
     if len(session.watched) + len(keys) > CLIENT_WATCHED_KEYS_MAX:
         raise CommandError(f"ERR too many keys are watched, {CLIENT_WATCHED_KEYS_MAX} at most")
-    mapped = Mapped(waiter, partial(_watching, session, keys))
+    mapped = MappedWaiter(waiter, partial(_watching, session, keys))
     session.watches_in_flight += 1
     try:
         reply = session.execute(_WATCH, [b"WATCH", *keys], shard, mapped)
