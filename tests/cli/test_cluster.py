@@ -57,7 +57,7 @@ def cluster(
 ) -> Iterator[tuple[local.LocalCluster, Path]]:
     """Three nodes that serve."""
     directory = tmp_path / "c"
-    config = local.prepared(directory, local.Options(base_port=base_port))
+    config = local.prepare(directory, local.Options(base_port=base_port))
     with local.LocalCluster(config, directory) as running:
         running.start()
         for _ in range(200):
@@ -77,15 +77,15 @@ def test_a_new_directory_gets_what_was_asked_for(tmp_path: Path) -> None:
         dcs=("eu", "us"), nodes_per_dc=3, replicas="eu=2,us=1", shards=9, consensus="paxos",
         leaders=("us",), base_port=9000, wan="eu-us=33.5",
     )  # fmt: skip
-    config = local.prepared(tmp_path / "c", options)
+    config = local.prepare(tmp_path / "c", options)
     assert (config.shards, config.consensus, config.leaders) == (9, "paxos", ("us",))
     assert config.replicas == {"eu": 2, "us": 1}
     assert config.wan == {frozenset(("eu", "us")): 33.5}
     assert [node.name for node in config.nodes] == ["eu-1", "eu-2", "eu-3", "us-1", "us-2", "us-3"]
     assert [(n.port, n.peer_port, n.http_port) for n in config.nodes][5] == (9005, 9105, 9205)
     # Run again, with the same or with nothing: what is there.
-    assert local.prepared(tmp_path / "c", options) == config
-    assert local.prepared(tmp_path / "c", local.Options()) == config
+    assert local.prepare(tmp_path / "c", options) == config
+    assert local.prepare(tmp_path / "c", local.Options()) == config
 
 
 @pytest.mark.parametrize(
@@ -102,19 +102,19 @@ def test_a_new_directory_gets_what_was_asked_for(tmp_path: Path) -> None:
     ],
 )
 def test_contradictions_are_refused(tmp_path: Path, options: dict[str, Any], words: str) -> None:
-    local.prepared(tmp_path, local.Options())
+    local.prepare(tmp_path, local.Options())
     before = (tmp_path / "cluster.toml").read_bytes()
     with pytest.raises(LocalClusterError, match=words):
-        local.prepared(tmp_path, local.Options(**options))
+        local.prepare(tmp_path, local.Options(**options))
     assert (tmp_path / "cluster.toml").read_bytes() == before
 
 
 def test_default_round_trips() -> None:
-    wan = local.parsed_wan("default", ["eu", "us", "ap", "sa"])
+    wan = local.parse_wan("default", ["eu", "us", "ap", "sa"])
     assert wan[frozenset(("us", "ap"))] == 150
     assert wan[frozenset(("sa", "ap"))] == 100
     assert len(wan) == 6
-    assert local.parsed_wan("a-b-c=4", ["b-c", "a"]) == {frozenset(("a", "b-c")): 4.0}
+    assert local.parse_wan("a-b-c=4", ["b-c", "a"]) == {frozenset(("a", "b-c")): 4.0}
 
 
 @pytest.mark.parametrize(
@@ -250,7 +250,7 @@ def test_up_prints_a_line_that_takes_a_lock(start: Callable[..., Any], base_port
 def test_the_directory_of_an_earlier_up_gets_no_lock_service(
     start: Callable[..., Any], base_port: int, tmp_path: Path, run: Run
 ) -> None:
-    lines = local.written(local.Options(base_port=base_port)).splitlines(keepends=True)
+    lines = local.cluster_file_text(local.Options(base_port=base_port)).splitlines(keepends=True)
     earlier = "".join(line for line in lines if "locks" not in line)
     (tmp_path / "cluster.toml").write_text(earlier, encoding="utf-8")
     env = {**os.environ, "PYTHONPATH": f"{FAKE}:{Path(local.__file__).parents[3]}"}
@@ -281,7 +281,7 @@ def test_a_node_that_fails_at_the_start_ends_up(
 def test_taken_ports_are_named_before_anything_starts(
     tmp_path: Path, base_port: int, refused: Refused
 ) -> None:
-    local.prepared(tmp_path / "c", local.Options(base_port=base_port))
+    local.prepare(tmp_path / "c", local.Options(base_port=base_port))
     (tmp_path / "c" / "up.lock").touch()
     with socket.create_server(("127.0.0.1", base_port + 101)):
         words = refused("up", "--dir", "c")
@@ -300,12 +300,12 @@ def test_nodes_end_when_up_is_killed(
     for line in process.stdout:
         if b"Ready after" in line:
             break
-    pids = local.running(tmp_path / "c")
+    pids = local.running_pids(tmp_path / "c")
     assert len(pids) == 3
     process.kill()
     process.wait()
     for _ in range(200):
-        if not local.running(tmp_path / "c"):
+        if not local.running_pids(tmp_path / "c"):
             return
         time.sleep(0.05)
     pytest.fail("nodes are left")
@@ -329,14 +329,14 @@ def test_nodes_are_restarted_and_the_stubborn_killed(
             break
         time.sleep(0.05)
     assert running.stop(5.0) == ["us-1"]
-    assert local.running(directory) == {}
+    assert local.running_pids(directory) == {}
     assert running.stop() == []
 
 
 def test_serve_checks_before_it_starts(
     tmp_path: Path, refused: Refused, run: Run, fakes: None
 ) -> None:
-    local.prepared(tmp_path / "c", local.Options())
+    local.prepare(tmp_path / "c", local.Options())
     file = str(tmp_path / "c" / "cluster.toml")
     assert "no node 'eu1' (did you mean 'eu-1'?)" in refused(
         "serve", "--config", file, "--node", "eu1"
@@ -381,7 +381,7 @@ def test_a_low_limit_of_files_lowers_that_of_clients(
 ) -> None:
     from ringleader.cli.cluster import serve
 
-    config = local.prepared(tmp_path / "c", local.Options())
+    config = local.prepare(tmp_path / "c", local.Options())
     monkeypatch.setattr(serve, "_allow_open_files", lambda wanted: wanted)
     assert serve._with_files(config) is config
     monkeypatch.setattr(serve, "_allow_open_files", lambda wanted: 1000)
@@ -416,7 +416,7 @@ def test_upgrade_tells_who_is_missing(
 def test_status_of_nothing(run: Run, refused: Refused, tmp_path: Path, base_port: int) -> None:
     assert "create a cluster" in refused("status", "--dir", "none")
     assert "no cluster was found" in refused("status")
-    local.prepared(tmp_path / "c", local.Options(base_port=base_port))
+    local.prepare(tmp_path / "c", local.Options(base_port=base_port))
     result = run("status", "--config", "c/cluster.toml", "--json")
     assert result.exit_code == 0
     seen = json.loads(result.stdout)
@@ -426,7 +426,7 @@ def test_status_of_nothing(run: Run, refused: Refused, tmp_path: Path, base_port
 
 
 def test_answers_are_put_together(tmp_path: Path) -> None:
-    config = local.prepared(tmp_path, local.Options(shards=1))
+    config = local.prepare(tmp_path, local.Options(shards=1))
 
     def says(role: str, term: int, commit: int, **more: Any) -> Any:
         shard = {"id": 0, "role": role, "term": term, "commit": commit, "applied": commit, **more}
@@ -448,7 +448,7 @@ def test_answers_are_put_together(tmp_path: Path) -> None:
 
 
 def test_a_node_whose_disk_hangs_is_not_well(tmp_path: Path) -> None:
-    config = replace(local.prepared(tmp_path, local.Options(shards=1)), locks=None)
+    config = replace(local.prepare(tmp_path, local.Options(shards=1)), locks=None)
     well: dict[str, Any] = {
         "ready": True,
         "shards": [{"id": 0, "role": "leader", "leader": "us-1"}],
@@ -466,7 +466,7 @@ def test_status_waits_for_no_full_node_unless_it_also_checks(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Raising memory_bytes_max takes a rolling restart, with `status --wait` after each node.
-    config = replace(local.prepared(tmp_path, local.Options(shards=1)), locks=None)
+    config = replace(local.prepare(tmp_path, local.Options(shards=1)), locks=None)
     full = {"ready": True, "memory_full": True, "shards": [{"id": 0, "role": "leader"}]}
 
     async def seen(*_: object, **__: object) -> Any:
@@ -479,7 +479,7 @@ def test_status_waits_for_no_full_node_unless_it_also_checks(
 
 
 def test_the_status_of_the_lock_service(tmp_path: Path) -> None:
-    config = local.prepared(tmp_path, local.Options(shards=1))
+    config = local.prepare(tmp_path, local.Options(shards=1))
 
     def says(leader: str | None, term: int = 2, **more: str) -> Any:
         locks = {"leader": leader, "term": term, "zxid": 9, "znodes": 1200, "sessions": 3, **more}

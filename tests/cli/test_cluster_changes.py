@@ -90,14 +90,14 @@ def test_a_removed_machine_stays_while_a_shard_has_no_majority(cluster, world):
 
 
 def test_the_key_of_a_local_cluster_is_found(refused, tmp_path):
-    directory = local.prepared(tmp_path, local.Options()).directory("us-1")
+    directory = local.prepare(tmp_path, local.Options()).directory("us-1")
     directory.mkdir(parents=True)
     (directory / admin.FILE_NAME).write_text("{}", encoding="utf-8")
     assert "us-1/admin.key: damaged" in refused("cluster", "status", "--dir", ".")
 
 
 def test_a_node_joins_a_local_cluster_in_its_directory(cluster, world, tmp_path):
-    config = local.prepared(tmp_path, local.Options())
+    config = local.prepare(tmp_path, local.Options())
     first, second = (cluster(f"add {name} --json")["message"].split() for name in "de")
     assert first[-4:-1] == ["--dir", str(config.directory("d")), "--port"]
     assert int(second[-1]) == int(first[-1]) + 1

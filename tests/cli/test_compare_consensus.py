@@ -217,7 +217,7 @@ def test_progress_counts_every_step() -> None:
     effort = Effort(
         cost_commits=100, latency_commits=2, seeds=1, gap_commits=20, rounds=1, turn_ns=1
     )
-    compare(effort, seed=5, tell=lambda *step: told.append(step))
+    compare(effort, seed=5, progress=lambda *step: told.append(step))
     total = told[0][1]
     assert [done for done, _, _ in told] == list(range(total + 1))
     assert all(words for _, _, words in told[:-1])

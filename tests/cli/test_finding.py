@@ -37,7 +37,7 @@ def test_without_a_cluster_the_error_says_what_to_do(command, refused, monkeypat
 
 
 def test_serve_lists_the_nodes_to_choose_from(refused, tmp_path):
-    local.prepared(tmp_path / "ringleader-data", local.Options())
+    local.prepare(tmp_path / "ringleader-data", local.Options())
     assert "eu-1, us-1, ap-1" in refused("serve")
 
 

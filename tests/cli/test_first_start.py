@@ -92,7 +92,7 @@ def test_a_cluster_stays_if_a_node_changed_earlier_files(tmp_path):
 
 def test_a_cluster_that_another_up_runs_stays(tmp_path):
     with StartAttempt(tmp_path).prepared(local.Options()):
-        other = local.locked(tmp_path)
+        other = local.lock(tmp_path)
     other.close()
     assert (tmp_path / "cluster.toml").exists()
 

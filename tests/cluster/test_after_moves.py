@@ -30,7 +30,7 @@ KEYS = sorted(b"%d" % number for number in range(60))
 @contextmanager
 def running(directory: Path, **options: Any) -> Iterator[local.LocalCluster]:
     wanted = local.Options(dcs=("eu",), base_port=free_ports(410)[0], **options)
-    with local.LocalCluster(local.prepared(directory, wanted), directory) as cluster:
+    with local.LocalCluster(local.prepare(directory, wanted), directory) as cluster:
         cluster.start()
         try:
             asking = ["cluster", "status", "--dir", str(directory)]

@@ -67,7 +67,7 @@ def test_a_crash_between_persist_and_send(consensus: str) -> None:
         group.clock.run(SECOND)
         leader = group.leader()
         assert leader is not None
-        leader.fuse, leader.fuse_down_us = steps, SECOND // 2
+        leader.crash_countdown, leader.crash_down_us = steps, SECOND // 2
         group.run()
         assert group.checker.coverage["crashes inside a step"] == 1
         assert group.checker.coverage["restarts"] == 1
@@ -96,7 +96,7 @@ def test_the_lead_leaves_a_disk_that_hangs(consensus: str, config: Any, comes_ba
         assert answered > len(group.workload.clients)
         assert leader.core.role == "follower"
         if comes_back:
-            leader.disk.go_on()
+            leader.disk.resume()
         group.run()
 
 
@@ -108,7 +108,7 @@ def test_a_node_waits_for_its_disk_before_it_starts() -> None:
     group.crash(node, SECOND // 10)
     group.clock.run(2 * SECOND)
     assert not node.up
-    node.disk.go_on()
+    node.disk.resume()
     group.run()
     assert node.up
 
@@ -135,7 +135,7 @@ def test_a_lost_node_never_returns() -> None:
     assert not group.may_lose(3), "a second one of three"
     group.run()
     assert not node.up
-    assert node.life == 1
+    assert node.boot == 1
 
 
 @pytest.mark.parametrize(("count", "most"), [(5, 1), (3, 0)])
@@ -175,7 +175,7 @@ def test_a_node_that_lost_its_disk_is_replaced(consensus: str) -> None:
     )
     group.run()
     (first, *_) = (node for node in group.nodes.values() if node.lost)
-    assert first.life == 1
+    assert first.boot == 1
     leader = group.leader()
     assert leader is not None
     assert first.id not in leader.core.membership.members
@@ -280,7 +280,7 @@ def test_decisions_are_drawn_from_the_seed_alone() -> None:
 
 
 def test_the_machine() -> None:
-    machine = KeyValueMachine(ballast=100)
+    machine = KeyValueMachine(padding_bytes=100)
     assert machine.run(encode(SET, 1, 0, 1, b"a")) is None
     assert machine.run(encode(APPEND, 1, 0, 2, b"bc")) == 3
     assert machine.run(encode(CAS, 1, 0, 3, b"new", b"abc")) is True

@@ -197,7 +197,7 @@ def test_a_disk_that_hangs_finishes_nothing_until_it_goes_on() -> None:
     disk.sync("a", done.append)
     clock.run(10**9)
     assert done == []
-    disk.go_on()
+    disk.resume()
     clock.run(clock.now_us + 10**6)
     assert done == [None, None]
     disk.hang()
@@ -205,7 +205,7 @@ def test_a_disk_that_hangs_finishes_nothing_until_it_goes_on() -> None:
     disk.sync("a", done.append)
     clock.run(clock.now_us + 10**6)
     disk.crash()  # of power: what it held is gone, and it still hangs
-    disk.go_on()
+    disk.resume()
     clock.run(clock.now_us + 10**6)
     assert done == [None, None]
     assert text(disk, "a").startswith(b"x" * 50)
@@ -326,11 +326,11 @@ def test_the_same_seed_gives_the_same_disk() -> None:
         def note(_: object) -> None:
             out.append(("sync", b"", clock.now_us))
 
-        for life in range(20):
-            disk.create(f"f{life}")
+        for boot in range(20):
+            disk.create(f"f{boot}")
             for _ in range(10):
-                disk.append(f"f{life}", random.randbytes(30))
-                disk.sync(f"f{life}", note)
+                disk.append(f"f{boot}", random.randbytes(30))
+                disk.sync(f"f{boot}", note)
                 clock.run(clock.now_us + random.randrange(300))
             disk.sync_names(lambda _: None)
             clock.run(clock.now_us + 10**6)

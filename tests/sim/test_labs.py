@@ -95,7 +95,7 @@ class Lab:
         self._wire()
 
     def _wire(self) -> None:
-        self.network.mend(self.servers, self.servers)
+        self.network.reconnect(self.servers, self.servers)
         for id in self.off:
             self.network.isolate(id)
 
@@ -156,10 +156,10 @@ class Lab:
             leaders = self._leaders()
             if leaders:
                 leader = self.node(leaders[0])
-                life = leader.life
+                boot = leader.boot
                 outcomes = self.propose(leaders[0], size)
                 end_us = self.clock.now_us + 20 * ELECTION_US
-                while not outcomes and self.clock.now_us < end_us and leader.life == life:
+                while not outcomes and self.clock.now_us < end_us and leader.boot == boot:
                     self.clock.run(self.clock.now_us + MS)
                 if outcomes and outcomes[0].kind == "applied":
                     index: int = leader.machine.index

@@ -186,7 +186,7 @@ def test_a_cut_has_a_direction() -> None:
     world.clock.run(10**6)
     assert [(sender, to) for _, sender, to, _ in world.got] == [(2, 1)]
     assert world.network.counters.cut == 1
-    world.network.mend([1], [2])
+    world.network.reconnect([1], [2])
     world.send(1, 2)
     world.clock.run(2 * 10**6)
     assert len(world.got) == 2

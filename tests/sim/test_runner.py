@@ -176,13 +176,13 @@ class TestCommand:
         from ringleader.sim.workload import KeyValue, KeyValueMachine
 
         class HashedMachine(KeyValueMachine):
-            def __init__(self, ballast):
-                super().__init__(ballast)
+            def __init__(self, padding_bytes):
+                super().__init__(padding_bytes)
                 self.data[255] = b"%d" % (hash("text") % 10**6 + 10**6)
 
         class Hashed(KeyValue):
             def machine(self, cluster, node):
-                return HashedMachine(cluster.ballast)
+                return HashedMachine(cluster.padding_bytes)
 
         monkeypatch.setattr(simulate, "_scenario", lambda machine: Hashed())
         result = invoke("--seeds", "1", "--profile", "lan-3", "--duration", "200ms", "--json")

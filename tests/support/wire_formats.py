@@ -55,7 +55,7 @@ MSGPACK: dict[str, Any] = {
     "lock message": cell_commands.Message,
     "lock session": cell_machine.Session,
     "lock znode": cell_tree.Znode,
-    "lock listing": console_locks.Ask | console_locks.Tell,
+    "lock listing": console_locks.LockListRequest | console_locks.LockListReply,
 }
 #: The outermost types that are encoded as JSON.
 JSON: dict[str, Any] = {
@@ -65,7 +65,7 @@ JSON: dict[str, Any] = {
     "admin key file": admin._File,
     "backup manifest": backup_file.Manifest,
     "cluster outline": outline.Outline,
-    "node status": console_gather.Sample,
+    "node status": console_gather.StatusSample,
 }
 ROOTS = MSGPACK | JSON
 

@@ -13,7 +13,7 @@ from ringleader.cli.progress import working
 from ringleader.cli.words import Offered
 from ringleader.sim import profiles
 from ringleader.sim.family import FAMILIES
-from ringleader.sim.hash_seeds import Comparison
+from ringleader.sim.hash_seeds import HashSeedComparison
 from ringleader.sim.runner import (
     SHRINK_RUNS_MAX,
     Report,
@@ -229,9 +229,11 @@ def simulate(
                     break
     wall_s = time.perf_counter() - begun
     if failed is not None:
-        compared = Comparison(unchecked="a run failed")
+        compared = HashSeedComparison(unchecked="a run failed")
     elif seed is not None:
-        compared = Comparison(unchecked=f"--seed makes one run.  Use --first {seed} --seeds 1.")
+        compared = HashSeedComparison(
+            unchecked=f"--seed makes one run.  Use --first {seed} --seeds 1."
+        )
     else:
         with working("comparing hash seeds"):
             compared = compare_run(settings, scenario, HASH_SEEDS)

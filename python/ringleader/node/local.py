@@ -75,7 +75,7 @@ class Options:
     wan: str | None = None
 
 
-def prepared(directory: Path, options: Options) -> ClusterConfig:
+def prepare(directory: Path, options: Options) -> ClusterConfig:
     """The cluster in this directory: the existing one, or a new one with these options.
 
     Raises:
@@ -83,20 +83,20 @@ def prepared(directory: Path, options: Options) -> ClusterConfig:
         ClusterFileError: the options are not possible; nothing was written.
     """
     path = directory / FILE_NAME
-    text = written(options)
+    text = cluster_file_text(options)
     if path.exists():
         config = load_config(path)
         _check_same(config, options, directory)
         return config
-    config = planned(directory, options)
+    config = plan_config(directory, options)
     durable.make_directory(directory)
     durable.replace(path, text.encode())
     return config
 
 
-def planned(directory: Path, options: Options) -> ClusterConfig:
-    """The new cluster that these options describe.  Writes nothing, and raises as `prepared`."""
-    return parse_config(tomllib.loads(written(options)), path=str(directory / FILE_NAME))
+def plan_config(directory: Path, options: Options) -> ClusterConfig:
+    """The new cluster that these options describe.  Writes nothing, and raises as `prepare`."""
+    return parse_config(tomllib.loads(cluster_file_text(options)), path=str(directory / FILE_NAME))
 
 
 def log_path(directory: Path, name: str) -> Path:
@@ -111,7 +111,7 @@ def tighten(directory: Path) -> list[str]:
     return durable.tighten((*files, *durable.everything(directory / "logs")))
 
 
-def written(options: Options) -> str:
+def cluster_file_text(options: Options) -> str:
     """The cluster file for these options.
 
     Raises:
@@ -133,7 +133,7 @@ def written(options: Options) -> str:
     ]
     if options.wan is not None:
         lines += ["", "[wan]  # round trips in ms, simulated by the nodes"]
-        for pair, value in sorted(parsed_wan(options.wan, dcs).items(), key=lambda x: sorted(x[0])):
+        for pair, value in sorted(parse_wan(options.wan, dcs).items(), key=lambda x: sorted(x[0])):
             lines.append(f"{'.'.join(map(toml_key, sorted(pair, key=dcs.index)))} = {value:g}")
     lines += ["", "[locks]  # the lock service"]
     names = [(dc, number) for dc in dcs for number in range(1, per_dc + 1)]
@@ -154,7 +154,7 @@ def written(options: Options) -> str:
     return "\n".join(lines) + "\n"
 
 
-def parsed_wan(text: str, dcs: Sequence[str]) -> dict[frozenset[str], float]:
+def parse_wan(text: str, dcs: Sequence[str]) -> dict[frozenset[str], float]:
     """Round trips between datacenters from "default" or "eu-us=80,us-ap=150".
 
     Raises:
@@ -204,7 +204,7 @@ def _check_same(config: ClusterConfig, options: Options, directory: Path) -> Non
         "consensus": options.consensus,
         "leaders": None if options.leaders is None else ",".join(options.leaders),
         "base-port": _text(options.base_port),
-        "wan": options.wan and _wan_text(parsed_wan(options.wan, config.dcs)),
+        "wan": options.wan and _wan_text(parse_wan(options.wan, config.dcs)),
     }
     may_change = {"leaders", "base-port", "wan"}
     for option, wanted in asked.items():
@@ -256,7 +256,7 @@ class LocalCluster:
         self.names = list(names or (node.name for node in config.nodes))
         self.directory = directory
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
-        self._lock: IO[str] | None = locked(directory)
+        self._lock: IO[str] | None = lock(directory)
         #: Where each node's log file ended before its last start.
         self._log_starts: dict[str, int] = {}
 
@@ -282,7 +282,7 @@ class LocalCluster:
                         )
         if not taken:
             return
-        left = [f"{name} is process {pid}" for name, pid in running(self.directory).items()]
+        left = [f"{name} is process {pid}" for name, pid in running_pids(self.directory).items()]
         how = "with --base-port" if is_new else f"in {self.config.path}"
         advice = (
             f"stop the nodes of an earlier run ({', '.join(left)})"
@@ -319,13 +319,13 @@ class LocalCluster:
             LocalClusterError: no node of the cluster file runs.
         """
         config, up = self.config, self.processes.keys() - self.ended().keys()
-        door = next((node for node in config.nodes if node.name in up), None)
-        if door is None:
+        member = next((node for node in config.nodes if node.name in up), None)
+        if member is None:
             raise LocalClusterError(f"{name} cannot join: no node of {config.path} runs")
         durable.make_directory(config.directory(name))
         joined = set(os.listdir(config.data_dir)) - {node.name for node in config.nodes}
         port = max(node.port for node in config.nodes) + len(joined)
-        arguments = ["join", f"{door.host}:{door.peer_port}", "--port", str(port)]
+        arguments = ["join", f"{member.host}:{member.peer_port}", "--port", str(port)]
         self._run(
             name, [*arguments, "--dir", str(config.directory(name))], RINGLEADER_SECRET=secret
         )
@@ -422,7 +422,7 @@ class LocalCluster:
         self.stop()
 
 
-def locked(directory: Path) -> IO[str]:
+def lock(directory: Path) -> IO[str]:
     """The lock on a cluster, held until it is closed.  Raises LocalClusterError if it is taken."""
     path = directory / LOCK_NAME
     durable.make_directory(path.parent)
@@ -450,7 +450,7 @@ def read_state(directory: Path) -> dict[str, object]:
     return state if isinstance(state, dict) else {}
 
 
-def running(directory: Path) -> dict[str, int]:
+def running_pids(directory: Path) -> dict[str, int]:
     """The nodes in up.json whose processes are running."""
     nodes = read_state(directory).get("nodes")
     if not isinstance(nodes, dict):
@@ -475,7 +475,7 @@ def _is_node(pid: int) -> bool:
     return b"ringleader" in words and (b"serve" in words or b"join" in words)
 
 
-def found(directory: Path) -> ClusterConfig:
+def load(directory: Path) -> ClusterConfig:
     """The cluster in a directory.
 
     Raises:

@@ -542,7 +542,7 @@ class Node:
             self._schedule_turn()
         elif data.startswith(agent_host.MARK):
             self.agent_host.receive(peer, data)
-        elif data.startswith(console_locks.MARK):
+        elif data.startswith(console_locks.PREFIX):
             self.console.locks.receive(peer, data)
         else:
             with contextlib.suppress(msgspec.DecodeError):

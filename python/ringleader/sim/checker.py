@@ -89,6 +89,7 @@ class BaseShadow:
 
     __slots__ = (
         "applied",
+        "boot",
         "chain",
         "commit",
         "durable_term",
@@ -96,7 +97,6 @@ class BaseShadow:
         "id",
         "last",
         "leads",
-        "life",
         "membership",
         "pending",
         "role",
@@ -113,7 +113,7 @@ class BaseShadow:
         self.durable_vote: NodeId | None = None
         self.snapshot = 0
         self.pending: deque[tuple[Any, ...]] = deque()
-        self.life = 0
+        self.boot = 0
         self.up = False
         self.begin()
 
@@ -202,7 +202,7 @@ class Checker(Generic[S]):
         """The highest commit index known to any node. A read must see at least this."""
         raise NotImplementedError
 
-    def bare(self, node: NodeId) -> None:
+    def mark_witness(self, node: NodeId) -> None:
         """A node is a witness: its log has no payloads."""
         raise NotImplementedError
 
@@ -322,9 +322,9 @@ class Checker(Generic[S]):
         if snapshot_index < s.snapshot:
             self.violate(6, s.id, f"lost its snapshot at {s.snapshot}: has {snapshot_index}")
 
-    def _begin_life(self, s: S, core: Any, hard_state: HardState, snapshot_index: int) -> None:
+    def _begin_boot(self, s: S, core: Any, hard_state: HardState, snapshot_index: int) -> None:
         s.begin()
-        s.life += 1
+        s.boot += 1
         s.up = True
         s.snapshot = snapshot_index
         s.durable_term, s.durable_vote = hard_state.term, hard_state.vote
@@ -335,14 +335,14 @@ class Checker(Generic[S]):
     def violate_repair(self, node: NodeId, text: str) -> NoReturn:
         self.violate(self.invariants[-1].number, node, text)
 
-    def put_back(self, shadow: S) -> None:
+    def revert(self, shadow: S) -> None:
         """A stopped node's disk is again as it was when `shadow` was copied."""
         shadow = shadow.copy()
-        shadow.life, shadow.up = self.shadows[shadow.id].life, False
+        shadow.boot, shadow.up = self.shadows[shadow.id].boot, False
         self.shadows[shadow.id] = shadow
         self.rolled_back.add(shadow.id)
 
-    def forgot(self, real: S) -> None:
+    def noticed_loss(self, real: S) -> None:
         """A node has learned that it lost the disk that `real` describes."""
         voted_in = real.durable_term if real.durable_vote not in (None, real.id, ABSTAINS) else 0
         term = self.shadows[real.id].durable_term

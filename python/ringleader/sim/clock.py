@@ -16,8 +16,8 @@ from typing import Any
 
 from ringleader.errors import SettingError
 
-Call = Callable[[Any], object]
-Event = tuple[int, int, Call, Any]
+Callback = Callable[[Any], object]
+Event = tuple[int, int, Callback, Any]
 
 #: Parts per million, the unit of clock rates.
 PPM = 1_000_000
@@ -28,8 +28,8 @@ class Timer:
 
     __slots__ = ("_argument", "_call")
 
-    def __init__(self, call: Call, argument: Any) -> None:
-        self._call: Call | None = call
+    def __init__(self, call: Callback, argument: Any) -> None:
+        self._call: Callback | None = call
         self._argument = argument
 
     @property
@@ -76,17 +76,17 @@ class Clock:
         """When the next event is due."""
         return self._heap[0][0] if self._heap else None
 
-    def at(self, at_us: int, call: Call, argument: Any = None) -> None:
+    def at(self, at_us: int, call: Callback, argument: Any = None) -> None:
         """Run `call(argument)` at a time that has not passed."""
         assert at_us >= self.now_us, "an event in the past"
         self._number = number = self._number + 1
         heappush(self._heap, (at_us, number, call, argument))
 
-    def after(self, delay_us: int, call: Call, argument: Any = None) -> None:
+    def after(self, delay_us: int, call: Callback, argument: Any = None) -> None:
         """Run `call(argument)` in `delay_us` >= 0, after the events already due by then."""
         self.at(self.now_us + delay_us, call, argument)
 
-    def timer(self, delay_us: int, call: Call, argument: Any = None) -> Timer:
+    def timer(self, delay_us: int, call: Callback, argument: Any = None) -> Timer:
         """Like `after`, but can be cancelled."""
         timer = Timer(call, argument)
         self.at(self.now_us + delay_us, timer._fire)
@@ -167,11 +167,11 @@ class NodeClock:
         """Convert a local duration to true time, rounded up."""
         return -(-local_us * PPM // (PPM + self.rate_ppm))
 
-    def after(self, local_us: int, call: Call, argument: Any = None) -> None:
+    def after(self, local_us: int, call: Callback, argument: Any = None) -> None:
         """`Clock.after`, in this clock's time."""
         self.clock.after(self.true_us(local_us), call, argument)
 
-    def timer(self, local_us: int, call: Call, argument: Any = None) -> Timer:
+    def timer(self, local_us: int, call: Callback, argument: Any = None) -> Timer:
         """`Clock.timer`, in this clock's time."""
         return self.clock.timer(self.true_us(local_us), call, argument)
 

@@ -30,14 +30,14 @@ from ringleader.errors import (
 from ringleader.sim.clock import Clock, NodeClock, Ticker
 from ringleader.sim.disk import SimDisk
 from ringleader.sim.family import CoreFactory, family
-from ringleader.sim.groups import Neighbours, messages_of
+from ringleader.sim.groups import NeighbourGroups, messages_of
 from ringleader.sim.nemesis import Decision, Nemesis, schedule
 from ringleader.sim.network import Network
 from ringleader.sim.paced import PacedMachine, SimPacer
 from ringleader.sim.profiles import DiskFaults, Faults, Profile
 from ringleader.sim.rollback import Rollback
 from ringleader.sim.trace import event_text
-from ringleader.sim.workload import KeyValue, Pending, Scenario, Undecided, describe
+from ringleader.sim.workload import Attempt, KeyValue, Scenario, Undecided, describe
 from ringleader.sim.wrappers import SimMachine, SimStorage, SimTransport
 from ringleader.storage.record import LogIdentity
 from ringleader.storage.wal import GroupStorage
@@ -63,20 +63,20 @@ class SimNode:
     """
 
     __slots__ = (
-        "bare",
+        "boot",
         "busy",
         "checker",
         "clock",
         "cluster",
         "core",
+        "crash_countdown",
+        "crash_down_us",
         "disk",
         "driver",
-        "fuse",
-        "fuse_down_us",
         "groups",
         "id",
+        "is_witness",
         "leases",
-        "life",
         "lost",
         "machine",
         "note",
@@ -92,11 +92,11 @@ class SimNode:
         "waiting",
     )
 
-    def __init__(self, cluster: Cluster, node: NodeId, dc: str, bare: bool = False) -> None:
+    def __init__(self, cluster: Cluster, node: NodeId, dc: str, is_witness: bool = False) -> None:
         self.cluster = cluster
-        self.bare = bare
-        if bare:
-            cluster.checker.bare(node)
+        self.is_witness = is_witness
+        if is_witness:
+            cluster.checker.mark_witness(node)
         self.checker = cluster.checker
         self.note = cluster.note
         self.id = node
@@ -125,20 +125,20 @@ class SimNode:
         self.lost = False
         self.rollback: Rollback | None = None
         self.busy = False
-        self.life = 0
-        self.fuse = -1
-        self.fuse_down_us = 0
+        self.boot = 0
+        self.crash_countdown = -1
+        self.crash_down_us = 0
         self.power = True
         self.rejected = self.ticks = 0
-        self.waiting: dict[Pending, None] = {}
+        self.waiting: dict[Attempt, None] = {}
 
     @property
     def damaged(self) -> bool:
         """Whether the node is lost, will be once it reads damaged data, or lacks entries."""
-        return self.lost or bool(self.disk.flipped) or self.forgets
+        return self.lost or bool(self.disk.flipped) or self.needs_repair
 
     @property
-    def forgets(self) -> bool:
+    def needs_repair(self) -> bool:
         """Whether the node's disk was put back, and the node does not vote yet."""
         return self.rollback is not None or self.checker.abstains(self.id)
 
@@ -147,7 +147,7 @@ class SimNode:
     def start(self) -> None:
         """Start the process from the data on disk."""
         cluster = self.cluster
-        self.life += 1
+        self.boot += 1
         inner = GroupStorage(
             self.disk,
             LogIdentity(cluster="simulated", node=self.id),
@@ -160,14 +160,14 @@ class SimNode:
         snapshot = recovered.snapshot
         self.checker.loaded(self.id, log, recovered.aside)
         first = cluster.initial if self.id in cluster.initial.members else Membership()
-        if isinstance(hard_state, FoundedState) and self.life % 2 == 0:
+        if isinstance(hard_state, FoundedState) and self.boot % 2 == 0:
             first = Membership()  # the initial members are on disk
         self.core = cluster.core(
             self.id,
             first,
             recovered,
             cluster.config,
-            Random(f"{cluster.seed}:core:{self.id}:{self.life}").getrandbits(62),
+            Random(f"{cluster.seed}:core:{self.id}:{self.boot}").getrandbits(62),
         )
         if hasattr(self.core, "announces_loss"):
             self.core.announces_loss = True
@@ -180,8 +180,8 @@ class SimNode:
         self.machine = PacedMachine(self) if paced else SimMachine(self)
         self.storage = SimStorage(self, inner)
         self.up = True
-        self.fuse = -1
-        cluster.note("start", self.id, self.life)
+        self.crash_countdown = -1
+        cluster.note("start", self.id, self.boot)
         core = self.core
         if cluster.neighbours is None:
             cluster.network.attach(self.id, self.receive)
@@ -193,7 +193,7 @@ class SimNode:
             core,
             self.storage,
             SimTransport(self),
-            None if self.bare else self.machine,
+            None if self.is_witness else self.machine,
             keep_entries=cluster.keep_entries,
             pacer=SimPacer(self) if paced else None,
         )
@@ -206,7 +206,7 @@ class SimNode:
         """Kill the process at once."""
         self.up = False
         self.busy = False
-        self.fuse = -1
+        self.crash_countdown = -1
         self.cluster.network.detach(self.id)
         if self.ticker is not None:
             self.ticker.cancel()
@@ -221,10 +221,10 @@ class SimNode:
                 if pending is pending.client.waiting:
                     pending.client.lose()
 
-    def burn(self) -> None:
+    def crash_point(self) -> None:
         """Count one step towards the crash that the nemesis set."""
-        self.fuse -= 1
-        if self.fuse < 0:
+        self.crash_countdown -= 1
+        if self.crash_countdown < 0:
             self.checker.coverage["crashes inside a step"] += 1
             raise _Crash
 
@@ -278,8 +278,8 @@ class SimNode:
         """Send the messages of all groups of this node."""
         assert self.groups is not None
         for envelope in self.groups.take_messages().values():
-            if self.fuse >= 0:
-                self.burn()
+            if self.crash_countdown >= 0:
+                self.crash_point()
             if messages := messages_of(envelope):
                 self.checker.sent(self.id, self.core, messages)
             self.port.send((envelope,))
@@ -310,7 +310,7 @@ class SimNode:
         self.busy = False
         if isinstance(error, _Crash):
             self.checker.died(self.id, self.core)
-            self.cluster.crash(self, self.fuse_down_us)
+            self.cluster.crash(self, self.crash_down_us)
         elif isinstance(error, StorageError):
             self.exit()
         elif isinstance(error, InvariantViolation) or not isinstance(error, Exception):
@@ -341,8 +341,8 @@ class SimNode:
     def fail(self, error: StorageError) -> None:
         """The disk failed: stop the node after the current event."""
         self.checker.coverage["nodes stopped by their disk"] += 1
-        life = self.life
-        self.cluster.clock.after(0, lambda _: self.exit() if self.life == life else None)
+        boot = self.boot
+        self.cluster.clock.after(0, lambda _: self.exit() if self.boot == boot else None)
 
     def tick(self, count: int) -> None:
         self.run(self._tick, count)
@@ -364,10 +364,10 @@ class SimNode:
 
     # --- requests ----------------------------------------------------------------------------
 
-    def propose(self, command: bytes, pending: Pending) -> None:
+    def propose(self, command: bytes, pending: Attempt) -> None:
         self._ask(self._propose, (command, pending), pending)
 
-    def _propose(self, argument: tuple[bytes, Pending]) -> None:
+    def _propose(self, argument: tuple[bytes, Attempt]) -> None:
         command, pending = argument
         self.driver.propose([command], self._settler(pending))
 
@@ -375,21 +375,21 @@ class SimNode:
         """Commands that no client waits for."""
         self.run(lambda _: self.driver.propose(commands, done), None)
 
-    def read(self, pending: Pending) -> None:
+    def read(self, pending: Attempt) -> None:
         if self.leases:
             self.catch_up()
         self._ask(self._read, pending, pending)
 
-    def _read(self, pending: Pending) -> None:
+    def _read(self, pending: Attempt) -> None:
         if self.leases and self.has_lease:
             self.checker.coverage["reads under a lease"] += 1
         self.driver.read(self._settler(pending))
 
-    def _settler(self, pending: Pending) -> Callable[[Any], None]:
-        life = self.life
+    def _settler(self, pending: Attempt) -> Callable[[Any], None]:
+        boot = self.boot
 
         def settle(outcome: Any) -> None:
-            if self.life != life or not self.up:
+            if self.boot != boot or not self.up:
                 return
             if outcome.kind == "applied":
                 self.machine.check_whole("answers from")
@@ -398,10 +398,10 @@ class SimNode:
 
         return settle
 
-    def _ask(self, call: Callable[[Any], object], argument: Any, pending: Pending) -> None:
+    def _ask(self, call: Callable[[Any], object], argument: Any, pending: Attempt) -> None:
         if not self.up:
             pending.settled = True
-            pending.client.again()
+            pending.client.retry()
             return
         self.waiting[pending] = None
         try:
@@ -480,7 +480,7 @@ class Cluster:
         #: Entries that stay in the log behind a snapshot.
         self.keep_entries = random.choice((0, 5, 50))
         #: Bytes of padding in a snapshot.
-        self.ballast = random.choice((0, 200, 3000))
+        self.padding_bytes = random.choice((0, 200, 3000))
         self.segment_bytes = random.choice((4000, 50_000, 2**20))
         self.duration_us = duration_us
         self.until_us = duration_us if until_us is None else min(until_us, duration_us)
@@ -527,12 +527,12 @@ class Cluster:
         election_us = self.config.election_ticks * profile.tick_us
         self.election_us = self.disk_restart_us = election_us
         #: Time limit for a healed group to make progress.
-        self.patience_us = 10_000_000 + 60 * election_us
+        self.recovery_timeout_us = 10_000_000 + 60 * election_us
         #: The other groups of the nodes, where a `RaftGroups` runs them.
-        self.neighbours: Neighbours | None = None
+        self.neighbours: NeighbourGroups | None = None
         is_shared = self._draws("neighbours", faults.groups.shared_rate)
         if is_shared and self.family.shared and not plain and core is None:
-            self.neighbours = Neighbours(self)
+            self.neighbours = NeighbourGroups(self)
         for node, dc in zip(self.initial.members, dcs, strict=True):
             self.nodes[node] = SimNode(self, node, dc, self.initial.is_witness(node))
         for node in self.initial.members:
@@ -601,11 +601,11 @@ class Cluster:
                 self.leader() is not None
                 and sum(client.answered for client in self.workload.clients) > answered
             ),
-            self.patience_us,
+            self.recovery_timeout_us,
         ):
             why = "no client is answered without" if self.leader() else "no leader has replaced"
             self.checker.violate(
-                12, None, f"{why} {leader.id} after {self.patience_us / 1e6:.0f} s"
+                12, None, f"{why} {leader.id} after {self.recovery_timeout_us / 1e6:.0f} s"
             )
         self.restart(leader)
 
@@ -691,7 +691,7 @@ class Cluster:
     def settle(self) -> None:
         """Run until all nodes are idle and equal, within the time limit (invariant 12)."""
         clock = self.clock
-        bound_us = clock.now_us + self.patience_us
+        bound_us = clock.now_us + self.recovery_timeout_us
         quiet_us = clock.now_us + 2 * self.election_us  # clients go on for a while
         stopped = False
         why = ""
@@ -714,7 +714,7 @@ class Cluster:
         self.checker.violate(
             12,
             None,
-            f"{why or 'still joint'}, {self.patience_us / 1e6:.0f} s after healing",
+            f"{why or 'still joint'}, {self.recovery_timeout_us / 1e6:.0f} s after healing",
         )
 
     def _all_answered(self) -> bool:
@@ -746,7 +746,7 @@ class Cluster:
                 continue
             if not node.up:
                 return f"node {member} is down"
-            if node.forgets:
+            if node.needs_repair:
                 return f"node {member} is not repaired"
             if core.membership.is_witness(member):
                 if node.core.commit != index:
@@ -756,7 +756,7 @@ class Cluster:
             elif node.machine.inner.state() != leader.machine.inner.state():
                 self.checker.violate(5, member, f"its state differs from that of {leader.id}")
         for id, node in self.nodes.items():
-            if id in core.membership.members or not node.up or node.bare or node.forgets:
+            if id in core.membership.members or not node.up or node.is_witness or node.needs_repair:
                 continue  # a witness never requests votes, nor does a node under repair
             if node.core.term > core.term and not self.config.pre_vote:
                 continue  # each campaign raises its term, so no leader can inform it
@@ -788,10 +788,10 @@ class Cluster:
         self._restart_later(node, down_us)
 
     def _restart_later(self, node: SimNode, down_us: int) -> None:
-        life = node.life
+        boot = node.boot
         self.clock.after(
             down_us + 1,
-            lambda _: self.restart(node) if not node.up and node.life == life else None,
+            lambda _: self.restart(node) if not node.up and node.boot == boot else None,
         )
 
     def restart(self, node: SimNode) -> None:
@@ -829,10 +829,10 @@ class Cluster:
         node.disk.wipe()
         node.lost = True
 
-    def join(self, node: NodeId, bare: bool = False) -> None:
+    def join(self, node: NodeId, is_witness: bool = False) -> None:
         """Start a new node, with no membership and no data."""
         dcs = self.profile.nodes
-        joined = self.nodes[node] = SimNode(self, node, dcs[int(node) % len(dcs)], bare)
+        joined = self.nodes[node] = SimNode(self, node, dcs[int(node) % len(dcs)], is_witness)
         for other in self.nodes.values():
             if other.groups is not None:
                 other.groups.add_peer(node)
@@ -872,7 +872,7 @@ class Cluster:
     def may_lose(self, node: NodeId) -> bool:
         """Whether every active configuration keeps its quorums and a possible leader without
         `node`."""
-        if any(other.forgets for other in self.nodes.values()):
+        if any(other.needs_repair for other in self.nodes.values()):
             return False  # a repair needs an answer from every voter
         in_force = [other.core.membership for other in self.nodes.values() if other.up]
         return all(
@@ -908,7 +908,7 @@ class Cluster:
 
     # --- reports from clients and machines ----------------------------------------------------
 
-    def acknowledged(self, pending: Pending) -> None:
+    def acknowledged(self, pending: Attempt) -> None:
         """A write was answered: from now on every read sees it."""
         index = self.nodes[pending.node].machine.index
         self.checker.acknowledge(index)

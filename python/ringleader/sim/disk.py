@@ -68,17 +68,17 @@ _Op = tuple[str | None, str | None, _File | None]
 class _Sync:
     """A pending sync of a file's first `until` bytes, or the first `until` directory operations.
 
-    `life` and `power` are the disk's counters at the time of the request.
+    `boot` and `power` are the disk's counters at the time of the request.
     """
 
-    __slots__ = ("cuts", "done", "file", "life", "power", "until")
+    __slots__ = ("boot", "cuts", "done", "file", "power", "until")
 
-    def __init__(self, file: _File | None, until: int, done: Done, life: int, power: int) -> None:
+    def __init__(self, file: _File | None, until: int, done: Done, boot: int, power: int) -> None:
         self.file = file
         self.cuts = 0 if file is None else file.cuts
         self.until = until
         self.done = done
-        self.life = life
+        self.boot = boot
         self.power = power
 
 
@@ -130,7 +130,7 @@ class SimDisk:
         self._ops: list[_Op] = []
         self._ops_durable = 0
         #: Counts of all crashes, and of power failures.
-        self._life = 0
+        self._boot = 0
         self._power = 0
         self._busy_until_us = 0
         self._unwritten_bytes = 0
@@ -165,11 +165,11 @@ class SimDisk:
 
     def sync(self, name: str, done: Done) -> None:
         file = self._file(name)
-        self._submit(_Sync(file, len(file.data), done, self._life, self._power))
+        self._submit(_Sync(file, len(file.data), done, self._boot, self._power))
 
     def sync_names(self, done: Done) -> None:
         until = self._ops_durable + len(self._ops)
-        self._submit(_Sync(None, until, done, self._life, self._power))
+        self._submit(_Sync(None, until, done, self._boot, self._power))
 
     def settle(self) -> None:
         for file in self._files.values():
@@ -255,16 +255,16 @@ class SimDisk:
         elif not file.lost and file.cuts == request.cuts:
             file.cut = b""
             file.harden(request.until)
-        if request.life == self._life:
+        if request.boot == self._boot:
             request.done(error)
 
     # --- faults ------------------------------------------------------------------------------
 
     def hang(self) -> None:
-        """Finish no sync until `go_on()`, even after a crash."""
+        """Finish no sync until `resume()`, even after a crash."""
         self.hangs = True
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Resume, and finish the pending syncs in order."""
         self.hangs = False
         held, self._held = self._held, []
@@ -274,7 +274,7 @@ class SimDisk:
     def crash(self, power: bool = True) -> None:
         """Crash the node: pending callbacks never run. With `power`, unsynced data is also lost or
         damaged, as the interface and the faults allow."""
-        self._life += 1
+        self._boot += 1
         if not power:
             return
         self._power += 1
@@ -308,7 +308,7 @@ class SimDisk:
 
     def wipe(self) -> None:
         """Erase the disk, as an operator does before adding a lost node again."""
-        self._life += 1
+        self._boot += 1
         self._power += 1
         self._files = {}
         self._durable_files = {}
@@ -321,7 +321,7 @@ class SimDisk:
         """A copy of all files, as a snapshot of a running machine would hold them."""
         return {name: bytes(file.data) for name, file in self._files.items()}
 
-    def put_back(self, image: dict[str, bytes]) -> None:
+    def revert(self, image: dict[str, bytes]) -> None:
         """Replace all files with those of `image`."""
         self.wipe()
         for name, data in image.items():

@@ -1,10 +1,10 @@
 """Nodes that run their group in a `RaftGroups`, next to others.
 
-`Hosted` gives one group of a `RaftGroups` the interface of a core, so the usual driver and checker
+`HostedCore` gives one group of a `RaftGroups` the interface of a core, so the driver and checker
 work with it. Unlike a plain core, it quiesces, sends heartbeats as rows of an envelope, and updates
 its clock only when accessed.
 
-`Neighbours` are the other groups on the same nodes. They are mostly quiesced, and their in-memory
+`NeighbourGroups` are the other groups on the nodes. They are mostly quiesced, and their in-memory
 disks never fail. Three of `sim.invariants` are checked for them: a term has one leader (1), all
 nodes apply the same commands (5), and after healing a command reaches every member (12).
 """
@@ -33,11 +33,11 @@ GROUP = 1
 NEIGHBOURS = (2, 3)
 
 
-class Hosted:
+class HostedCore:
     """One group of a `RaftGroups`, as a driver's core.  Its messages leave with those of the other
     groups, by `RaftGroups.take_messages()`."""
 
-    def __init__(self, node: SimNode, groups: RaftGroups, neighbours: Neighbours) -> None:
+    def __init__(self, node: SimNode, groups: RaftGroups, neighbours: NeighbourGroups) -> None:
         self.node = node
         self.groups = groups
         self.neighbours = neighbours
@@ -78,7 +78,7 @@ class Hosted:
         self.groups.applied(GROUP, index)
 
 
-class Neighbours:
+class NeighbourGroups:
     """The other groups on a cluster's nodes. Their members are always the initial nodes."""
 
     def __init__(self, cluster: Cluster) -> None:
@@ -98,12 +98,12 @@ class Neighbours:
         self._healed = 0
         cluster.clock.after(self.pause_us, self._propose_one)
 
-    def host(self, node: SimNode) -> Hosted:
+    def host(self, node: SimNode) -> HostedCore:
         """Start the groups of a node, with its core as one of them."""
         config: Any = self.cluster.config
         groups = RaftGroups(
             node.id,
-            incarnation=node.life,
+            incarnation=node.boot,
             config=config,
             peers=self.cluster.nodes,
             quiesce_ticks=self.quiesce_ticks,
@@ -120,7 +120,7 @@ class Neighbours:
                     log=found.log,
                     hard_state=found.hard_state,
                 )
-        return Hosted(node, groups, self)
+        return HostedCore(node, groups, self)
 
     def handle(self, node: SimNode, groups: RaftGroups, group: int, ready: Ready) -> None:
         """Persist and apply a neighbour's `Ready`."""

@@ -58,7 +58,7 @@ Steps = Callable[[dict[Any, Any]], Iterable[Step]]
 
 
 @dataclass(frozen=True)
-class Comparison:
+class HashSeedComparison:
     """The result of `compare`.
 
     Attributes:
@@ -72,10 +72,10 @@ class Comparison:
     unchecked: str = ""
 
 
-def compare(steps: Steps, hash_seeds: Sequence[int]) -> Comparison:
+def compare(steps: Steps, hash_seeds: Sequence[int]) -> HashSeedComparison:
     """Run the steps in a new process for each of two or more hash seeds."""
     if _INSIDE in os.environ:
-        return Comparison(unchecked="this process is itself a replay")
+        return HashSeedComparison(unchecked="this process is itself a replay")
     first, *others = hash_seeds
     try:
         with tempfile.TemporaryDirectory(prefix="ringleader-") as name:
@@ -86,11 +86,13 @@ def compare(steps: Steps, hash_seeds: Sequence[int]) -> Comparison:
                 if found := _in_process(folder, other):
                     return _explained(found, first, other, again=_in_process(folder, first))
     except (pickle.PicklingError, OSError) as error:
-        return Comparison(unchecked=str(error))
-    return Comparison(unchecked=unchecked)
+        return HashSeedComparison(unchecked=str(error))
+    return HashSeedComparison(unchecked=unchecked)
 
 
-def _explained(found: dict[str, Any], first: int, other: int, again: dict[str, Any]) -> Comparison:
+def _explained(
+    found: dict[str, Any], first: int, other: int, again: dict[str, Any]
+) -> HashSeedComparison:
     """`again` is what differed when the first hash seed ran once more."""
     if again:
         found, other = again, first
@@ -100,7 +102,7 @@ def _explained(found: dict[str, Any], first: int, other: int, again: dict[str, A
         f"  with PYTHONHASHSEED={other}: {found['other']}",
         _PROCESS_ADVICE if again else _HASH_ADVICE,
     ]
-    return Comparison("\n".join(lines), found["seed"])
+    return HashSeedComparison("\n".join(lines), found["seed"])
 
 
 def _in_process(folder: Path, hash_seed: int) -> dict[str, Any]:

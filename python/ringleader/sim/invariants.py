@@ -39,8 +39,8 @@ from ringleader.sim.checker import (
     read_block,
 )
 from ringleader.sim.clock import Clock
-from ringleader.sim.raft_memory import Run
-from ringleader.sim.raft_memory import Shadow as Shadow
+from ringleader.sim.raft_records import RaftShadow as RaftShadow
+from ringleader.sim.raft_records import TermRun
 
 _TERM = CONTROL_BIT - 1
 
@@ -157,7 +157,7 @@ def intersect(one: Membership, other: Membership, apart: int = 1) -> bool:
     )
 
 
-class RaftChecker(Checker[Shadow]):
+class RaftChecker(Checker[RaftShadow]):
     """See `Checker`."""
 
     invariants = INVARIANTS
@@ -177,7 +177,7 @@ class RaftChecker(Checker[Shadow]):
         self.ledger: list[int] = [0]
         #: Term -> the highest index that its leader was the first to commit.
         self.committed: dict[int, int] = {}
-        self.runs: dict[int, Run] = {}
+        self.runs: dict[int, TermRun] = {}
         self._quorum = config.quorum
         self._systems: dict[tuple[NodeId, ...], QuorumSystem] = {}
         #: Term -> voter -> whom it voted for, durably.
@@ -193,8 +193,8 @@ class RaftChecker(Checker[Shadow]):
             SnapshotReply: self._sent_snapshot_reply,
         }
 
-    def _new_shadow(self, node: NodeId) -> Shadow:
-        return Shadow(node)
+    def _new_shadow(self, node: NodeId) -> RaftShadow:
+        return RaftShadow(node)
 
     @property
     def committed_last(self) -> int:
@@ -219,15 +219,17 @@ class RaftChecker(Checker[Shadow]):
                 return False
         return True
 
-    def bare(self, node: NodeId) -> None:
-        self.shadow(node).bare = True
+    def mark_witness(self, node: NodeId) -> None:
+        self.shadow(node).is_witness = True
 
     def has_successor(self, left: Iterable[NodeId]) -> bool:
         """Whether a full replica in `left` can lead. Its log must be at least as up to date as that
         of every witness in `left`, counting entries in flight to the witness."""
         shadows = [self.shadow(node) for node in left]
-        most = max((max(s.offered, _end(s.durable)) for s in shadows if s.bare), default=(0, 0))
-        return any(_end(s.durable) >= most for s in shadows if not s.bare)
+        most = max(
+            (max(s.offered, _end(s.durable)) for s in shadows if s.is_witness), default=(0, 0)
+        )
+        return any(_end(s.durable) >= most for s in shadows if not s.is_witness)
 
     def configurations(self) -> Iterable[Membership]:
         return [shadow.configs[-1][1] for shadow in self.shadows.values() if shadow.configs]
@@ -271,7 +273,7 @@ class RaftChecker(Checker[Shadow]):
             self.coverage["restarts with writes under way"] += 1
             if len(words) < len(s.words):
                 self.coverage["restarts that lost unsynced writes"] += 1
-        self._begin_life(s, core, hard_state, snapshot_index)
+        self._begin_boot(s, core, hard_state, snapshot_index)
         s.words = words
         s.durable = words[:]
         s.configs = [(snapshot_index, snapshot.membership)] if snapshot is not None else []
@@ -290,7 +292,7 @@ class RaftChecker(Checker[Shadow]):
     # --- the log -----------------------------------------------------------------------------
 
     def _check_run(
-        self, s: Shadow, first: int, words: list[int], items: list[tuple[int, bytes]]
+        self, s: RaftShadow, first: int, words: list[int], items: list[tuple[int, bytes]]
     ) -> None:
         """Compare new entries with those that the leader of their term appended (invariant 3)."""
         count = len(words)
@@ -314,7 +316,7 @@ class RaftChecker(Checker[Shadow]):
                     self.violate(
                         3, s.id, f"entry {index} of term {term} is not from its leader, {leader}"
                     )
-                run = self.runs[term] = Run(index, before)
+                run = self.runs[term] = TermRun(index, before)
             elif before != term and (run.start != index or run.before != before):
                 self.violate(
                     3,
@@ -331,7 +333,7 @@ class RaftChecker(Checker[Shadow]):
             shared = min(known - offset, end - at)
             if shared and (
                 run.words[offset : offset + shared] != some_words[:shared]
-                or (run.items[offset : offset + shared] != some_items[:shared] and not s.bare)
+                or (run.items[offset : offset + shared] != some_items[:shared] and not s.is_witness)
             ):
                 self._differ(s, run, offset, some_words, some_items)
             if shared < end - at:
@@ -349,12 +351,17 @@ class RaftChecker(Checker[Shadow]):
             at = end
 
     def _differ(
-        self, s: Shadow, run: Run, offset: int, words: list[int], items: list[tuple[int, bytes]]
+        self,
+        s: RaftShadow,
+        run: TermRun,
+        offset: int,
+        words: list[int],
+        items: list[tuple[int, bytes]],
     ) -> None:
         for place, (word, item) in enumerate(zip(words, items, strict=True), offset):
             if place >= len(run.words):
                 break
-            if word != run.words[place] or (item != run.items[place] and not s.bare):
+            if word != run.words[place] or (item != run.items[place] and not s.is_witness):
                 self.violate(
                     3,
                     s.id,
@@ -362,7 +369,7 @@ class RaftChecker(Checker[Shadow]):
                     f"{run.items[place][1]!r} elsewhere",
                 )
 
-    def _check_controls(self, s: Shadow, run: Run, offset: int) -> None:
+    def _check_controls(self, s: RaftShadow, run: TermRun, offset: int) -> None:
         """Check the configurations among a leader's new entries (invariant 8)."""
         for place in range(offset, len(run.words)):
             if not run.words[place] & CONTROL_BIT:
@@ -405,7 +412,7 @@ class RaftChecker(Checker[Shadow]):
                 self.coverage["joint configurations left"] += 1
 
     def _note_configs(
-        self, s: Shadow, first: int, words: list[int], items: list[tuple[int, bytes]]
+        self, s: RaftShadow, first: int, words: list[int], items: list[tuple[int, bytes]]
     ) -> None:
         """Update a node's configurations when its entries from `first` on are replaced."""
         configs = s.configs
@@ -478,7 +485,7 @@ class RaftChecker(Checker[Shadow]):
         if block is not None or snapshot_index or ready.hard_state is not None:
             s.pending.append((ready, first, words, snapshot_index))
 
-    def _synced(self, s: Shadow, ready: Ready, pending: Any) -> None:
+    def _synced(self, s: RaftShadow, ready: Ready, pending: Any) -> None:
         node = s.id
         _, first, words, snapshot_index = pending
         if snapshot_index:
@@ -511,7 +518,7 @@ class RaftChecker(Checker[Shadow]):
 
     # --- the network -------------------------------------------------------------------------
 
-    def _sent_request_vote(self, s: Shadow, core: Any, message: RequestVote) -> None:
+    def _sent_request_vote(self, s: RaftShadow, core: Any, message: RequestVote) -> None:
         term = message.term
         # The node may have become a follower while the request waited for the disk.
         stands = core.role == ("pre-candidate" if message.pre else "candidate")
@@ -544,7 +551,7 @@ class RaftChecker(Checker[Shadow]):
                     f"{membership!r} would have voted for it",
                 )
 
-    def _sent_vote_reply(self, s: Shadow, core: Any, message: VoteReply) -> None:
+    def _sent_vote_reply(self, s: RaftShadow, core: Any, message: VoteReply) -> None:
         term = message.term
         if message.pre:
             if message.granted:
@@ -568,7 +575,7 @@ class RaftChecker(Checker[Shadow]):
                 f"sends {message!r}; its durable vote is {s.durable_vote} in term {s.durable_term}",
             )
 
-    def _sent_append(self, s: Shadow, core: Any, message: AppendEntries) -> None:
+    def _sent_append(self, s: RaftShadow, core: Any, message: AppendEntries) -> None:
         term = message.term
         if term > s.durable_term:
             self._not_durable(s, message)
@@ -587,7 +594,7 @@ class RaftChecker(Checker[Shadow]):
         words = s.words
         block = message.block
         to = self.shadow(message.to)
-        if to.bare and block is not None:
+        if to.is_witness and block is not None:
             to.offered = max(to.offered, (block.last_term, block.last))
             block = core.log.block(block.first, block.last + 1)  # with its payloads
         prev = message.prev_index
@@ -613,7 +620,7 @@ class RaftChecker(Checker[Shadow]):
                     some_words, items = read_block(block)
                     self._check_run(s, block.first, some_words, items)
 
-    def _sent_append_reply(self, s: Shadow, core: Any, message: AppendReply) -> None:
+    def _sent_append_reply(self, s: RaftShadow, core: Any, message: AppendReply) -> None:
         if message.term > s.durable_term:
             self._not_durable(s, message)
         match = message.match
@@ -639,7 +646,7 @@ class RaftChecker(Checker[Shadow]):
             if run is None or match >= run.start + len(run.words):
                 self.violate(10, s.id, f"sends {message!r}, but its leader has no such entry")
 
-    def _sent_install(self, s: Shadow, core: Any, message: InstallSnapshot) -> None:
+    def _sent_install(self, s: RaftShadow, core: Any, message: InstallSnapshot) -> None:
         if message.term > s.durable_term:
             self._not_durable(s, message)
         if self.leaders.get(message.term) != s.id:
@@ -651,7 +658,7 @@ class RaftChecker(Checker[Shadow]):
             self.violate(10, s.id, f"sends {message!r}: the chunk exceeds the snapshot")
         self.coverage["snapshot chunks sent"] += 1
 
-    def _sent_snapshot_reply(self, s: Shadow, core: Any, message: SnapshotReply) -> None:
+    def _sent_snapshot_reply(self, s: RaftShadow, core: Any, message: SnapshotReply) -> None:
         if message.term > s.durable_term:
             self._not_durable(s, message)
         if message.installed:
@@ -695,7 +702,7 @@ class RaftChecker(Checker[Shadow]):
                 f"its log ends at {log.last}, but what it handed to the disk at {s.last}",
             )
 
-    def _check_leader(self, s: Shadow, core: Any) -> None:
+    def _check_leader(self, s: RaftShadow, core: Any) -> None:
         term = core.term
         leader = self.leaders.setdefault(term, s.id)
         if leader != s.id:
@@ -721,10 +728,10 @@ class RaftChecker(Checker[Shadow]):
                 f"committed and not in its log, which ends at {len(s.words) - 1}",
             )
 
-    def _was_told(self, s: Shadow, term: int) -> bool:
+    def _was_told(self, s: RaftShadow, term: int) -> bool:
         return (term - 1, s.id) in self.told
 
-    def _learn_commit(self, s: Shadow, core: Any) -> None:
+    def _learn_commit(self, s: RaftShadow, core: Any) -> None:
         commit = core.commit
         if commit == s.commit:
             return
@@ -791,7 +798,7 @@ class RaftChecker(Checker[Shadow]):
                     4, other.id, f"leads term {other.leads} without the committed entry {commit}"
                 )
 
-    def _learn_membership(self, s: Shadow, core: Any) -> None:
+    def _learn_membership(self, s: RaftShadow, core: Any) -> None:
         membership = core.membership
         if core.has_ready:
             return

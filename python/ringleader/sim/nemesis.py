@@ -112,8 +112,8 @@ class Nemesis:
             node.disk.faults = cluster.quiet_disk
             node.disk.full = False
             node.disk.slow_us = 0
-            node.disk.go_on()
-            node.fuse = -1
+            node.disk.resume()
+            node.crash_countdown = -1
 
     def _begin(self, decision: Decision) -> None:
         if self._healed:
@@ -185,7 +185,7 @@ class Nemesis:
         self._cuts[decision.number] = cuts
         for sources, targets in cuts:
             cluster.network.cut(sources, targets)
-        self._end(self._mend, decision, decision.number)
+        self._end(self._end_partition, decision, decision.number)
 
     def isolate(self, node: NodeId, lasts_us: int) -> None:
         """Cut one node off from all others for a while."""
@@ -195,11 +195,13 @@ class Nemesis:
         self._cuts[number] = [([node], others), (others, [node])]
         for sources, targets in self._cuts[number]:
             self.cluster.network.cut(sources, targets)
-        self.cluster.clock.after(lasts_us, lambda _: None if self._healed else self._mend(number))
+        self.cluster.clock.after(
+            lasts_us, lambda _: None if self._healed else self._end_partition(number)
+        )
 
-    def _mend(self, number: int) -> None:
+    def _end_partition(self, number: int) -> None:
         for sources, targets in self._cuts.pop(number):
-            self.cluster.network.mend(sources, targets)
+            self.cluster.network.reconnect(sources, targets)
         for cuts in self._cuts.values():  # other partitions stay
             for sources, targets in cuts:
                 self.cluster.network.cut(sources, targets)
@@ -256,8 +258,8 @@ class Nemesis:
             node.power = power
             if random.random() < 0.5:
                 # Crash within a coming event, between persist, send and apply.
-                node.fuse = random.randrange(1, 12)
-                node.fuse_down_us = decision.lasts_us
+                node.crash_countdown = random.randrange(1, 12)
+                node.crash_down_us = decision.lasts_us
             else:
                 cluster.crash(node, decision.lasts_us)
 
@@ -285,7 +287,7 @@ class Nemesis:
         node.disk.hang()
         self.cluster.checker.coverage["disks hung"] += 1
         if not is_alone or random.random() < 0.7:
-            self._end(node.disk.go_on, decision)
+            self._end(node.disk.resume, decision)
 
     def _flip(self, decision: Decision, random: Random) -> None:
         """Flip a durable bit. The node is lost if it reads the bit. Every configuration keeps a

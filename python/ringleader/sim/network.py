@@ -235,7 +235,7 @@ class Network:
         """Lose everything that is sent from `sources` to `targets` (this direction only)."""
         self._set_cut(sources, targets, True)
 
-    def mend(self, sources: Iterable[NodeId], targets: Iterable[NodeId]) -> None:
+    def reconnect(self, sources: Iterable[NodeId], targets: Iterable[NodeId]) -> None:
         """Undo `cut` for these links."""
         self._set_cut(sources, targets, False)
 

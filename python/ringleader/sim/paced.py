@@ -24,8 +24,8 @@ class SimPacer:
 
     def __init__(self, node: SimNode) -> None:
         self.node = node
-        self.life = node.life
-        self.random = Random(f"{node.cluster.seed}:pacer:{node.id}:{node.life}")
+        self.boot = node.boot
+        self.random = Random(f"{node.cluster.seed}:pacer:{node.id}:{node.boot}")
         self.time_rate = self.random.choice((0.0, 0.3, 0.9))
 
     def has_time(self) -> bool:
@@ -44,7 +44,7 @@ class SimPacer:
         self.soon(lambda: done([piece] if (piece := cut.read()) else []))
 
     def _run(self, call: Callable[[], None]) -> None:
-        if self.node.life == self.life:
+        if self.node.boot == self.boot:
             if self.node.leases:
                 self.node.catch_up()
             self.node.run(lambda _: call(), None)
@@ -81,8 +81,8 @@ class PacedMachine(SimMachine):
         data = b""
         while piece := source.read(len(data), source.total_bytes // _PIECES + 1):
             data += piece
-            if self.node.fuse >= 0:
-                self.node.burn()
+            if self.node.crash_countdown >= 0:
+                self.node.crash_point()
             yield
         self.restore(BytesSource(data))
         self.is_torn = False

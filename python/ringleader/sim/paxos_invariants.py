@@ -42,7 +42,15 @@ from ringleader.sim.checker import (
     read_block,
 )
 from ringleader.sim.clock import Clock
-from ringleader.sim.paxos_memory import Memory, PaxosShadow, Phase1, Slot, Value, Write, nodes_in
+from ringleader.sim.paxos_records import (
+    AcceptorEntries,
+    PaxosShadow,
+    Phase1,
+    Slot,
+    Value,
+    Write,
+    nodes_in,
+)
 
 _TERM = CONTROL_BIT - 1
 #: Reports that a proposal breaks an invariant: its number, and the end of the message.
@@ -270,7 +278,7 @@ class PaxosChecker(Checker[PaxosShadow]):
     # --- restarts ----------------------------------------------------------------------------
 
     def loaded(self, node: NodeId, log: Any, aside: Iterable[Block]) -> None:
-        memory = Memory()
+        memory = AcceptorEntries()
         entries: list[tuple[int, int, bytes]] = []
         base, last = log.base, log.last
         memory.words = [0] * (base + 1)
@@ -324,7 +332,7 @@ class PaxosChecker(Checker[PaxosShadow]):
             self.coverage["restarts with writes under way"] += 1
             if any(not memory.holds(slot, word) for slot, word in under_way):
                 self.coverage["restarts that lost unsynced writes"] += 1
-        self._begin_life(s, core, hard_state, snapshot_index)
+        self._begin_boot(s, core, hard_state, snapshot_index)
         s.durable = memory
         s.written = memory.copy()
         s.promise = hard_state.term
@@ -542,7 +550,7 @@ class PaxosChecker(Checker[PaxosShadow]):
                     self.coverage["configurations chosen"] += 1
             slot += 1
 
-    def _remembers(self, memory: Memory, slot: int, ballot: int) -> bool:
+    def _remembers(self, memory: AcceptorEntries, slot: int, ballot: int) -> bool:
         """Whether `memory` still holds the slot in this ballot, in a higher one, or as chosen."""
         if memory.highest(slot) >= ballot:
             return True
@@ -651,10 +659,10 @@ class PaxosChecker(Checker[PaxosShadow]):
         self.asked[whom] = max(self.asked.get(whom, 0), message.commit)
         self.coverage["prepares sent"] += 1
         if ballot in self.prepared:
-            if self.prepared[ballot] != (s.id, s.life):
+            if self.prepared[ballot] != (s.id, s.boot):
                 self.violate(1, s.id, f"sends {message!r}: it used the ballot before a restart")
             return
-        self.prepared[ballot] = (s.id, s.life)
+        self.prepared[ballot] = (s.id, s.boot)
         if message.asked_in:
             if not any(node == s.id and term < ballot for term, node in self.told):
                 self.violate(11, s.id, f"sends {message!r}, and no leader told it to")

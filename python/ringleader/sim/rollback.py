@@ -29,9 +29,9 @@ class _Image:
         self.files = node.disk.image()
         self.shadow = node.checker.shadows[node.id].copy()
 
-    def put_back(self, node: SimNode) -> None:
-        node.disk.put_back(self.files)
-        node.checker.put_back(self.shadow)
+    def revert(self, node: SimNode) -> None:
+        node.disk.revert(self.files)
+        node.checker.revert(self.shadow)
 
 
 class Rollback:
@@ -98,7 +98,7 @@ class Rollback:
             return
         cluster.note("rollback", node.id, self.variant)
         real = _Image(node)
-        self._old.put_back(node)
+        self._old.revert(node)
         cluster.restart(node)
         self._real, node.rollback = real, self
         if not node.up:
@@ -106,11 +106,11 @@ class Rollback:
         assert node.ticker is not None
         node.ticker.cancel()
         node.ticker = None
-        self._life, self._round = node.life, self.leader.core.round
+        self._boot, self._round = node.boot, self.leader.core.round
         self._usual_receiver = cluster.network.receiver(node.id)
         cluster.network.attach(node.id, self._receive)
-        cluster.network.mend([node.id], [self.leader.id])
-        cluster.network.mend([self.leader.id], [node.id])
+        cluster.network.reconnect([node.id], [self.leader.id])
+        cluster.network.reconnect([self.leader.id], [node.id])
         self._watch(cluster.clock.now_us + 20 * cluster.election_us)
 
     def _receive(self, message: Any) -> None:
@@ -122,7 +122,7 @@ class Rollback:
 
     def _watch(self, until_us: int) -> None:
         node, cluster = self.node, self.cluster
-        if self._real is None or not node.up or node.life != self._life:
+        if self._real is None or not node.up or node.boot != self._boot:
             return
         if cluster.checker.shadows[node.id].durable_vote == ABSTAINS:
             self._release()
@@ -141,7 +141,7 @@ class Rollback:
         """The node knows of its loss. From now on it runs like any other."""
         node, cluster = self.node, self.cluster
         assert self._real is not None
-        cluster.checker.forgot(self._real.shadow)
+        cluster.checker.noticed_loss(self._real.shadow)
         cluster.checker.coverage["disks rolled back"] += 1
         self._real = node.rollback = None
         cluster.network.attach(node.id, self._usual_receiver)
@@ -152,6 +152,6 @@ class Rollback:
     def undo(self) -> None:
         """Give the stopped node its real disk back. It has promised nothing meanwhile."""
         assert self._real is not None
-        self._real.put_back(self.node)
+        self._real.revert(self.node)
         self.cluster.checker.coverage["rollbacks undone"] += 1
         self._real = self.node.rollback = None

@@ -23,7 +23,7 @@ from ringleader.sim import profiles
 from ringleader.sim.clock import Clock
 from ringleader.sim.cluster import Cluster
 from ringleader.sim.family import CoreFactory, family
-from ringleader.sim.hash_seeds import Comparison, Step, compare
+from ringleader.sim.hash_seeds import HashSeedComparison, Step, compare
 from ringleader.sim.nemesis import Decision, schedule
 from ringleader.sim.network import Network
 from ringleader.sim.workload import Scenario, describe
@@ -228,7 +228,7 @@ def _run_task(task: tuple[Settings, CoreFactory | None, Subject | None]) -> Repo
 
 def compare_run(
     settings: Settings, scenario: Subject | None, hash_seeds: Sequence[int]
-) -> Comparison:
+) -> HashSeedComparison:
     """Make one run in a process for each hash seed, and compare its results, states and events."""
     return compare(partial(_steps, settings, scenario), hash_seeds)
 

@@ -111,7 +111,7 @@ class _Node:
         self.id = id
         self.storage = storage
         self.core: Raft | None = None
-        self.life = 0
+        self.boot = 0
         self.commands: list[bytes] = []
         self.is_async = False
         self.queued: deque[Ready] = deque()
@@ -206,14 +206,14 @@ class Scene:
 
     def _start(self, node: _Node, first: Membership) -> None:
         found = node.storage.load()
-        node.life += 1
+        node.boot += 1
         node.queued.clear()
         node.is_async = False
         node.rejected = {}
         node.commands = []
         if found.snapshot is not None:
             node.commands = _commands(found.snapshot.source.read(0, 2**40))
-        seed = 1000 * node.life + node.id
+        seed = 1000 * node.boot + node.id
         node.core = raft_core(node.id, first, found, self._config, seed)
         node.shown = (node.core.role, node.core.term, node.core.leader)
 

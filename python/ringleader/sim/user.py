@@ -39,10 +39,10 @@ from ringleader.consensus.ready import BytesSource, SnapshotSource
 from ringleader.errors import InvariantViolation, SettingError
 from ringleader.sim import replay
 from ringleader.sim.cluster import Cluster, SimNode
-from ringleader.sim.hash_seeds import Comparison, compare
+from ringleader.sim.hash_seeds import HashSeedComparison, compare
 from ringleader.sim.linearizability import Operation
 from ringleader.sim.runner import Failure, Report, Settings, Total, run_many, shrink
-from ringleader.sim.workload import USER_COMMAND, Client, Machine, Workload
+from ringleader.sim.workload import USER_COMMAND, Client, ScenarioMachine, Workload
 
 __all__ = ["Findings", "simulate"]
 
@@ -67,7 +67,7 @@ class _User(Generic[M]):
     invariant: Callable[[M], object] | None
     of_state: Callable[[M], object] | None
 
-    def machine(self, cluster: Cluster, node: NodeId) -> Machine:
+    def machine(self, cluster: Cluster, node: NodeId) -> ScenarioMachine:
         return _Watched(self, cluster, node)
 
     def workload(
@@ -103,7 +103,7 @@ class _User(Generic[M]):
 
 
 class _Watched(Generic[M]):
-    """One node's machine.  See `sim.workload.Machine`."""
+    """One node's machine.  See `sim.workload.ScenarioMachine`."""
 
     __slots__ = ("chain", "cluster", "index", "inner", "node", "user")
 
@@ -146,14 +146,14 @@ class _Watched(Generic[M]):
         return self.inner.snapshot() if of_state is None else of_state(self.inner)
 
     def snapshot(self) -> bytes:
-        ballast = self.cluster.ballast
-        head = _SNAPSHOT.pack(self.index, self.chain, ballast)
-        return head + bytes(ballast) + self.inner.snapshot()
+        padding_bytes = self.cluster.padding_bytes
+        head = _SNAPSHOT.pack(self.index, self.chain, padding_bytes)
+        return head + bytes(padding_bytes) + self.inner.snapshot()
 
     def restore(self, source: SnapshotSource) -> None:
         whole = source.read(0, source.total_bytes)
-        self.index, self.chain, ballast = _SNAPSHOT.unpack_from(whole)
-        self.inner.restore(BytesSource(whole[_SNAPSHOT.size + ballast :]))
+        self.index, self.chain, padding_bytes = _SNAPSHOT.unpack_from(whole)
+        self.inner.restore(BytesSource(whole[_SNAPSHOT.size + padding_bytes :]))
         self.user.look(
             self.cluster, self.node, self.inner, f"restored from the snapshot at {self.index}"
         )
@@ -317,10 +317,10 @@ def simulate(
     return Findings(total, None, None, compared.unchecked)
 
 
-def _compared(user: _User[Any], seeds: list[int], hash_seeds: list[int]) -> Comparison:
+def _compared(user: _User[Any], seeds: list[int], hash_seeds: list[int]) -> HashSeedComparison:
     """Replay the commands of these seeds with each hash seed."""
     if not hash_seeds:
-        return Comparison(unchecked="hash_seeds is empty")
+        return HashSeedComparison(unchecked="hash_seeds is empty")
     if not all(type(it) is int and 0 <= it < 2**32 for it in hash_seeds) or len({*hash_seeds}) < 2:
         raise SettingError(
             f"hash_seeds={hash_seeds}: give two or more different integers from 0 to {2**32 - 1}"
@@ -328,5 +328,5 @@ def _compared(user: _User[Any], seeds: list[int], hash_seeds: list[int]) -> Comp
     try:
         batches = {seed: replay.draw(user.commands, seed) for seed in seeds}
     except Exception as error:  # the first run shows the traceback
-        return Comparison(unchecked=f"`commands` raises {type(error).__name__}: {error}")
+        return HashSeedComparison(unchecked=f"`commands` raises {type(error).__name__}: {error}")
     return compare(replay.Replay(user.make, user.of_state, batches), hash_seeds)

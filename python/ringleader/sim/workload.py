@@ -45,7 +45,7 @@ BURST_KEY = 200
 BURST_MAX = 60
 
 
-class Machine(Protocol):
+class ScenarioMachine(Protocol):
     """A scenario's state machine.
 
     index, chain    the last applied index, and the checker's CRC of all commands up to it.
@@ -70,7 +70,7 @@ class Machine(Protocol):
 class Scenario(Protocol):
     """The state machine and the clients of a simulated group."""
 
-    def machine(self, cluster: Cluster, node: NodeId) -> Machine:
+    def machine(self, cluster: Cluster, node: NodeId) -> ScenarioMachine:
         """A machine for a starting node."""
         ...
 
@@ -101,8 +101,8 @@ class Undecided(Exception):
 class KeyValue:
     """The scenario of `ringleader simulate`: a map, whose clients' history must be linearizable."""
 
-    def machine(self, cluster: Cluster, node: NodeId) -> Machine:
-        return KeyValueMachine(cluster.ballast)
+    def machine(self, cluster: Cluster, node: NodeId) -> ScenarioMachine:
+        return KeyValueMachine(cluster.padding_bytes)
 
     def workload(
         self,
@@ -147,17 +147,17 @@ def describe(command: bytes) -> str:
 class KeyValueMachine:
     """A map of small integers to bytes.
 
-    index, chain    see `Machine`.
+    index, chain    see `ScenarioMachine`.
     """
 
-    __slots__ = ("ballast", "chain", "data", "index")
+    __slots__ = ("chain", "data", "index", "padding_bytes")
 
-    def __init__(self, ballast: int = 0) -> None:
+    def __init__(self, padding_bytes: int = 0) -> None:
         self.data: dict[int, bytes] = {}
         self.index = 0
         self.chain = 0
         #: Bytes of padding, so that a snapshot takes several chunks.
-        self.ballast = ballast
+        self.padding_bytes = padding_bytes
 
     def run_all(self, entries: Entries, items: Sequence[tuple[int, bytes]]) -> Sequence[Any]:
         run = self.run
@@ -194,7 +194,7 @@ class KeyValueMachine:
         parts = [_SNAPSHOT.pack(self.index, self.chain, len(self.data))]
         for key, value in sorted(self.data.items()):
             parts += [_PAIR.pack(key, len(value)), value]
-        parts.append(struct.pack("<I", self.chain ^ self.index) * (self.ballast // 4))
+        parts.append(struct.pack("<I", self.chain ^ self.index) * (self.padding_bytes // 4))
         body = b"".join(parts)
         return struct.pack("<I", zlib.crc32(body)) + body
 
@@ -219,7 +219,7 @@ class KeyValueMachine:
             at += length
 
 
-class Call:
+class ClientCall:
     """An operation as its client sees it. `closed` converts it for the history."""
 
     __slots__ = ("call", "client", "invoked", "key", "result", "returned")
@@ -239,12 +239,12 @@ class Call:
         return f"{self.call} on k{self.key}"
 
 
-class Pending:
+class Attempt:
     """One attempt of an operation; the driver calls it with the outcome."""
 
     __slots__ = ("client", "floor", "node", "operation", "serial", "settled")
 
-    def __init__(self, client: Client, operation: Call, serial: int, node: NodeId) -> None:
+    def __init__(self, client: Client, operation: ClientCall, serial: int, node: NodeId) -> None:
         self.client = client
         self.operation = operation
         self.serial = serial
@@ -288,10 +288,10 @@ class Client:
         self.name = number
         self.rng = Random(seed)
         self.serial = 0
-        self.operation: Call | None = None
+        self.operation: ClientCall | None = None
         self.command: bytes | None = None
         self.deadline: Timer | None = None
-        self.waiting: Pending | None = None
+        self.waiting: Attempt | None = None
         self.leader: NodeId | None = None
         self.stopped = False
         self.answered = 0
@@ -319,16 +319,16 @@ class Client:
         if target is None or target not in nodes or rng.random() < self.workload.elsewhere:
             target = nodes[rng.randrange(len(nodes))]
         self.leader = None
-        pending = Pending(self, self.operation, serial, target)
+        pending = Attempt(self, self.operation, serial, target)
         self.waiting = pending
         self.workload.submit(pending, self.command)
 
-    def again(self) -> None:
+    def retry(self) -> None:
         self.waiting = None
         delay_us = self.workload.retry_us
         self.clock.after(delay_us + self.rng.randrange(delay_us), self.attempt, self.serial)
 
-    def settle(self, pending: Pending, outcome: Any) -> None:
+    def settle(self, pending: Attempt, outcome: Any) -> None:
         """Handle the outcome of an attempt."""
         if pending.settled:
             self.cluster.checker.violate(15, pending.node, "settles one call twice")
@@ -344,7 +344,7 @@ class Client:
         elif kind == "refused":
             if current:
                 self.leader = outcome.leader
-                self.again()
+                self.retry()
             else:
                 self.workload.withdraw(pending)
         elif current:
@@ -419,10 +419,10 @@ class Workload:
         self.clients_max = 1000
         #: The last value that any client saw for each key. A `cas` expects it.
         self.seen: dict[int, bytes | None] = {}
-        self.history: dict[int, Call] = {}
+        self.history: dict[int, ClientCall] = {}
         #: Commands that were refused for good.
         self.refused: set[bytes] = set()
-        self._by_command: dict[bytes, Call] = {}
+        self._by_command: dict[bytes, ClientCall] = {}
         self._bursts = 0
         rng = Random(seed)
         self.clients = [self.client(number, rng.getrandbits(64)) for number in range(clients)]
@@ -436,7 +436,7 @@ class Workload:
     def burst(self, node: SimNode, random: Random) -> None:
         """Propose many commands at once, without waiting. No client reads their keys, so the
         history omits them. They must still not be applied twice or after a refusal."""
-        calls: list[Call] = []
+        calls: list[ClientCall] = []
         commands: list[bytes] = []
         # No more than a core takes at once.
         most: int = getattr(self.cluster.config, "window", BURST_MAX)
@@ -444,7 +444,7 @@ class Workload:
             self._bursts += 1
             key = BURST_KEY + self._bursts % 32
             value = b"b%d," % self._bursts
-            call = Call(-self._bursts, key, ("set", value), self.cluster.clock.now_us)
+            call = ClientCall(-self._bursts, key, ("set", value), self.cluster.clock.now_us)
             command = encode(SET, key, BURST_CLIENT, self._bursts, value)
             self.history[id(call)] = self._by_command[command] = call
             calls.append(call)
@@ -485,30 +485,30 @@ class Workload:
             op, value, call = DELETE, b"", ("delete",)
         return key, call, encode(op, key, client.number, client.serial, value, expected)
 
-    def invoke(self, client: Client, key: int, call: tuple[Any, ...]) -> Call:
-        operation = Call(client.name, key, call, self.cluster.clock.now_us)
+    def invoke(self, client: Client, key: int, call: tuple[Any, ...]) -> ClientCall:
+        operation = ClientCall(client.name, key, call, self.cluster.clock.now_us)
         self.history[id(operation)] = operation
         if client.command is not None:
             self._by_command[client.command] = operation
         return operation
 
-    def forget(self, operation: Call) -> None:
+    def forget(self, operation: ClientCall) -> None:
         """Drop an operation that never happened or carries no information."""
         self.history.pop(id(operation), None)
 
-    def submit(self, pending: Pending, command: bytes | None) -> None:
+    def submit(self, pending: Attempt, command: bytes | None) -> None:
         """Hand an attempt to its node; one that is down refuses the connection."""
         node = self.cluster.nodes.get(pending.node)
         if node is None or not node.up:
             pending.settled = True
-            pending.client.again()
+            pending.client.retry()
         elif command is None:
             pending.floor = self.cluster.checker.committed_last
             node.read(pending)
         else:
             node.propose(command, pending)
 
-    def answer(self, pending: Pending, outcome: Any) -> None:
+    def answer(self, pending: Attempt, outcome: Any) -> None:
         """An operation was answered, in time or after its client gave it up."""
         operation = pending.operation
         call = operation.call
@@ -539,7 +539,7 @@ class Workload:
         value = self.seen[key] = machine.data.get(key)
         return value
 
-    def withdraw(self, pending: Pending) -> None:
+    def withdraw(self, pending: Attempt) -> None:
         """A late refusal of an operation that its client had given up."""
         if pending.operation.call[0] != "get":
             self.forget(pending.operation)

@@ -35,13 +35,13 @@ class SimStorage:
 
     def write(self, ready: Ready, done: Callable[[Ready], None]) -> None:
         node = self.node
-        if node.fuse >= 0:
-            node.burn()
+        if node.crash_countdown >= 0:
+            node.crash_point()
         node.checker.wrote(node.id, node.core, ready)
         self._driver_done.append(done)
         self.inner.write(ready, self._done)
-        if node.fuse >= 0:
-            node.burn()
+        if node.crash_countdown >= 0:
+            node.crash_point()
 
     def _done(self, ready: Ready) -> None:
         if not self.dead:
@@ -51,8 +51,8 @@ class SimStorage:
         node = self.node
         node.checker.synced(node.id, ready)
         done = self._driver_done.popleft()
-        if node.fuse >= 0:
-            node.burn()
+        if node.crash_countdown >= 0:
+            node.crash_point()
         done(ready)
 
     @property
@@ -66,8 +66,8 @@ class SimStorage:
         self, snapshot: Snapshot, pull: Pull | None, keep_from: int, done: Callable[[], None]
     ) -> None:
         node = self.node
-        if node.fuse >= 0:
-            node.burn()
+        if node.crash_countdown >= 0:
+            node.crash_point()
         index = snapshot.index
 
         def saved() -> None:
@@ -96,10 +96,10 @@ class SimTransport:
 
     def send(self, messages: Sequence[Any]) -> None:
         node = self.node
-        if node.fuse >= 0:
+        if node.crash_countdown >= 0:
             # A crash may lose the last messages.
             for message in messages:
-                node.burn()
+                node.crash_point()
                 self._sent(node.id, node.core, (message,))
                 self._send((message,))
             return
@@ -128,16 +128,16 @@ class SimMachine:
 
     def apply(self, entries: Entries) -> Sequence[Any]:
         node = self.node
-        if node.fuse >= 0:
-            node.burn()
+        if node.crash_countdown >= 0:
+            node.crash_point()
         items = list(entries)
         inner = self.inner
         inner.chain = node.checker.applied(node.id, node.core, entries.first, entries.last, items)
         inner.index = entries.last
         results: Sequence[Any] = inner.run_all(entries, items)
         node.cluster.executed(entries.last, items, results)
-        if node.fuse >= 0:
-            node.burn()
+        if node.crash_countdown >= 0:
+            node.crash_point()
         return results
 
     def snapshot(self) -> bytes:

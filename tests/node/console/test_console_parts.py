@@ -15,7 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ringleader.node.console import access, gather, locks, overview, site
-from ringleader.node.console.pace import Pace, Shared
+from ringleader.node.console.tasks import CachedResult, TaskRunner
 from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.parse import parse_config
@@ -64,12 +64,12 @@ def test_who_sees_secrets(settings: str, peer: str, headers: dict[str, str], sta
     config = SimpleNamespace(node=CONFIG.node, tls=Tls(clients="tls" in settings))
     host: Any = SimpleNamespace(name="a", server=server, config=config)
     request = Request("/", {"host": OWN} | headers, (peer, 1), (OWN, 2))
-    assert access.Access(host).judge(request).state == state
+    assert access.Access(host).check(request).state == state
 
 
 def test_guessing_is_slow_also_from_many_addresses() -> None:
     now_s = 100.0
-    guesses = access.Guesses(lambda: now_s)
+    guesses = access.PasswordThrottle(lambda: now_s)
 
     def tries(addresses: list[str]) -> int:
         return len([guesses.note_wrong(it) for it in addresses if not guesses.wait_s(it)])
@@ -95,29 +95,29 @@ def test_a_status_comes_in_lines_or_from_an_older_release() -> None:
         own_status=lambda: {"name": "b", "ready": True},
         shard_statuses=lambda: iter(whole["shards"]),
     )
-    page = finish(gather.lines(host))
+    page = finish(gather.status_lines(host))
     assert page.count(b"\n") == 1 + 512 // gather.SHARDS_PER_LINE
-    assert finish(gather.parsed(page, "b")).items() >= whole.items()
-    assert finish(gather.parsed(msgspec.json.encode(whole) + b"\n", "b")) == whole
-    assert finish(gather.parsed(page, "c")) == "'b' is at its address"
-    assert finish(gather.parsed(page[:-9], "b")) == "its answer is damaged"
+    assert finish(gather.parse_status(page, "b")).items() >= whole.items()
+    assert finish(gather.parse_status(msgspec.json.encode(whole) + b"\n", "b")) == whole
+    assert finish(gather.parse_status(page, "c")) == "'b' is at its address"
+    assert finish(gather.parse_status(page[:-9], "b")) == "its answer is damaged"
 
 
 @given(st.binary(max_size=60), st.sampled_from([b"", b'{"name":"a"}\n', b"\x93\x00", b"\x93\x01"]))
 def test_bad_bytes_of_a_node_do_no_harm(data: bytes, start: bytes) -> None:
-    assert isinstance(finish(gather.parsed(start + data, "a")), str | dict)
+    assert isinstance(finish(gather.parse_status(start + data, "a")), str | dict)
     host: Any = SimpleNamespace(peers=SimpleNamespace(refused=Counter()))
-    pace: Any = SimpleNamespace(spawn=lambda work: work.close() or Task())
+    runner: Any = SimpleNamespace(spawn=lambda work: work.close() or Task())
 
     class Task:
         def add_done_callback(self, _: object) -> None: ...
 
-    locks.Locks(host, pace).receive("b", locks.MARK + start + data)
+    locks.LockLister(host, runner).receive("b", locks.PREFIX + start + data)
 
 
 def test_messages_keep_their_bytes() -> None:
-    assert msgspec.msgpack.encode(locks.Ask(7, b"/a")).hex() == "930007c4022f61"
-    assert msgspec.msgpack.encode(locks.Tell(7, Survey([], 0, 0, [], 0, True, 5))) == (
+    assert msgspec.msgpack.encode(locks.LockListRequest(7, b"/a")).hex() == "930007c4022f61"
+    assert msgspec.msgpack.encode(locks.LockListReply(7, Survey([], 0, 0, [], 0, True, 5))) == (
         b"\x93\x01\x07\x87\xa5locks\x90\xa5count\x00\xa6hidden\x00\xa6doubts\x90"
         b"\xabdoubt_count\x00\xacknows_doubts\xc3\xa5at_ms\x05"
     )
@@ -145,7 +145,7 @@ def test_absent_nodes_and_troubled_shards_come_first(why: str, heard: set[str], 
 
 
 def test_rates_and_latencies() -> None:
-    meter = gather.Meter()
+    meter = gather.TrafficMeter()
 
     def add(at_s: float, commands: int, counts: list[int], started: float = 1.0) -> gather.Traffic:
         clients = {"commands": commands}
@@ -166,14 +166,14 @@ def test_viewers_share_one_result_and_one_question_to_a_node_that_hangs() -> Non
     asked: list[str] = []
 
     async def run() -> None:
-        pace = Pace(Scheduler(asyncio.get_running_loop().call_soon))
+        runner = TaskRunner(Scheduler(asyncio.get_running_loop().call_soon))
         answer: asyncio.Future[int] = asyncio.Future()
 
         async def question(what: str) -> int:
             asked.append(what)
             return await answer
 
-        shared, source = Shared(pace, question, 600), gather.Source[int](pace)
+        shared, source = CachedResult(runner, question, 600), gather.Poller[int](runner)
         viewers = [asyncio.create_task(shared.get("all")) for _ in range(5)]
         for _ in range(2):
             assert await source.answer(partial(question, "one")) == gather.LATE

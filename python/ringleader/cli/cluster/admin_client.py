@@ -54,7 +54,7 @@ def local_cluster(directory: Path) -> ClusterConfig | None:
     """The cluster file, if this is a directory of `ringleader up`."""
     if (directory / admin.FILE_NAME).exists() or not (directory / local.FILE_NAME).exists():
         return None
-    return local.found(directory)
+    return local.load(directory)
 
 
 def _key_directory(directory: Path) -> Path:

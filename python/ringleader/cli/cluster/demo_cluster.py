@@ -112,7 +112,7 @@ def run(out: Console, paths: Sequence[bytes], nodes_per_dc: int) -> DemoOutcome:
     outcome = DemoOutcome()
     with signals_unwind(), tempfile.TemporaryDirectory(prefix="ringleader-demo-") as temporary:
         directory = Path(temporary, "cluster")
-        config = local.prepared(directory, options)
+        config = local.prepare(directory, options)
         with local.LocalCluster(config, directory) as cluster:
             _heading(out, "2. A replicated store starts in three datacenters")
             _start(out, cluster)

@@ -38,7 +38,7 @@ def cluster_of(
         if not read_only:
             _check_map_has_followed(config, name, folder)
         return config
-    config = local.found(folder)
+    config = local.load(folder)
     files = () if read_only else Path(config.data_dir).glob(f"*/{addresses.FILE_NAME}")
     addresses.check_in_place(*sorted(file.parent for file in files))
     return current_config(load_config(config.path) if secrets else config)

@@ -37,12 +37,12 @@ class StartAttempt:
 
     @contextlib.contextmanager
     def prepared(self, options: local.Options) -> Iterator[ClusterConfig]:
-        """As `local.prepared`.  Unless it `is_kept`, the cluster is removed after the block, which
+        """As `local.prepare`.  Unless it `is_kept`, the cluster is removed after the block, which
         must have stopped the nodes."""
         if self.is_kept:
-            yield local.prepared(self._directory, options)
+            yield local.prepare(self._directory, options)
             return
-        config = local.planned(self._directory, options)
+        config = local.plan_config(self._directory, options)
         nodes = [config.directory(node.name) for node in config.nodes]
         logs = [local.log_path(self._directory, node.name) for node in config.nodes]
         files = [self._directory / name for name in (local.FILE_NAME, local.LOCK_NAME)]
@@ -54,7 +54,7 @@ class StartAttempt:
             durable.removed_if_empty(logs[0].parent),
         ):
             try:
-                yield local.prepared(self._directory, options)
+                yield local.prepare(self._directory, options)
             finally:
                 self.is_kept = self.is_kept or not self._remove(found, new)
 
@@ -67,7 +67,7 @@ class StartAttempt:
         from ringleader.node.backup.salvage import holds_data
 
         try:
-            with local.locked(self._directory):
+            with local.lock(self._directory):
                 for node, before in found.items():
                     now = _contents(node)
                     if now != before and (before.items() - now.items() or holds_data(node)):

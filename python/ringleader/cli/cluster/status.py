@@ -69,7 +69,7 @@ def status(
 
     directory = cluster_directory(directory, file)
     config = cluster_of(directory, file, read_only=True)
-    pids = {} if directory is None else local.running(Path(directory))
+    pids = {} if directory is None else local.running_pids(Path(directory))
     end_s = time.monotonic() + (wait_s or 0)
     with working("waiting for the cluster", seconds=wait_s or seconds, at_most=True):
         while True:

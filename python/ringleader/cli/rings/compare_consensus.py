@@ -15,9 +15,9 @@ from ringleader.errors import FormatError, OutputExists
 from ringleader.sim.comparison.algorithms import GEOMETRIES, MAJORITY, Geometry
 from ringleader.sim.comparison.measures import (
     QUICK,
+    CommitLatency,
     Comparison,
     Effort,
-    Latency,
     Recovery,
     Throughput,
     compare,
@@ -121,7 +121,7 @@ def load(path: str) -> Comparison:
 
 def _measured(quick: bool, seed: int) -> Comparison:
     with working("measuring") as bar:
-        return compare(QUICK if quick else Effort(), quick=quick, seed=seed, tell=bar.update)
+        return compare(QUICK if quick else Effort(), quick=quick, seed=seed, progress=bar.update)
 
 
 # --- tables -------------------------------------------------------------------------------------
@@ -146,7 +146,7 @@ def tables(found: Comparison) -> list[Shown]:
     return [make(found) for make in TABLES.values()]
 
 
-def _cases(found: Comparison) -> Iterator[tuple[Geometry, str, dict[str, Latency]]]:
+def _cases(found: Comparison) -> Iterator[tuple[Geometry, str, dict[str, CommitLatency]]]:
     """Each geometry with each of its quorums, and the algorithms' rows for it."""
     for place in GEOMETRIES:
         for arrangement in place.arrangements:
@@ -201,7 +201,7 @@ def latency_table(found: Comparison) -> Shown:
         first = quorums == MAJORITY.name
         rows.append(
             [
-                f"{place.name} ({place.words})" if first else "",
+                f"{place.name} ({place.description})" if first else "",
                 quorums,
                 ms(system.floor_us) if system.floor_us else "none",
                 *_latency_cells(each["raft"]),
@@ -230,7 +230,7 @@ def latency_table(found: Comparison) -> Shown:
     )
 
 
-def _latency_cells(row: Latency) -> list[str]:
+def _latency_cells(row: CommitLatency) -> list[str]:
     return ["refused", ""] if row.refused else [ms(row.p50_us), ms(row.p99_us)]
 
 

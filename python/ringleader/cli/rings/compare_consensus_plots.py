@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from ringleader.cli.files.atomic import replacing
 from ringleader.cli.progress import working
 from ringleader.sim.comparison.algorithms import GEOMETRIES, MAJORITY, geometry
-from ringleader.sim.comparison.measures import WORKLOADS, Comparison, Latency, percentile
+from ringleader.sim.comparison.measures import WORKLOADS, CommitLatency, Comparison, percentile
 from ringleader.sim.comparison.verdicts import TITLES, number
 
 if TYPE_CHECKING:
@@ -115,7 +115,7 @@ def _name_places(axes: Axes) -> None:
             axes.text(
                 0.004,
                 at - 0.68,
-                f"{where}: {geometry(where).words}",
+                f"{where}: {geometry(where).description}",
                 transform=axes.get_yaxis_transform(),
                 fontsize=8.5,
                 fontweight="bold",
@@ -203,7 +203,7 @@ def _reach(found: Comparison, where: str) -> tuple[float, float]:
     return low / 1000 * 0.9, high / 1000 * 1.1
 
 
-def _draw_cdf(axes: Axes, row: Latency, colour: str, *, dashed: bool) -> None:
+def _draw_cdf(axes: Axes, row: CommitLatency, colour: str, *, dashed: bool) -> None:
     axes.plot(
         [value / 1000 for value in row.percentiles_us],
         [percent / 100 for percent in range(len(row.percentiles_us))],

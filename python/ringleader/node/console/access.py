@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Final, Literal, NamedTuple
 from urllib.parse import unquote_to_bytes
 
-from ringleader.node.console.interfaces import Host
+from ringleader.node.console.interfaces import ConsoleHost
 from ringleader.runtime.monitor.health import Request
 from ringleader.runtime.net.listener import host_of, is_local_connection
 
@@ -19,14 +19,14 @@ GUESS_S: Final = 5.0
 ADDRESSES_MAX: Final = 256
 
 
-class Verdict(NamedTuple):
+class AccessDecision(NamedTuple):
     """`state` is "password" if the right one would open, and "closed" if none would."""
 
     state: Literal["open", "password", "closed"]
     why: str = ""
 
 
-class Guesses:
+class PasswordThrottle:
     """Throttles wrong passwords, by address."""
 
     def __init__(self, now_s: Callable[[], float] = time.monotonic) -> None:
@@ -69,34 +69,38 @@ def is_own_name(header: str, own: str) -> bool:
 class Access:
     """See the module docstring."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: ConsoleHost) -> None:
         self._host = host
-        self._guesses = Guesses()
+        self._guesses = PasswordThrottle()
 
-    def judge(self, request: Request) -> Verdict:
+    def check(self, request: Request) -> AccessDecision:
         server, config = self._host.server, self._host.config
         own = config.node(self._host.name)
         tunnel = f"ssh -L {own.http_port}:{own.host}:{own.http_port} {own.host}"
         if not is_own_name(request.headers.get("host", ""), own.host):
-            return Verdict("closed", f"Open this page at the node's own address, {own.host}.")
+            return AccessDecision(
+                "closed", f"Open this page at the node's own address, {own.host}."
+            )
         # A proxy on this machine must not make everybody local.
         is_relayed = not {"forwarded", "x-forwarded-for"}.isdisjoint(request.headers)
         is_local = is_local_connection(request.peer, request.local) and not is_relayed
         if config.tls.clients and not is_local:
             why = "Clients use TLS, and this port has none: it takes no password over the network."
-            return Verdict("closed", f"{why} Use a tunnel: {tunnel}")
+            return AccessDecision("closed", f"{why} Use a tunnel: {tunnel}")
         if not server.state.has_password:
             # Whatever `protected_mode` says: a firewall may guard only the clients' ports.
             why = "Without a password, only the node's own machine sees this."
-            closed = Verdict("closed", f"{why} Set password_file, or use a tunnel: {tunnel}")
-            return Verdict("open") if is_local else closed
+            closed = AccessDecision("closed", f"{why} Set password_file, or use a tunnel: {tunnel}")
+            return AccessDecision("open") if is_local else closed
         if (given := password_of(request)) is None:
-            return Verdict("password")
+            return AccessDecision("password")
         address = host_of(request.peer)
         if wait_s := self._guesses.wait_s(address):  # not even looked at, or guessing would go on
-            return Verdict("password", f"Too many wrong passwords. Wait {int(wait_s) + 1} s.")
+            return AccessDecision(
+                "password", f"Too many wrong passwords. Wait {int(wait_s) + 1} s."
+            )
         if server.state.is_password(given):
-            return Verdict("open")
+            return AccessDecision("open")
         self._guesses.note_wrong(address)
         server.state.failed_authentications += 1
-        return Verdict("password", "That is not the cluster's password.")
+        return AccessDecision("password", "That is not the cluster's password.")

@@ -17,8 +17,8 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 import msgspec
 
-from ringleader.node.console.interfaces import Host
-from ringleader.node.console.pace import Pace, Shared, Steps
+from ringleader.node.console.interfaces import ConsoleHost
+from ringleader.node.console.tasks import CachedResult, Steps, TaskRunner
 from ringleader.runtime.config.cluster import NodeConfig
 from ringleader.runtime.monitor.health import LocksStatus, NodeStatus, ShardStatus
 from ringleader.runtime.monitor.state import ReplicaStates
@@ -38,7 +38,7 @@ WINDOW_S: Final = 10.0
 LATE: Final = "no answer yet"
 
 
-class Sample(NodeStatus, total=False):
+class StatusSample(NodeStatus, total=False):
     """A status, the node's monotonic time of it, and `Metrics.write_counts`."""
 
     at_s: float
@@ -47,11 +47,11 @@ class Sample(NodeStatus, total=False):
     replica_states: ReplicaStates  # likewise
 
 
-_SAMPLE = msgspec.json.Decoder(Sample)
+_SAMPLE = msgspec.json.Decoder(StatusSample)
 _SHARDS = msgspec.json.Decoder(list[ShardStatus])
 
 
-def lines(host: Host) -> Steps[bytes]:
+def status_lines(host: ConsoleHost) -> Steps[bytes]:
     """This node's page at `PATH`."""
     more = {"at_s": time.monotonic(), "write_counts": host.metrics.write_counts}
     found = [msgspec.json.encode({**host.own_status(), **more})]
@@ -63,7 +63,7 @@ def lines(host: Host) -> Steps[bytes]:
     return b"\n".join([*found, b""])
 
 
-def parsed(page: bytes, name: str) -> Steps[Sample | str]:
+def parse_status(page: bytes, name: str) -> Steps[StatusSample | str]:
     """The status in a page at `PATH`, or what is wrong with it."""
     rest = io.BytesIO(page)
     try:
@@ -79,12 +79,12 @@ def parsed(page: bytes, name: str) -> Steps[Sample | str]:
     return sample if sample.get("name") == name else f"{sample.get('name')!r} is at its address"
 
 
-class Source(Generic[T]):
+class Poller(Generic[T]):
     """Something that is asked again and again, one question at a time, and may be slow.  Its
     answer is a `T`, or words that say why there is none."""
 
-    def __init__(self, pace: Pace) -> None:
-        self._pace = pace
+    def __init__(self, runner: TaskRunner) -> None:
+        self._runner = runner
         self._task: asyncio.Task[None] | None = None
         self._last: T | str = LATE
         self._needed_s = self._took_s = 0.0
@@ -98,7 +98,7 @@ class Source(Generic[T]):
         elif isinstance(self._last, str):
             wait_s = WAIT_S / 10
         if self._task is None or self._task.done():
-            self._task = self._pace.spawn(self._ask(question))
+            self._task = self._runner.spawn(self._ask(question))
         await asyncio.wait([self._task], timeout=wait_s)
         self._needed_s = time.monotonic()
         if self._task.done():
@@ -118,14 +118,14 @@ class Traffic(NamedTuple):
     write_counts: Sequence[int] = ()
 
 
-class Meter:
+class TrafficMeter:
     """Makes `Traffic` of one node's counters."""
 
     def __init__(self) -> None:
         self._started: float | None = None
         self._seen: deque[tuple[float, int, list[int]]] = deque(maxlen=64)
 
-    def add(self, sample: Sample) -> None:
+    def add(self, sample: StatusSample) -> None:
         seen, at_s = self._seen, sample.get("at_s", time.monotonic())
         commands = sample.get("clients", {}).get("commands")
         if not isinstance(commands, int):
@@ -146,31 +146,33 @@ class Meter:
         return Traffic((commands - before) / (at_s - before_s), recent)
 
 
-class Gatherer:
+class StatusCollector:
     """See the module docstring.  `own` is this node's page at `PATH`."""
 
-    def __init__(self, host: Host, pace: Pace) -> None:
-        self.own = Shared(pace, lambda: pace.run(lines(host)), KEEP_S)
-        self.meters: dict[str, Meter] = {}
+    def __init__(self, host: ConsoleHost, runner: TaskRunner) -> None:
+        self.own = CachedResult(runner, lambda: runner.run(status_lines(host)), KEEP_S)
+        self.meters: dict[str, TrafficMeter] = {}
         self._name = host.name
-        self._pace = pace
-        self._sources: dict[str, Source[Sample]] = {}
+        self._runner = runner
+        self._sources: dict[str, Poller[StatusSample]] = {}
 
     async def answers(self, nodes: Sequence[NodeConfig]) -> dict[str, NodeStatus | str]:
         """The status of each node, or the reason why there is none."""
-        self._sources = {it.name: self._sources.get(it.name) or Source(self._pace) for it in nodes}
-        self.meters = {it.name: self.meters.get(it.name) or Meter() for it in nodes}
+        self._sources = {
+            it.name: self._sources.get(it.name) or Poller(self._runner) for it in nodes
+        }
+        self.meters = {it.name: self.meters.get(it.name) or TrafficMeter() for it in nodes}
         asked = {}
         for node in nodes:
             question = partial(self._ask, node, self.meters[node.name])
-            asked[node.name] = self._pace.spawn(self._sources[node.name].answer(question))
+            asked[node.name] = self._runner.spawn(self._sources[node.name].answer(question))
             await asyncio.sleep(0)  # one connection in each turn
         return {name: await task for name, task in asked.items()}
 
-    async def _ask(self, node: NodeConfig, meter: Meter) -> Sample | str:
+    async def _ask(self, node: NodeConfig, meter: TrafficMeter) -> StatusSample | str:
         page = await (self.own.get() if node.name == self._name else page_of(node, PATH))
         if isinstance(page, str):
             return page or "its answer is damaged"
-        if not isinstance(sample := await self._pace.run(parsed(page, node.name)), str):
+        if not isinstance(sample := await self._runner.run(parse_status(page, node.name)), str):
             meter.add(sample)
         return sample

@@ -14,7 +14,7 @@ from ringleader.services.locks.hosting import service
 from ringleader.services.store.redis.server import RedisServer
 
 
-class Host(Protocol):
+class ConsoleHost(Protocol):
     """Implemented by `node.Node`."""
 
     name: str

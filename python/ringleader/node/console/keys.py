@@ -6,8 +6,8 @@ import asyncio
 import time
 from typing import Any, Final
 
-from ringleader.node.console.interfaces import Host
-from ringleader.node.console.pace import Unavailable
+from ringleader.node.console.interfaces import ConsoleHost
+from ringleader.node.console.tasks import Unavailable
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.routing import PENDING, Origin
@@ -27,7 +27,7 @@ class _Waiter:
             self.reply.set_result(reply)
 
 
-async def _read(host: Host, origin: Origin, *args: bytes) -> Any:
+async def _read(host: ConsoleHost, origin: Origin, *args: bytes) -> Any:
     command, router, waiter = COMMANDS[args[0]], host.router, _Waiter()
     assert not command.is_write
     number = router.shard_of_slot[slot_of(args[1])]
@@ -40,7 +40,7 @@ async def _read(host: Host, origin: Origin, *args: bytes) -> Any:
     return reply
 
 
-async def find(host: Host, key: bytes) -> dict[str, Any]:
+async def find(host: ConsoleHost, key: bytes) -> dict[str, Any]:
     """Its place is told even if it cannot be read.  `took_ms` is of one linearizable read."""
     found: dict[str, Any] = {}
     origin, begun_s = Origin(0.0), time.perf_counter()

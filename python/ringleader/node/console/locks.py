@@ -13,12 +13,12 @@ from typing import Annotated, Final
 
 import msgspec
 
-from ringleader.node.console.interfaces import Host
-from ringleader.node.console.pace import Pace, Shared, Unavailable
+from ringleader.node.console.interfaces import ConsoleHost
+from ringleader.node.console.tasks import CachedResult, TaskRunner, Unavailable
 from ringleader.services.locks.listing import Survey, survey
 
 #: Begins the node data of consoles.
-MARK: Final = b"c"
+PREFIX: Final = b"c"
 PART_BYTES_MAX: Final = 1024
 ANSWER_S: Final = 3.5
 KEEP_S: Final = 0.25
@@ -26,30 +26,32 @@ KEEP_S: Final = 0.25
 WAITING_MAX: Final = 16
 
 
-class Ask(msgspec.Struct, frozen=True, tag=0, array_like=True):
+class LockListRequest(msgspec.Struct, frozen=True, tag=0, array_like=True):
     """For the locks whose paths contain `part`."""
 
     id: int
     part: Annotated[bytes, msgspec.Meta(max_length=PART_BYTES_MAX)]
 
 
-class Tell(msgspec.Struct, frozen=True, tag=1, array_like=True):
+class LockListReply(msgspec.Struct, frozen=True, tag=1, array_like=True):
     """The answer, or why there is none."""
 
     id: int
     survey: Survey | str
 
 
-_MESSAGE: msgspec.msgpack.Decoder[Ask | Tell] = msgspec.msgpack.Decoder(Ask | Tell)
+_MESSAGE: msgspec.msgpack.Decoder[LockListRequest | LockListReply] = msgspec.msgpack.Decoder(
+    LockListRequest | LockListReply
+)
 
 
-class Locks:
-    """Both ends of an `Ask`."""
+class LockLister:
+    """Both ends of an `LockListRequest`."""
 
-    def __init__(self, host: Host, pace: Pace) -> None:
+    def __init__(self, host: ConsoleHost, runner: TaskRunner) -> None:
         self._host = host
-        self._pace = pace
-        self._own = Shared(pace, self._survey, KEEP_S)
+        self._runner = runner
+        self._own = CachedResult(runner, self._survey, KEEP_S)
         self._asked: dict[tuple[str, int], asyncio.Future[Survey | str]] = {}
         self._answering: set[asyncio.Task[None]] = set()
 
@@ -62,7 +64,7 @@ class Locks:
                 if node == self._host.name:
                     found = await self._own.get(part)
                 else:
-                    self._send(node, Ask(id, part))
+                    self._send(node, LockListRequest(id, part))
                     found = await answer
         except TimeoutError:
             found = f"{node} does not list the locks: it is busy, or runs an older release."
@@ -73,30 +75,30 @@ class Locks:
         return found
 
     def receive(self, peer: str, data: bytes) -> None:
-        """Node data that begins with `MARK`."""
+        """Node data that begins with `PREFIX`."""
         try:
-            message = _MESSAGE.decode(data[len(MARK) :])
+            message = _MESSAGE.decode(data[len(PREFIX) :])
         except (msgspec.DecodeError, UnicodeError, RecursionError):
             self._host.peers.refused["format"] += 1
             return
-        if isinstance(message, Tell):
+        if isinstance(message, LockListReply):
             if (answer := self._asked.get((peer, message.id))) and not answer.done():
                 answer.set_result(message.survey)
         elif len(self._answering) < WAITING_MAX:
-            self._answering.add(task := self._pace.spawn(self._answer(peer, message)))
+            self._answering.add(task := self._runner.spawn(self._answer(peer, message)))
             task.add_done_callback(self._answering.discard)
 
-    async def _answer(self, peer: str, ask: Ask) -> None:
+    async def _answer(self, peer: str, ask: LockListRequest) -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(ANSWER_S):
-                self._send(peer, Tell(ask.id, await self._own.get(ask.part)))
+                self._send(peer, LockListReply(ask.id, await self._own.get(ask.part)))
 
-    def _send(self, peer: str, message: Ask | Tell) -> None:
+    def _send(self, peer: str, message: LockListRequest | LockListReply) -> None:
         if self._host.peers.connected(peer):
-            self._host.peers.send_data(peer, MARK + msgspec.msgpack.encode(message))
+            self._host.peers.send_data(peer, PREFIX + msgspec.msgpack.encode(message))
             self._host.wake()
 
     async def _survey(self, part: bytes) -> Survey | str:
         if (cell := self._host.locks.cell) is None:
             return f"{self._host.name} has no replica of the lock service now."
-        return await self._pace.run(survey(cell.machine, cell.tracker, part))
+        return await self._runner.run(survey(cell.machine, cell.tracker, part))

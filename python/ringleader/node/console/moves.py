@@ -10,8 +10,8 @@ from typing import Any, Final
 
 import msgspec
 
-from ringleader.node.console.interfaces import Host
-from ringleader.node.console.pace import Unavailable
+from ringleader.node.console.interfaces import ConsoleHost
+from ringleader.node.console.tasks import Unavailable
 from ringleader.runtime.config import names
 from ringleader.runtime.membership.map.cluster_map import title
 from ringleader.runtime.membership.planner.requests import Add, AdminEnvelope, AdminReply
@@ -22,7 +22,7 @@ JOBS_SHOWN: Final = 10
 NO_MAP: Final = "This cluster has no map yet. It gets one by `ringleader cluster upgrade --finish`."
 
 
-async def _ask(host: Host, request: AdminEnvelope) -> bytes:
+async def _ask(host: ConsoleHost, request: AdminEnvelope) -> bytes:
     answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
 
     def respond(reply: bytes) -> None:
@@ -33,7 +33,7 @@ async def _ask(host: Host, request: AdminEnvelope) -> bytes:
     return await answer
 
 
-async def status(host: Host) -> Status:
+async def status(host: ConsoleHost) -> Status:
     return msgspec.msgpack.decode(await _ask(host, AdminEnvelope()), type=Status)
 
 
@@ -52,7 +52,7 @@ def _titled(move: Any) -> dict[str, Any]:
     return msgspec.structs.asdict(move) | {"title": title(move.group)}
 
 
-async def plan(host: Host, dc: str, zone: str) -> dict[str, Any]:
+async def plan(host: ConsoleHost, dc: str, zone: str) -> dict[str, Any]:
     """What a new node would get.  A dry run: the map stays as it is, and nobody is invited."""
     if not host.config.epoch:
         raise Unavailable(NO_MAP)

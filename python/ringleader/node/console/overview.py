@@ -10,9 +10,9 @@ from typing import Any, Final
 
 from ringleader.limits import SHARDS_MAX
 from ringleader.node.console import moves
-from ringleader.node.console.gather import LATE, Gatherer, Source, Traffic
-from ringleader.node.console.interfaces import Host
-from ringleader.node.console.pace import Pace, Steps
+from ringleader.node.console.gather import LATE, Poller, StatusCollector, Traffic
+from ringleader.node.console.interfaces import ConsoleHost
+from ringleader.node.console.tasks import Steps, TaskRunner
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.membership.report import Status
 from ringleader.runtime.monitor import watch
@@ -161,20 +161,20 @@ def summary(
 class Overview:
     """Asks all nodes and the coordinator, and sums up."""
 
-    def __init__(self, host: Host, pace: Pace) -> None:
-        self.gatherer = Gatherer(host, pace)
+    def __init__(self, host: ConsoleHost, runner: TaskRunner) -> None:
+        self.collector = StatusCollector(host, runner)
         self._host = host
-        self._pace = pace
-        self._changes: Source[Status] = Source(pace)
+        self._runner = runner
+        self._changes: Poller[Status] = Poller(runner)
 
     async def make(self) -> dict[str, Any]:
         host, config, peers = self._host, self._host.config, self._host.peers
         question = partial(moves.status, host)
-        asked = self._pace.spawn(self._changes.answer(question)) if config.epoch else None
-        answers = await self.gatherer.answers(config.nodes)
+        asked = self._runner.spawn(self._changes.answer(question)) if config.epoch else None
+        answers = await self.collector.answers(config.nodes)
         changes = await asked if asked else ""
         traffics = {
-            name: self.gatherer.meters[name].traffic()
+            name: self.collector.meters[name].traffic()
             for name, answer in answers.items()
             if not isinstance(answer, str)
         }
@@ -182,4 +182,4 @@ class Overview:
         steps = summary(
             config, answers, traffics, heard, None if isinstance(changes, str) else changes
         )
-        return await self._pace.run(steps) | {"node": host.name}
+        return await self._runner.run(steps) | {"node": host.name}

@@ -26,10 +26,10 @@ import msgspec
 from ringleader.limits import HTTP_SECONDS_MAX
 from ringleader.node.console import gather, keys, moves
 from ringleader.node.console.access import Access
-from ringleader.node.console.interfaces import Host
-from ringleader.node.console.locks import Locks
+from ringleader.node.console.interfaces import ConsoleHost
+from ringleader.node.console.locks import LockLister
 from ringleader.node.console.overview import Overview
-from ringleader.node.console.pace import Pace, Shared, Unavailable
+from ringleader.node.console.tasks import CachedResult, TaskRunner, Unavailable
 from ringleader.runtime.monitor.health import JSON, Answer, Request
 
 QUERY: Final = "ringleader-query"
@@ -65,18 +65,18 @@ def _json(value: object, status: HTTPStatus = HTTPStatus.OK) -> Answer:
 class Console:
     """See the module docstring."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: ConsoleHost) -> None:
         self._host = host
         self._files = files()
         self._access = Access(host)
-        self._pace = pace = Pace(host.peers.scheduler)
+        self._runner = runner = TaskRunner(host.peers.scheduler)
         # A long survey must not make the overview rest.
-        self._locks_pace = Pace(host.peers.scheduler)
-        self.locks = Locks(host, self._locks_pace)
-        overview = Overview(host, pace)
-        self._lines = overview.gatherer.own
-        self._now = Shared(pace, overview.make, KEEP_S)
-        self._plans = Shared(pace, partial(moves.plan, host), KEEP_S, is_remote=True)
+        self._locks_runner = TaskRunner(host.peers.scheduler)
+        self.locks = LockLister(host, self._locks_runner)
+        overview = Overview(host, runner)
+        self._lines = overview.collector.own
+        self._now = CachedResult(runner, overview.make, KEEP_S)
+        self._plans = CachedResult(runner, partial(moves.plan, host), KEEP_S, is_remote=True)
         self._views: dict[str, Callable[[Request], Awaitable[object]]] = {
             "/console/now": lambda request: self._now.get(),
             "/console/plan": self._plan,
@@ -86,8 +86,8 @@ class Console:
         }
 
     def close(self) -> None:
-        self._pace.close()
-        self._locks_pace.close()
+        self._runner.close()
+        self._locks_runner.close()
 
     def route(self, request: Request) -> Callable[[], Awaitable[Answer]] | None:
         """As `HealthServer.console`."""
@@ -103,7 +103,7 @@ class Console:
         if QUERY not in request.headers:
             return _json({"error": f"The header {QUERY} is missing."}, HTTPStatus.BAD_REQUEST)
         is_open = path in ("/console/now", "/console/plan", "/console/access")
-        if not is_open and (verdict := self._access.judge(request)).state != "open":
+        if not is_open and (verdict := self._access.check(request)).state != "open":
             return _json({"access": verdict._asdict()}, HTTPStatus.FORBIDDEN)
         try:
             async with asyncio.timeout(HTTP_SECONDS_MAX - 0.5):
@@ -114,7 +114,7 @@ class Console:
             return _json({"error": "The cluster has not answered in time. Try again."})
 
     async def _verdict(self, request: Request) -> object:
-        return {"access": self._access.judge(request)._asdict()}
+        return {"access": self._access.check(request)._asdict()}
 
     async def _plan(self, request: Request) -> object:
         place = (_argument(request, name).decode(errors="replace") for name in ("dc", "zone"))

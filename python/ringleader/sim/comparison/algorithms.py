@@ -154,7 +154,7 @@ class Geometry:
     datacenter."""
 
     name: str
-    words: str
+    description: str
     profile: Profile
     arrangements: tuple[Arrangement, ...]
     leader: int = 1

@@ -27,7 +27,7 @@ from ringleader.storage.wal import GroupStorage
 
 COMMAND_BYTES = 64
 #: Default timeout of `run_until`.
-PATIENCE_US = 60 * SECOND
+TIMEOUT_US = 60 * SECOND
 
 
 def command(number: int) -> bytes:
@@ -113,7 +113,9 @@ class Node:
             seed=Random(f"{group.seed}:core:{node}").getrandbits(62),
         )
         port = group.network.add(node, dc)
-        transport = _Transport(port, group.tally, group.algorithm.encode if group.weighs else None)
+        transport = _Transport(
+            port, group.tally, group.algorithm.encode if group.counts_bytes else None
+        )
         self.driver = Driver(self.core, storage, transport, _Machine())
         group.network.attach(node, self.receive)
         self.up = True
@@ -166,14 +168,14 @@ class Group:
         leader: NodeId = 1,
         seed: int = 0,
         ticking: bool = True,
-        weighs: bool = False,
+        counts_bytes: bool = False,
         faults: NetworkFaults | None = None,
         **settings: Any,
     ) -> None:
         self.algorithm = algorithm
         self.profile = profile
         self.seed = seed
-        self.weighs = weighs
+        self.counts_bytes = counts_bytes
         self.dcs: dict[NodeId, str] = dict(enumerate(profile.nodes, 1))
         self.system: QuorumSystem = arrangement.make(self.dcs, algorithm.owned_ballots)
         self.config = algorithm.config(
@@ -208,7 +210,7 @@ class Group:
         return sum(node.disk.syncs for node in self.nodes.values())
 
     def run_until(
-        self, is_done: Callable[[], bool], what: str, patience_us: int = PATIENCE_US
+        self, is_done: Callable[[], bool], what: str, timeout_us: int = TIMEOUT_US
     ) -> None:
         """Run until `is_done()`. `what` describes the condition in errors.
 
@@ -216,7 +218,7 @@ class Group:
             SettingError: it timed out.
         """
         clock = self.clock
-        end_us = clock.now_us + patience_us
+        end_us = clock.now_us + timeout_us
         while not is_done():
             if not clock.step() or clock.now_us > end_us:
                 raise SettingError(
@@ -257,7 +259,7 @@ class Clients:
         self.group.run_until(
             lambda: len(self.latencies_us) == self._wanted,
             "all commands are committed",
-            PATIENCE_US + self._wanted * SECOND,
+            TIMEOUT_US + self._wanted * SECOND,
         )
 
     def _ask(self) -> None:

@@ -28,7 +28,7 @@ from ringleader.sim.comparison.algorithms import (
     losses_survived,
     nodes_of,
 )
-from ringleader.sim.comparison.group import PATIENCE_US, Clients, Group, Node, command
+from ringleader.sim.comparison.group import TIMEOUT_US, Clients, Group, Node, command
 from ringleader.sim.comparison.lines import PARTS, SHARED, module_lines
 from ringleader.sim.comparison.loop import race, spread
 from ringleader.sim.profiles import MS, PROFILES, SECOND, NetworkFaults
@@ -54,7 +54,7 @@ def percentiles(values: Sequence[float]) -> list[float]:
 
 
 @dataclass(frozen=True)
-class Workload:
+class CostWorkload:
     name: str
     clients: int
     batch: int
@@ -63,10 +63,10 @@ class Workload:
 
 
 WORKLOADS = (
-    Workload("one client", 1, 1),
-    Workload("one client, commits told with the next entries", 1, 1, eager=False),
-    Workload("64 clients", 64, 1),
-    Workload("one client, batches of 100", 1, 100),
+    CostWorkload("one client", 1, 1),
+    CostWorkload("one client, commits told with the next entries", 1, 1, eager=False),
+    CostWorkload("64 clients", 64, 1),
+    CostWorkload("one client, batches of 100", 1, 100),
 )
 
 
@@ -89,10 +89,10 @@ class Cost:
     heartbeats_per_s: float
 
 
-def cost(algorithm: Algorithm, nodes: int, workload: Workload, commits: int) -> Cost:
+def cost(algorithm: Algorithm, nodes: int, workload: CostWorkload, commits: int) -> Cost:
     profile = PROFILES[f"lan-{nodes}"]
     group = Group(
-        algorithm, MAJORITY, profile, ticking=False, weighs=True, eager_commit=workload.eager
+        algorithm, MAJORITY, profile, ticking=False, counts_bytes=True, eager_commit=workload.eager
     )
     group.settle(SECOND)
     tally = group.tally
@@ -159,7 +159,7 @@ def quorums(geometry: Geometry, system: QuorumSystem) -> Quorums:
 
 
 @dataclass(frozen=True)
-class Latency:
+class CommitLatency:
     """Time from a proposal until the leader applies it, with one client.
 
     If the algorithm cannot use these quorums, `refused` has the reason, and there are no figures.
@@ -184,15 +184,15 @@ class Latency:
 
 def latency(
     algorithm: Algorithm, geometry: Geometry, arrangement: Arrangement, commits: int, seed: int
-) -> Latency:
+) -> CommitLatency:
     try:
         group = Group(algorithm, arrangement, geometry.profile, leader=geometry.leader, seed=seed)
     except QuorumError as error:
-        return Latency(algorithm.name, geometry.name, arrangement.name, refused=str(error))
+        return CommitLatency(algorithm.name, geometry.name, arrangement.name, refused=str(error))
     group.settle(SECOND)
     clients = Clients(group, clients=1, batch=1, count=commits)
     clients.run()
-    return Latency(
+    return CommitLatency(
         algorithm.name,
         geometry.name,
         arrangement.name,
@@ -406,7 +406,7 @@ def gaps(algorithm: Algorithm, case: GapCase, commits: int, seed: int) -> Gaps:
     group.run_until(
         lambda: settled == commits,
         "every command has an outcome",
-        PATIENCE_US + commits * case.every_us,
+        TIMEOUT_US + commits * case.every_us,
     )
     group.settle(SECOND)
     followers = len(group.nodes) - 1
@@ -517,7 +517,7 @@ class Comparison:
     seed: int
     compiled: bool
     costs: list[Cost] = field(default_factory=list)
-    latencies: list[Latency] = field(default_factory=list)
+    latencies: list[CommitLatency] = field(default_factory=list)
     recoveries: list[Recovery] = field(default_factory=list)
     gaps: list[Gaps] = field(default_factory=list)
     throughputs: list[Throughput] = field(default_factory=list)
@@ -547,8 +547,8 @@ class Comparison:
         return cls(**values)
 
 
-def _latency_from(system: Mapping[str, Any] | None = None, **rest: Any) -> Latency:
-    return Latency(system=Quorums(**system) if system is not None else None, **rest)
+def _latency_from(system: Mapping[str, Any] | None = None, **rest: Any) -> CommitLatency:
+    return CommitLatency(system=Quorums(**system) if system is not None else None, **rest)
 
 
 def _gaps_from(wait_ms: Sequence[float], latency_ms: Sequence[float], **rest: Any) -> Gaps:
@@ -557,7 +557,7 @@ def _gaps_from(wait_ms: Sequence[float], latency_ms: Sequence[float], **rest: An
 
 
 #: Progress callback: steps done, total steps, and the name of the next step.
-Tell = Callable[[int, int, str], object]
+Progress = Callable[[int, int, str], object]
 
 
 def compare(
@@ -566,16 +566,16 @@ def compare(
     quick: bool = False,
     seed: int = 1,
     contestants: Sequence[Algorithm] | None = None,
-    tell: Tell = lambda done, total, words: None,
+    progress: Progress = lambda done, total, words: None,
 ) -> Comparison:
     """Run all measurements."""
     chosen = tuple(contestants) if contestants is not None else algorithms()
     result = Comparison(quick=quick, seed=seed, compiled=not kernels.PURE)
     steps = list(_steps(result, effort, chosen))
     for number, (words, step) in enumerate(steps):
-        tell(number, len(steps), words)
+        progress(number, len(steps), words)
         step()
-    tell(len(steps), len(steps), "")
+    progress(len(steps), len(steps), "")
     return result
 
 

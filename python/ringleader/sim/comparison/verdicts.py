@@ -11,9 +11,9 @@ from statistics import median
 from ringleader.sim.comparison.algorithms import GEOMETRIES, MAJORITY
 from ringleader.sim.comparison.measures import (
     WORKLOADS,
+    CommitLatency,
     Comparison,
     Cost,
-    Latency,
     Recovery,
     percentile,
 )
@@ -29,22 +29,22 @@ THROUGHPUT_MAX = 1.2
 
 
 @dataclass(frozen=True)
-class Verdict:
+class Conclusion:
     question: str
     answer: str
 
 
-def verdicts(found: Comparison) -> list[Verdict]:
+def verdicts(found: Comparison) -> list[Conclusion]:
     return [
-        Verdict("Which, when?", _which(found)),
-        Verdict("What does a commit cost?", _cost(found)),
-        Verdict("How long does it take?", _latency(found)),
-        Verdict("Where do flexible quorums help?", _flexible(found)),
-        Verdict("What may only Paxos do?", _owned(found)),
-        Verdict("How long does a failover take?", _recovery(found)),
-        Verdict("How do gaps in the log matter?", _gaps(found)),
-        Verdict("What does the core cost?", _throughput(found)),
-        Verdict("How much code is there?", _lines(found)),
+        Conclusion("Which, when?", _which(found)),
+        Conclusion("What does a commit cost?", _cost(found)),
+        Conclusion("How long does it take?", _latency(found)),
+        Conclusion("Where do flexible quorums help?", _flexible(found)),
+        Conclusion("What may only Paxos do?", _owned(found)),
+        Conclusion("How long does a failover take?", _recovery(found)),
+        Conclusion("How do gaps in the log matter?", _gaps(found)),
+        Conclusion("What does the core cost?", _throughput(found)),
+        Conclusion("How much code is there?", _lines(found)),
     ]
 
 
@@ -54,14 +54,14 @@ def same(one: float, other: float) -> bool:
 
 def find_latency(
     found: Comparison, algorithm: str, geometry: str, quorums: str = MAJORITY.name
-) -> Latency:
+) -> CommitLatency:
     for row in found.latencies:
         if (row.algorithm, row.geometry, row.quorums) == (algorithm, geometry, quorums):
             return row
     raise KeyError((algorithm, geometry, quorums))
 
 
-def find_recovery(found: Comparison, like: Latency) -> Recovery:
+def find_recovery(found: Comparison, like: CommitLatency) -> Recovery:
     """The recovery with the same algorithm, geometry and quorums."""
     for row in found.recoveries:
         if (row.algorithm, row.geometry, row.quorums) == (
@@ -73,7 +73,7 @@ def find_recovery(found: Comparison, like: Latency) -> Recovery:
     raise KeyError((like.algorithm, like.geometry, like.quorums))
 
 
-def gain(found: Comparison, row: Latency) -> float:
+def gain(found: Comparison, row: CommitLatency) -> float:
     """How many times as fast as majority Raft in the same geometry, at p50."""
     return find_latency(found, "raft", row.geometry).p50_us / row.p50_us
 
@@ -154,7 +154,7 @@ def _flexible(found: Comparison) -> str:
             idle.append((times, row))
     helped.sort(key=lambda pair: -pair[0])
 
-    def told(pairs: list[tuple[float, Latency]]) -> str:
+    def told(pairs: list[tuple[float, CommitLatency]]) -> str:
         return "; ".join(
             f"{row.geometry}, {row.quorums}: {times_as(times)}" for times, row in pairs
         )

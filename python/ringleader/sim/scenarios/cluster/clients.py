@@ -62,14 +62,14 @@ class Clients:
         self.think_us = self.random.choice(THINK_US)
         self.calls: list[Call] = []
         self.is_stopped = False
-        #: By client: the node, its life, the connection, and the last commands.
+        #: By client: the node, its boot, the connection, and the last commands.
         self._open: dict[int, tuple[Computer, int, Origin, list[Call]]] = {}
         for client in range(count):
             site.clock.after(self.random.randrange(THINK_US[0]), self._act, client)
 
     def _waits(self, client: int) -> list[Call]:
-        node, life, _, calls = self._open[client]
-        return [it for it in calls if it.returned_us is None and node.up and node.life == life]
+        node, boot, _, calls = self._open[client]
+        return [it for it in calls if it.returned_us is None and node.up and node.boot == boot]
 
     def waiting(self) -> list[Call]:
         return [call for client in self._open for call in self._waits(client)]
@@ -93,7 +93,7 @@ class Clients:
     def send(self, client: int, node: Computer, key: bytes, writes: list[bool]) -> list[Call]:
         """Pipeline these writes and reads of one key, a few ms apart."""
         old, site = self._open.get(client), self.site
-        origin = old[2] if old and old[:2] == (node, node.life) else Origin(0.0)
+        origin = old[2] if old and old[:2] == (node, node.boot) else Origin(0.0)
         calls: list[Call] = []
         delay_us = 0
         for is_write in writes:
@@ -103,7 +103,7 @@ class Clients:
             self.calls.append(calls[-1])
             node.later(delay_us, self._execute, node, origin, calls[-1])
             delay_us += self.random.choice((0, 300, 30_000))
-        self._open[client] = node, node.life, origin, calls
+        self._open[client] = node, node.boot, origin, calls
         return calls
 
     def _execute(self, node: Computer, origin: Origin, call: Call) -> None:

@@ -79,9 +79,9 @@ class _Disk(SimDisk):
     run: Callable[..., None]
     hangs_for_good = False
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         if not self.hangs_for_good:
-            super().go_on()
+            super().resume()
 
     def sync(self, name: str, done: Done) -> None:
         super().sync(name, partial(self.run, done))
@@ -97,7 +97,7 @@ class Computer:
     orders          all that were sent to it, with their senders.
     rollback        the fault that has put its disk back, until the node knows of that.
     lost            it never starts again.
-    fuse            steps of turns until it crashes; -1: never.
+    crash_countdown            steps of turns until it crashes; -1: never.
     """
 
     def __init__(self, site: Site, name: str, dc: str, kept: AgentState) -> None:
@@ -120,8 +120,8 @@ class Computer:
         self.ticker: Ticker | None = None
         self.up = self.lost = self._is_busy = False
         self.power = True
-        self.life = self.fuse_down_us = 0
-        self.fuse = -1
+        self.boot = self.crash_down_us = 0
+        self.crash_countdown = -1
         site.nodes[name] = self
 
     @property
@@ -136,15 +136,15 @@ class Computer:
         self.disk.hangs_for_good = True
         self.disk.hang()
 
-    def start(self, life: int = 0) -> None:
-        """Start a process, unless another has started since the one numbered `life`."""
+    def start(self, boot: int = 0) -> None:
+        """Start a process, unless another has started since the one numbered `boot`."""
         site = self.site
-        if self.up or self.lost or life != self.life:
+        if self.up or self.lost or boot != self.boot:
             return
         if self.disk.hangs or self.disk.full:
-            site.clock.after(site.election_us, self.start, life)
+            site.clock.after(site.election_us, self.start, boot)
             return
-        self.life += 1
+        self.boot += 1
         try:
             self.process = process = site.boot(self)
         except StorageError as error:
@@ -152,7 +152,7 @@ class Computer:
                 site.truth.violate(14, f"the disk of {self.id} is not damaged, but: {error}")
             site.truth.coverage["damaged disks refused"] += 1
             self.wipe()
-            self.start(self.life)
+            self.start(self.boot)
             return
         site.truth.note(self.id, "starts")
         self.up = True
@@ -170,7 +170,7 @@ class Computer:
         site = self.site
         site.truth.note(self.id, "stops")
         site.truth.coverage["crashes"] += 1
-        self.up, self.fuse = False, -1
+        self.up, self.crash_countdown = False, -1
         assert self.ticker is not None
         self.ticker.cancel()
         site.network.detach(self.id)
@@ -178,7 +178,7 @@ class Computer:
         self.kept = self.keeping = self.random.choice((self.kept, self.keeping))
         if self.rollback is not None:
             self.rollback.undo()
-        site.clock.after(down_us + 1, self.start, self.life)
+        site.clock.after(down_us + 1, self.start, self.boot)
 
     def wipe(self) -> None:
         """Prepare a start with `--refetch`, with or without the old map."""
@@ -192,14 +192,14 @@ class Computer:
     def revive(self) -> None:
         """Start a node that was thought to be gone for good."""
         self.lost = False
-        self.start(self.life)
+        self.start(self.boot)
 
     def burns(self) -> bool:
         """Count one step.  Returns whether the process has crashed at it."""
-        self.fuse -= 1
-        if self.fuse < 0:
+        self.crash_countdown -= 1
+        if self.crash_countdown < 0:
             self.site.truth.coverage["crashes inside a turn"] += 1
-            self.crash(self.fuse_down_us)
+            self.crash(self.crash_down_us)
         return not self.up
 
     def run(self, call: Callable[..., object], *arguments: object) -> None:
@@ -223,8 +223,8 @@ class Computer:
 
     def later(self, delay_us: int, call: Callable[..., object], *arguments: object) -> None:
         """`run` after a time, if the same process still runs."""
-        self.site.clock.after(delay_us, self._run_in, (self.life, call, arguments))
+        self.site.clock.after(delay_us, self._run_in, (self.boot, call, arguments))
 
     def _run_in(self, event: tuple[int, Callable[..., object], tuple[object, ...]]) -> None:
-        if event[0] == self.life:
+        if event[0] == self.boot:
             self.run(event[1], *event[2])

@@ -54,8 +54,8 @@ def fail_replica(site: Site, random: Random, until_us: int) -> None:
         site.truth.note(node.id, "has a failed replica of", title(number))
         site.truth.coverage["replicas failed"] += 1
         node.run(node.process.drivers[number].close)
-        life, lasts_us = node.life, max(0, min(FAILED_US, until_us - site.clock.now_us))
-        site.clock.after(lasts_us, lambda _: node.crash(0) if node.life == life else None)
+        boot, lasts_us = node.boot, max(0, min(FAILED_US, until_us - site.clock.now_us))
+        site.clock.after(lasts_us, lambda _: node.crash(0) if node.boot == boot else None)
 
 
 def _group_of(order: bytes) -> int:

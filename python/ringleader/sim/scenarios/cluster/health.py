@@ -59,8 +59,8 @@ class HealthCheck:
         site.clock.after(LOOK_US, self._look)
         self._commits.appendleft((now_us, {n: it.commit for n, it in truth.groups.items()}))
         for name, node in site.nodes.items():
-            if name not in self._starts or self._starts[name][0] != node.life:
-                self._starts[name] = node.life, now_us
+            if name not in self._starts or self._starts[name][0] != node.boot:
+                self._starts[name] = node.boot, now_us
         before, self._faults = self._faults, {}
         for number, facts in truth.groups.items():
             term = max(facts.leaders, default=0)
@@ -68,11 +68,11 @@ class HealthCheck:
                 if number not in known or known[number][0] != value:
                     known[number] = value, now_us
             for id in facts.membership.voters:
-                fault, life = self._fault(number, id)
+                fault, boot = self._fault(number, id)
                 if fault:
                     old = before.get((number, id), ("", 0, 0))
-                    is_same = old[:2] == (fault, life)
-                    self._faults[number, id] = old if is_same else (fault, life, now_us)
+                    is_same = old[:2] == (fault, boot)
+                    self._faults[number, id] = old if is_same else (fault, boot, now_us)
         if agent := self._coordinator():
             made_us = [
                 truth.reported_us[it.boot][it.sequence - 1] for it in agent.census.up().values()
@@ -83,16 +83,16 @@ class HealthCheck:
         """Return what is wrong with a voter, or "", and the number of its node's process."""
         node = self.site.nodes.get(node_of(id))
         if node is None or not node.up:
-            return "is down", node.life if node else 0
+            return "is down", node.boot if node else 0
         driver = node.process.drivers.get(number)
         if driver is None or driver.core.id != id:
-            return "is missing", node.life
+            return "is missing", node.boot
         if driver.failed is not None:
-            return "has failed", node.life
+            return "has failed", node.boot
         if driver.core.repairing:
-            return "is being repaired", node.life
+            return "is being repaired", node.boot
         hangs = node.disk.hangs and driver.core.disk_silent_ticks and not driver.restoring
-        return "has a disk that hangs" if hangs else "", node.life
+        return "has a disk that hangs" if hangs else "", node.boot
 
     def _broken(self, number: int, since_us: int, lag_us: int) -> dict[NodeId, str]:
         """Return the voters that have had a fault since `since_us`, or that lack an entry which

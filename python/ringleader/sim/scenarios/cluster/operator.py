@@ -202,7 +202,7 @@ class Operator:
                 for group in groups
             ):
                 node.disk.hangs_for_good = False
-                node.disk.go_on()
+                node.disk.resume()
 
     def _refetch(self) -> None:
         """If a dead node is one of the map's two, no wish is heard.  Its name gets a new disk."""

@@ -236,11 +236,11 @@ class Process:
         for number, driver in self.drivers.items():
             self.truth.after(number, driver.core)
         if wire.frames:
-            if computer.fuse >= 0 and computer.burns():
+            if computer.crash_countdown >= 0 and computer.burns():
                 return
             wire.flush()
         if not self.wal.idle:
-            if computer.fuse >= 0 and computer.burns():
+            if computer.crash_countdown >= 0 and computer.burns():
                 return
             self.wal.flush()
             wire.flush()

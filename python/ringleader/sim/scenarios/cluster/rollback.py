@@ -47,13 +47,13 @@ class _Image:
     def load(self) -> dict[int, Recovered]:
         """Return what each replica would find at a start."""
         disk = SimDisk(Clock(), Random(0), sync=self.node.site.profile.sync)
-        disk.put_back(self.files)
+        disk.revert(self.files)
         wal = Wal(disk, self.node.process.wal.identity, manual=True)
         wal.load()
         return {number: wal.group(number).load() for number in wal.groups}
 
-    def put_back(self) -> None:
-        self.node.disk.put_back(self.files)
+    def revert(self) -> None:
+        self.node.disk.revert(self.files)
         self.node.kept = self.node.keeping = self.kept
 
 
@@ -125,8 +125,8 @@ class Rollback:
         truth.note(node.id, "is rolled back in", *map(title, self._leaders))
         node.power = False
         node.crash(0)
-        old.put_back()
-        node.start(node.life)
+        old.revert()
+        node.start(node.boot)
         node.rollback = self
         assert node.ticker is not None
         node.ticker.cancel()
@@ -168,6 +168,6 @@ class Rollback:
 
     def undo(self) -> None:
         """Give the stopped node its real disk back.  It has promised nothing meanwhile."""
-        self._real.put_back()
+        self._real.revert()
         self.site.truth.coverage["rollbacks undone"] += 1
         self.node.rollback = None

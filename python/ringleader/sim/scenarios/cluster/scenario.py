@@ -58,7 +58,7 @@ class Elastic:
         site.is_healed = True
         nemesis.heal()
         for node in site.nodes.values():
-            node.start(node.life)
+            node.start(node.boot)
         self.wait(self.unfinished)
         # Cancelled jobs and repairs may have left it uneven.
         operator.ask(requests.Rebalance())

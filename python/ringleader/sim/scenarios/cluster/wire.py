@@ -39,7 +39,7 @@ class _Pipe:
     """One direction of a connection to the process that runs on `target` now."""
 
     def __init__(self, source: Computer, target: Computer, take: Callable[[Any], None]) -> None:
-        self.life = target.life
+        self.boot = target.boot
         self._target = target
         self._take = take
         self._link = source.site.network.link(source.id, target.id)
@@ -53,7 +53,7 @@ class _Pipe:
     def _arrive(self, _: None) -> None:
         if self._link.cut or self._link.clog is not None:
             self._target.site.clock.after(RETRANSMIT_US, self._arrive)
-        elif self._target.life == self.life:
+        elif self._target.boot == self.boot:
             self._target.run(self._take, self._queue.popleft())
 
 
@@ -104,7 +104,7 @@ class Wire:
 
     def call(self, peer: str, request: PeerRequest, done: Callable[[PeerResponse], None]) -> bool:
         other = self.computer.site.nodes[peer]
-        if peer not in self._pipes or self._pipes[peer].life != other.life:
+        if peer not in self._pipes or self._pipes[peer].boot != other.boot:
             self._pipes[peer] = self._connect(other)
         request.id = self._count = self._count + 1
         self._calls[request.id] = done, peer, self.clock.now_us + 1000 * request.budget_ms

@@ -38,7 +38,7 @@ _SNAPSHOT: Final = struct.Struct("<QIQ")
 
 
 class WatchedMachine(CellMachine):
-    """The real machine, as a `sim.workload.Machine`.  `batch` is the index of its last batch."""
+    """The real machine, as a `ScenarioMachine`.  `batch` is the index of its last batch."""
 
     def __init__(self, cluster: Cluster) -> None:
         super().__init__()
@@ -129,8 +129,8 @@ class CellReplica:
         assert isinstance(machine, WatchedMachine)
         self.truth = truth
         self.node = node
-        self.life = node.life
-        self.random = Random(f"{cluster.seed}:cell:{node.id}:{node.life}")
+        self.boot = node.boot
+        self.random = Random(f"{cluster.seed}:cell:{node.id}:{node.boot}")
         self.sockets: list[Socket] = []
         #: While the process is paused: what its clients and its peers have sent.
         self._missed: tuple[list[Callable[[], object]], list[Any]] | None = None
@@ -166,7 +166,7 @@ class CellReplica:
 
     @property
     def lives(self) -> bool:
-        return self.node.up and self.node.life == self.life
+        return self.node.up and self.node.boot == self.boot
 
     def do(self, call: Callable[[], object]) -> None:
         """Run a call in the process, as soon as it is not paused."""
@@ -192,8 +192,8 @@ class CellReplica:
             self._receive(message)
 
     def _send(self, to: str, data: bytes) -> None:
-        if self.node.fuse >= 0:
-            self.node.burn()
+        if self.node.crash_countdown >= 0:
+            self.node.crash_point()
         self.node.port.send((Letter(self.group.name, int(to), data),))
 
     def _arrive(self, message: Any) -> None:

@@ -144,8 +144,8 @@ class CellWorkload(Workload):
             cluster.note("is cut off", leader.id, "")
             network.isolate(leader.id)
             lasts_us = 16 * self.truth.unit_us
-            cluster.clock.after(lasts_us, partial(network.mend, network.nodes), [leader.id])
-            cluster.clock.after(lasts_us, partial(network.mend, [leader.id]), network.nodes)
+            cluster.clock.after(lasts_us, partial(network.reconnect, network.nodes), [leader.id])
+            cluster.clock.after(lasts_us, partial(network.reconnect, [leader.id]), network.nodes)
 
     def _passes(self, command: c.Command) -> bool:
         """Delay expiries and the writes of dead clients.  A link or a shard's queue can keep a

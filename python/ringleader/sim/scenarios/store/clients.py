@@ -176,7 +176,7 @@ class CommandRecord:
 class Pipeline:
     """A pipeline that a client sends to a node.
 
-    client, node, settled: see `sim.workload.Pending`.
+    client, node, settled: see `sim.workload.Attempt`.
     missing     number of commands sent but not answered.
     """
 
@@ -343,7 +343,7 @@ class ShardClient(Client):
         node = self.cluster.nodes.get(target)
         if node is None or not node.up:
             turn.settled = True
-            self.again()
+            self.retry()
             return
         node.waiting[turn] = None  # type: ignore[index]
         turn.shard = workload.shard(node)
@@ -351,7 +351,7 @@ class ShardClient(Client):
             self.connection = {turn.shard: 0}
         workload.do(node, turn.give)
 
-    def again(self) -> None:
+    def retry(self) -> None:
         self.waiting = None
         delay_us = self.workload.retry_us
         self.clock.after(delay_us + self.rng.randrange(delay_us), self.attempt, self.serial)
@@ -368,7 +368,7 @@ class ShardClient(Client):
         if not done:
             assert turn.shard is not None
             self.leader = turn.shard.leader
-            self.again()
+            self.retry()
             return
         self.leader = turn.node if turn.lag_us is None else None
         self.answered += 1
@@ -419,11 +419,11 @@ _NOBODY: Any = _Nobody()
 class Stop:
     """A paused node, with the calls and messages that wait for it."""
 
-    __slots__ = ("calls", "life", "messages", "node")
+    __slots__ = ("boot", "calls", "messages", "node")
 
     def __init__(self, node: SimNode) -> None:
         self.node = node
-        self.life = node.life
+        self.boot = node.boot
         self.calls: list[Callable[[Any], object]] = []
         self.messages: list[Any] = []
 
@@ -510,7 +510,7 @@ class ShardWorkload(Workload):
     def do(self, node: SimNode, call: Callable[[Any], object]) -> None:
         """Run a client's call on a node. If the node is paused, queue the call."""
         stop = self.stopped.get(node.id)
-        if stop is not None and stop.life == node.life:
+        if stop is not None and stop.boot == node.boot:
             stop.calls.append(call)
         else:
             node.run(call, None)
@@ -536,14 +536,14 @@ class ShardWorkload(Workload):
     def _go_on(self, stop: Stop) -> None:
         node = stop.node
         del self.stopped[node.id]
-        if not node.up or node.life != stop.life:
+        if not node.up or node.boot != stop.boot:
             return
         self.cluster.note("goes on", node.id, "")
         self.cluster.network.attach(node.id, node.receive)
         for call in stop.calls:
             node.run(call, None)
         for message in stop.messages:
-            if node.up and node.life == stop.life:
+            if node.up and node.boot == stop.boot:
                 node.receive(message)
 
     def burst(self, node: SimNode, random: Random) -> None:

@@ -108,7 +108,7 @@ class StoreOracle:
 
 
 class ShardMachine:
-    """One node's store.  See `sim.workload.Machine`."""
+    """One node's store.  See `sim.workload.ScenarioMachine`."""
 
     __slots__ = ("batch", "chain", "cluster", "index", "node", "shard", "store")
 
@@ -145,15 +145,15 @@ class ShardMachine:
         return store.now, store.data, store.expires, store.watched, store.watch_version
 
     def snapshot(self) -> bytes:
-        ballast = self.cluster.ballast
-        head = _SNAPSHOT.pack(self.index, self.chain, ballast)
-        return head + struct.pack("<Q", self.batch) + bytes(ballast) + self.store.snapshot()
+        padding_bytes = self.cluster.padding_bytes
+        head = _SNAPSHOT.pack(self.index, self.chain, padding_bytes)
+        return head + struct.pack("<Q", self.batch) + bytes(padding_bytes) + self.store.snapshot()
 
     def restore(self, source: SnapshotSource) -> None:
         whole = source.read(0, source.total_bytes)
-        self.index, self.chain, ballast = _SNAPSHOT.unpack_from(whole)
+        self.index, self.chain, padding_bytes = _SNAPSHOT.unpack_from(whole)
         (self.batch,) = struct.unpack_from("<Q", whole, _SNAPSHOT.size)
-        self.store.restore(BytesSource(whole[_SNAPSHOT.size + 8 + ballast :]))
+        self.store.restore(BytesSource(whole[_SNAPSHOT.size + 8 + padding_bytes :]))
         workload: Any = self.cluster.workload
         workload.truth.compare(self.node, self.store, self.batch)
 
@@ -258,7 +258,7 @@ class WatchedShard(Replica):
     def __init__(self, workload: ShardWorkload, node: SimNode, time: NodeTime) -> None:
         self.workload = workload
         self.node = node
-        self.life = node.life
+        self.boot = node.boot
         self.time = time
         self.proposed: list[CommandRecord] = []
         self.unanswered: dict[CommandRecord, float | None] = {}
@@ -288,7 +288,7 @@ class WatchedShard(Replica):
 
     @property
     def lives(self) -> bool:
-        return self.node.up and self.node.life == self.life
+        return self.node.up and self.node.boot == self.boot
 
     @property
     def under_way(self) -> int:

@@ -6,7 +6,7 @@ from ringleader.consensus.membership import Membership, NodeId
 from ringleader.sim.checker import BaseShadow
 
 
-class Run:
+class TermRun:
     """The entries of one term, as its leader appended them.
 
     start       index of the first.
@@ -24,7 +24,7 @@ class Run:
         self.items: list[tuple[int, bytes]] = []
 
 
-class Shadow(BaseShadow):
+class RaftShadow(BaseShadow):
     """The checker's record of one node; see `BaseShadow`.
 
     words       the log as handed to the disk, by index; words[0] = 0. Advanced by `wrote`.
@@ -36,17 +36,17 @@ class Shadow(BaseShadow):
     offered     (term, index) of the last entry sent to it, which may still be in flight.
     """
 
-    __slots__ = ("bare", "configs", "durable", "offered", "words")
+    __slots__ = ("configs", "durable", "is_witness", "offered", "words")
 
     def __init__(self, node: NodeId) -> None:
         self.words: list[int] = [0]
         self.durable: list[int] = [0]
         self.configs: list[tuple[int, Membership]] = []
-        self.bare = False
+        self.is_witness = False
         self.offered = (0, 0)
         super().__init__(node)
 
-    def copy(self) -> Shadow:
+    def copy(self) -> RaftShadow:
         other = super().copy()
         other.words, other.durable, other.configs = self.words[:], self.durable[:], self.configs[:]
         return other

@@ -10,7 +10,7 @@ from typing import Any, Final, Generic, TypeAlias, TypeVar
 from ringleader.runtime.base.scheduler import Scheduler
 
 T = TypeVar("T")
-#: Yields often.  `Pace` makes steps of that.
+#: Yields often.  `TaskRunner` makes steps of that.
 Steps: TypeAlias = Generator[None, None, T]
 
 STEP_S: Final = 0.0005
@@ -22,7 +22,7 @@ class Unavailable(Exception):
     """There is no answer now.  The message tells a person why."""
 
 
-class Pace:
+class TaskRunner:
     """Runs the console's work.  `spent_s` is the CPU time of all its steps."""
 
     def __init__(self, work: Scheduler) -> None:
@@ -63,7 +63,7 @@ class Pace:
             yield
 
 
-class Shared(Generic[T]):
+class CachedResult(Generic[T]):
     """Makes one result at a time, and gives it to all who ask the same for `keep_s` or longer.
 
     `is_remote`: another node does the work, so all the time that it takes counts as its cost.
@@ -71,14 +71,14 @@ class Shared(Generic[T]):
 
     def __init__(
         self,
-        pace: Pace,
+        runner: TaskRunner,
         make: Callable[..., Coroutine[Any, Any, T]],
         keep_s: float,
         *,
         is_remote: bool = False,
     ) -> None:
         self._is_remote = is_remote
-        self._pace = pace
+        self._runner = runner
         self._make = make
         self._keep_s = keep_s
         self._task: asyncio.Task[T] | None = None
@@ -96,15 +96,15 @@ class Shared(Generic[T]):
                 await asyncio.sleep(left_s)
             else:
                 break
-        self._args, self._task = args, self._pace.spawn(self._made(args))
+        self._args, self._task = args, self._runner.spawn(self._made(args))
         return await asyncio.shield(self._task)
 
     async def _made(self, args: tuple[object, ...]) -> T:
-        spent_s, began_s = self._pace.spent_s, time.monotonic()
+        spent_s, began_s = self._runner.spent_s, time.monotonic()
         try:
             return await self._make(*args)
         finally:
-            now_s, cost_s = time.monotonic(), self._pace.spent_s - spent_s
+            now_s, cost_s = time.monotonic(), self._runner.spent_s - spent_s
             busy_s = now_s - began_s if self._is_remote else cost_s
             self._free_s = now_s + max(self._keep_s, REST_FACTOR / 4 * busy_s)
             self._until_s = now_s + max(self._keep_s, REST_FACTOR * cost_s)

@@ -69,7 +69,7 @@ class Write:
         self.words: list[int] = []
 
 
-class Memory:
+class AcceptorEntries:
     """The entries of an acceptor, in its log and aside.
 
     words       by slot: the word of the column of terms; 0 where a snapshot covers it.
@@ -82,8 +82,8 @@ class Memory:
         self.words: list[int] = [0]
         self.aside: dict[int, set[int]] = {}
 
-    def copy(self) -> Memory:
-        other = Memory()
+    def copy(self) -> AcceptorEntries:
+        other = AcceptorEntries()
         other.words = self.words[:]
         other.aside = {slot: {*words} for slot, words in self.aside.items()}
         return other
@@ -163,10 +163,14 @@ class PaxosShadow(BaseShadow):
 
     def __init__(self, node: NodeId) -> None:
         self.bit = 1 << int(node)
-        self.written = Memory()
-        self.durable = Memory()
+        self.written = AcceptorEntries()
+        self.durable = AcceptorEntries()
         self.promise = 0
-        self.loaded: tuple[Memory, list[tuple[int, int, bytes]], int] = (Memory(), [], 0)
+        self.loaded: tuple[AcceptorEntries, list[tuple[int, int, bytes]], int] = (
+            AcceptorEntries(),
+            [],
+            0,
+        )
         super().__init__(node)
 
     def copy(self) -> PaxosShadow:
