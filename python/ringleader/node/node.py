@@ -310,7 +310,7 @@ class Node:
         self.metrics.know({node.name: node.dc for node in config.nodes})
         self.server.state.redirects.use(config)
         self.valve.use(map)
-        if self.admission.is_enrolled:
+        if self.admission.has_adopted_map:
             self.door.use(map, config)
 
     @property
@@ -554,7 +554,7 @@ class Node:
             self._begin_at_newest_level()
             self._learn_age()
             with contextlib.suppress(OSError, RingleaderError):  # `Admission.step` tries again
-                self.locks.lock_membership.hear(self.peers.abouts())
+                self.locks.lock_membership.observe_peers(self.peers.abouts())
 
     def _learn_age(self) -> None:
         """Remember that the cluster is older than this directory: one day, nobody else may know."""

@@ -63,7 +63,7 @@ class Admission:
         self.directory = directory
         self.logger = logger
         self.started_s = time.time()
-        self.is_enrolled = self.is_over = self._is_paused = False
+        self.has_adopted_map = self.is_over = self._is_paused = False
         config.check_identity(directory, name)
         self.specs = {spec.number: spec for spec in config.groups_of(name)}
         self.cell = None if written.is_local else written.cell
@@ -73,7 +73,7 @@ class Admission:
         self.level = identity.level(directory)
         self.refetch = Refetch(directory, starts_over=refetch)
         if refetch:
-            self._begin_anew(has_cell=self.lock_membership.is_founded)
+            self._begin_anew(has_cell=self.lock_membership.is_bootstrapped)
         self.lock_membership.incarnation = self.refetch.incarnation
         if self.refetch.moves_log and MAP_GROUP in self.refetch.shards:
             map_file.write(
@@ -288,14 +288,14 @@ class Admission:
     def _take_part(self, specs: Iterable[ShardLayout]) -> None:
         """Start these replicas, or fetch them from the others."""
         if (
-            self.is_enrolled
+            self.has_adopted_map
             or self.disks.is_resuming
             or self.disks.state in (disks.NEW, disks.LOST)
         ):
             return
         logged = set(self._groups.wal.groups)
         for spec in specs:
-            if spec.number == CELL_GROUP and not self.lock_membership.is_founded:
+            if spec.number == CELL_GROUP and not self.lock_membership.is_bootstrapped:
                 continue
             if spec.number not in self.refetch.shards:
                 self._groups.begin(spec.number, spec.replicas)
@@ -314,7 +314,7 @@ class Admission:
 
     def wanted_cell(self) -> tuple[str, ...] | None:
         """For a map without a lock service: `Describe.cell`."""
-        if self.lock_membership.is_founded:
+        if self.lock_membership.is_bootstrapped:
             return self.cell.replicas if self.cell else tuple(self.lock_membership.replicas)
         if self.written.locks is None or not self._has_outgrown_file:
             return None

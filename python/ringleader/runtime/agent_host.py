@@ -84,7 +84,7 @@ class AgentHost:
         self._fetched: set[int] = set()
         self._overrides = addresses.read(part.directory).overrides
         found = map_file.read(part.directory)
-        part.is_enrolled = found is not None
+        part.has_adopted_map = found is not None
         #: If all nodes have new addresses at this start: those that the map had for them.
         self._former = relocation.all_former(groups.config.nodes, found.map if found else None)
         election_s = groups.config.election_ms / 1000
@@ -106,7 +106,7 @@ class AgentHost:
     def start(self) -> None:
         """Run the replicas in `map.json`."""
         self.agent.start()
-        if self._part.is_enrolled:
+        if self._part.has_adopted_map:
             identity.update(self._part.directory, {identity.MAPPED: True})
             self._write_key(self.agent.map)
             self._leave_mark(self.agent.map)
@@ -138,7 +138,7 @@ class AgentHost:
         if self._peers.level.active < level.MAPPED or self._groups.wal.failed is not None:
             return
         self.enter()
-        if not (self._part.is_enrolled or self._enrol()) or not self._takes_part:
+        if not (self._part.has_adopted_map or self._adopt_map()) or not self._takes_part:
             return
         if (map := self.agent.map) is None:
             self._found()
@@ -168,7 +168,7 @@ class AgentHost:
     def _takes_part(self) -> bool:
         return self._part.disks.state in (disks.MEMBER, disks.REFETCHING)
 
-    def _enrol(self) -> bool:
+    def _adopt_map(self) -> bool:
         part, map = self._part, self.agent.map
         # Before a disk votes in the map group, those who would know an earlier one have their say.
         heard = sum(name == self.name or self._peers.connected(name) for name in self._founders)
@@ -192,7 +192,7 @@ class AgentHost:
         except OSError as error:
             part.say("cannot save the cluster map", self.name, str(error))
             return False
-        part.is_enrolled = True
+        part.has_adopted_map = True
         self.agent.replicas.held.update(held)
         self.start()
         return True
@@ -232,7 +232,7 @@ class AgentHost:
         if not self._has_drafted:
             self._has_drafted = True
             seen = {name: id for name, id in own.seen.items() if id != disks.UNKNOWN}
-            key = self.make_key()
+            key = self.make_admin_key()
             ids = seen | {self.name: own.id}
             self.agent.found(bootstrap.draft(self._part.written, ids, key, self.active_level()))
         if len(self._founders) == 2 and MAP_GROUP not in self.agent.replicas.held:
@@ -290,14 +290,14 @@ class AgentHost:
     def _join_cell(self, map: Map) -> None:
         """Begin this node's replica of a new cell.  One that it may have had before is lost."""
         lock_membership, founders = self._part.lock_membership, map.head.cell_founders
-        if not lock_membership.is_founded and lock_membership.replicas == sorted(founders):
+        if not lock_membership.is_bootstrapped and lock_membership.replicas == sorted(founders):
             with contextlib.suppress(OSError, RingleaderError):  # the map is a record, too
-                lock_membership.found()
+                lock_membership.bootstrap()
                 self._peers.announce()
                 self.log("the lock service begins", nodes=",".join(lock_membership.replicas))
         is_founder = Replica(self.name) in map.groups[CELL_GROUP].replicas
         may_have_voted = lock_membership.may_have_voted or self._part.has_lost
-        if is_founder and self._part.is_enrolled and not may_have_voted:
+        if is_founder and self._part.has_adopted_map and not may_have_voted:
             self.agent.replicas.hold(CELL_GROUP, 0, founders)
 
     def _follow_refetch(self, map: Map) -> None:
@@ -313,7 +313,7 @@ class AgentHost:
 
     # --- what the agent calls -------------------------------------------------------------------
 
-    def make_key(self) -> bytes:
+    def make_admin_key(self) -> bytes:
         return secrets.token_bytes(admin_key.KEY_BYTES)
 
     def active_level(self) -> int:
@@ -330,7 +330,7 @@ class AgentHost:
             self.advise(part.written)
         if CELL_GROUP in map.groups and CELL_GROUP not in self.agent.replicas.held:
             self._join_cell(map)
-        cell = part.cell if part.lock_membership.is_founded else None
+        cell = part.cell if part.lock_membership.is_bootstrapped else None
         readdressed = relocation.overridden(map, self._overrides)
         self._on_map(map, effective(part.written, readdressed, self._born, cell))
 
@@ -350,7 +350,7 @@ class AgentHost:
         self._part.logger.info(event, **fields)
 
     def save(self, kept: AgentState, done: Callable[[], None]) -> None:
-        if self._part.is_enrolled:
+        if self._part.has_adopted_map:
             self._saving = self._peers.loop.create_task(self._save(kept, done))
         else:
             self._saved(kept, done)
@@ -389,7 +389,7 @@ class AgentHost:
     def use_tls(self, tls: Tls) -> None:
         """Name these files in `admin.key`.  Any thread may call it.  Raises OSError."""
         self._tls = tls
-        if self._part.is_enrolled:
+        if self._part.has_adopted_map:
             self._write_key(self.agent.map)
 
     def _write_key(self, map: Map | None) -> None:

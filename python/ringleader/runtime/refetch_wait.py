@@ -62,7 +62,7 @@ class RefetchWaiter:
         config.check_identity(directory, name)
         self.lock_membership = LockMembership.of(written, directory)
         map = last_map(directory, refetch=True)
-        has_cell = map or self.lock_membership.is_founded
+        has_cell = map or self.lock_membership.is_bootstrapped
         self.groups = config.groups_of(name) if has_cell else config.layout.of(name)
         #: It gives out the new lives.
         self._map_group = [spec_of(map.groups[MAP_GROUP])] if map else []

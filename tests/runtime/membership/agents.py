@@ -85,7 +85,7 @@ class AgentEnvironment:
     def now_s(self):
         return self.world.ticks * PERIOD_S
 
-    def make_key(self):
+    def make_admin_key(self):
         return f"{self.name} {self.world.ticks}".encode()
 
     def active_level(self):

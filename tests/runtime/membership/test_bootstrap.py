@@ -15,7 +15,7 @@ from runtime.membership.agents import disk_of
 
 from ringleader.errors import IdentityError
 from ringleader.limits import CELL_GROUP
-from ringleader.runtime.admission import Part
+from ringleader.runtime.admission import Admission
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir import identity
@@ -35,7 +35,7 @@ from ringleader.runtime.membership.planner.requests import (
 )
 
 STORED = Path(__file__).parents[2] / "vectors" / "map-1.json"
-HELD = {0: LocalReplica(0, ("n1", "n2", "n3")), 1: LocalReplica(7, is_out=True)}
+HELD = {0: LocalReplica(0, ("n1", "n2", "n3")), 1: LocalReplica(7, is_discarded=True)}
 
 
 def file(count: int = 3, port: int = 7000, **more: Any) -> ClusterConfig:
@@ -131,7 +131,7 @@ def test_a_removed_node_stays_out_when_its_name_is_used_again(tmp_path: Path) ->
     map_file.write(tmp_path / "n4", AgentState(map))
     with pytest.raises(IdentityError, match="n4 was removed"):
         at_start(config, "n4", tmp_path / "n4")
-    peer = Part(config, "n1", tmp_path / "n1", Mock(), refetch=False, is_new=False)
+    peer = Admission(config, "n1", tmp_path / "n1", Mock(), refetch=False, is_new=False)
     peer.use(map, effective(config, map))
     peer.disks.on_report = Mock()
     peer.disks.use_map({"n4": new})

@@ -114,28 +114,28 @@ def test_all_nodes_have_to_agree(directory: Path) -> None:
     lock_membership = started(directory)
     same = About(cell=started(directory, "cba").id)
     other = About(cell=started(directory, "abd").id, has_cell=True)
-    assert lock_membership.doubts(2, {"b": same, "c": None, "d": About(), "e": other}) == [
+    assert lock_membership.obstacles(2, {"b": same, "c": None, "d": About(), "e": other}) == [
         "c is not connected",
         "the cluster file of d has no [locks]",
         "the cluster file of e puts the cell on other nodes",
     ]
-    assert "upgrade --finish" in lock_membership.doubts(1, {"b": same, "c": same})[0]
-    assert lock_membership.doubts(2, {"b": same, "c": same}) == []
+    assert "upgrade --finish" in lock_membership.obstacles(1, {"b": same, "c": same})[0]
+    assert lock_membership.obstacles(2, {"b": same, "c": same}) == []
 
 
 def test_one_founder_proves_that_all_agreed(directory: Path) -> None:
     lock_membership = started(directory)
     peers = {"b": About(cell=lock_membership.id, has_cell=True), "c": None}
-    lock_membership.hear(peers)
-    assert lock_membership.doubts(2, peers) == []
+    lock_membership.observe_peers(peers)
+    assert lock_membership.obstacles(2, peers) == []
     assert not lock_membership.may_have_voted
 
 
 @pytest.mark.parametrize(("names", "words"), [("abd", "puts it on"), ("", r"has no \[locks\]")])
 def test_a_founded_cell_stays(directory: Path, names: str, words: str) -> None:
     started(directory, names)
-    started(directory).found()
-    assert started(directory).is_founded
+    started(directory).bootstrap()
+    assert started(directory).is_bootstrapped
     with pytest.raises(IdentityError, match=words):
         started(directory, names)
 
@@ -147,20 +147,22 @@ def test_no_cell_without_its_record(directory: Path, monkeypatch: pytest.MonkeyP
     lock_membership = started(directory)
     monkeypatch.setattr(identity, "note", full)
     with pytest.raises(OSError, match="no space"):
-        lock_membership.found()
-    assert not lock_membership.is_founded
+        lock_membership.bootstrap()
+    assert not lock_membership.is_bootstrapped
 
 
 def test_a_cell_that_the_file_does_not_name_is_remembered(directory: Path) -> None:
-    started(directory, "").hear({"b": About(cell=started(directory).id, has_cell=True), "c": None})
+    started(directory, "").observe_peers(
+        {"b": About(cell=started(directory).id, has_cell=True), "c": None}
+    )
     assert started(directory).may_have_voted
 
 
 def test_after_a_refetch_only_all_peers_prove_that_there_was_no_cell(directory: Path) -> None:
     lock_membership = started(directory, "", refetches=1)
-    lock_membership.hear({"b": About(), "c": None})
+    lock_membership.observe_peers({"b": About(), "c": None})
     assert started(directory, refetches=1).may_have_voted
-    lock_membership.hear({"b": None, "c": About()})
+    lock_membership.observe_peers({"b": None, "c": About()})
     assert not started(directory, refetches=1).may_have_voted
     assert started(directory, refetches=2).may_have_voted, "it may be an old backup"
 
@@ -168,18 +170,18 @@ def test_after_a_refetch_only_all_peers_prove_that_there_was_no_cell(directory: 
 @pytest.mark.parametrize("is_older", [False, True])
 def test_a_cell_that_may_be_new_is_not_fetched_in_haste(directory: Path, is_older: bool) -> None:
     lock_membership = started(directory, refetches=1)
-    lock_membership.hear({"b": About(cell=lock_membership.id), "c": None})
+    lock_membership.observe_peers({"b": About(cell=lock_membership.id), "c": None})
     peers = {"b": About(cell=lock_membership.id, has_cell=True), "c": None}
-    lock_membership.hear(peers)
-    assert lock_membership.doubts(2, peers) == ["c is not connected"]
+    lock_membership.observe_peers(peers)
+    assert lock_membership.obstacles(2, peers) == ["c is not connected"]
     peers["c"] = About(cell=lock_membership.id, has_cell=is_older)
-    lock_membership.hear(peers)
-    assert lock_membership.doubts(2, peers) == []
+    lock_membership.observe_peers(peers)
+    assert lock_membership.obstacles(2, peers) == []
     assert lock_membership.may_have_voted == is_older
 
 
 def test_the_only_replica_does_not_begin_again(directory: Path) -> None:
     lock_membership = started(directory, "a", refetches=1)
     peers = {"b": About(cell=lock_membership.id, has_cell=True)}
-    lock_membership.hear(peers)
-    assert "from a backup" in lock_membership.doubts(2, peers)[0]
+    lock_membership.observe_peers(peers)
+    assert "from a backup" in lock_membership.obstacles(2, peers)[0]

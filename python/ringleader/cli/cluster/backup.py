@@ -241,7 +241,7 @@ def read_map(directory: Path) -> KnownLayout | None:
         for it, _ in map.moves()
     }
     members = {
-        n: replica_ids.member(name, it.life) for n, it in state.held.items() if not it.is_out
+        n: replica_ids.member(name, it.life) for n, it in state.held.items() if not it.is_discarded
     }
     return KnownLayout(map.epoch, map.head.admin_key, places, coming, members)
 

@@ -122,7 +122,7 @@ class BackupSource:
         transfer.until_s = self._loop.time() + BACKUP_IDLE_S
         cluster, has_cell = (
             self._config.identity().cluster_id,
-            int(self._locks.lock_membership.is_founded),
+            int(self._locks.lock_membership.is_bootstrapped),
         )
         index = replica.status().applied
         self._locks.logger.info("serving a backup", of=name_of(replica.number), index=index)

@@ -489,7 +489,10 @@ class Connections(ABC):
         more |= {"no_room": self.no_room, "second_port": self._own.second_port}
         more["map"] = self._map_label
         if self.lock_membership is not None:
-            more |= {"cell": self.lock_membership.id, "has_cell": self.lock_membership.is_founded}
+            more |= {
+                "cell": self.lock_membership.id,
+                "has_cell": self.lock_membership.is_bootstrapped,
+            }
         if self.clock is not None:
             more["ahead_ms"] = self.clock.advertised_ahead_ms()
         return About(

@@ -24,7 +24,7 @@ class LocalReplica(msgspec.Struct, frozen=True):
 
     life: int = 0
     founders: tuple[str, ...] = ()
-    is_out: bool = False
+    is_discarded: bool = msgspec.field(name="is_out", default=False)
     children: tuple[int, ...] = ()
 
 
@@ -51,7 +51,7 @@ class AgentEnvironment(Protocol):
     def active_level(self) -> int:
         """The feature level that is in force on this node.  The map's level follows it."""
 
-    def make_key(self) -> bytes:
+    def make_admin_key(self) -> bytes:
         """Return a new admin key that nobody can guess."""
 
     def now_s(self) -> float:

@@ -159,7 +159,7 @@ class Coordinator:
         self.put_off = {number: due_s for number, due_s in self.put_off.items() if due_s > now_s}
         self._note_debts(map, now_s)
         map = yield from reconcile.reconcile(map, self.observed(map))
-        map = admin_key.after_removals(old, map, self.host.make_key)
+        map = admin_key.after_removals(old, map, self.host.make_admin_key)
         if not map.policy.paused:
             map = self._begun(map, _renewals(map, reports))
             yield

@@ -61,7 +61,7 @@ class Replicas:
     def start(self) -> None:
         """Run what is on the disk, and finish the drops that a crash interrupted."""
         for number, held in sorted(self.held.items()):
-            if held.is_out:
+            if held.is_discarded:
                 self._drop(number)
             else:
                 self._begin(number)
@@ -89,7 +89,7 @@ class Replicas:
 
     def reserve(self, number: int, done: Callable[[], None]) -> None:
         """Make room for a log that is not held.  A crash before `keep` leaves nothing of it."""
-        self.held[number] = LocalReplica(0, is_out=True)
+        self.held[number] = LocalReplica(0, is_discarded=True)
         self._save(done)
 
     def keep(self, number: int, life: int, done: Callable[[], None]) -> None:
@@ -114,7 +114,7 @@ class Replicas:
         """Drop a replica; see rule 3."""
         held = self.held.get(out.group)
         if held and held.life == out.life and self._is_unplaced(out.group):
-            self.held[out.group] = replace(held, is_out=True)
+            self.held[out.group] = replace(held, is_discarded=True)
             self._save(partial(self._drop, out.group))
 
     def ask(self) -> None:
@@ -189,7 +189,7 @@ class Replicas:
     def _is_unplaced(self, number: int) -> bool:
         group = self._map.groups.get(number) if self._map else None
         held = self.held[number]
-        if group is None or held.is_out:
+        if group is None or held.is_discarded:
             return False
         return Replica(self.host.name, held.life) not in placed(group)
 

@@ -57,13 +57,13 @@ def rotated(map: Map, key: bytes, observed: Observations) -> tuple[Map, list[str
     return _with_key(replace(map, invitations=used), key), notes
 
 
-def after_removals(old: Map, new: Map, make_key: Callable[[], bytes]) -> Map:
+def after_removals(old: Map, new: Map, make_admin_key: Callable[[], bytes]) -> Map:
     """Return `new`, with another key if a node that is not in it has had the present one.
 
     That includes the nodes that were removed below `LEVEL`.
     """
     is_known = old.nodes.keys() - new.nodes.keys() or (new.removed and not new.head.rotations)
-    return _with_key(new, make_key()) if is_known and new.head.level >= LEVEL else new
+    return _with_key(new, make_admin_key()) if is_known and new.head.level >= LEVEL else new
 
 
 def without_secrets(map: Map) -> Map:

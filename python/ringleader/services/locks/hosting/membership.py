@@ -46,7 +46,7 @@ class LockMembership:
         recorded = fields.get(identity.CELL)
         self._fresh: int = fields.get(_FRESH, 0)
         self._seen_without: set[str] = set()
-        self.is_founded = recorded is not None
+        self.is_bootstrapped = recorded is not None
         if recorded not in (None, self.replicas):
             now = f"puts it on {listed(self.replicas)}" if self.replicas else "has no [locks]"
             how = ".  `ringleader cluster set lock-replicas` changes its size"
@@ -67,9 +67,9 @@ class LockMembership:
         """Before the cell is founded here: whether a lost directory may have been part of it."""
         return self._fresh != self.incarnation
 
-    def hear(self, peers: Mapping[str, About | None]) -> None:
+    def observe_peers(self, peers: Mapping[str, About | None]) -> None:
         """Record what the peers prove about this node's past.  Raises as `found`."""
-        if self.is_founded:
+        if self.is_bootstrapped:
             return
         self._seen_without |= {name for name, each in peers.items() if each and not each.has_cell}
         fresh = self._fresh
@@ -81,7 +81,7 @@ class LockMembership:
             identity.update(self.directory, {_FRESH: fresh})
             self._fresh = fresh
 
-    def doubts(self, in_force: int, peers: Mapping[str, About | None]) -> list[str]:
+    def obstacles(self, in_force: int, peers: Mapping[str, About | None]) -> list[str]:
         """The reasons why the cell cannot be founded yet; [] if it can."""
         founders = {
             n for n, each in peers.items() if each and each.has_cell and each.cell == self.id
@@ -105,11 +105,11 @@ class LockMembership:
             found.append("the cluster is at level 1: run `ringleader cluster upgrade --finish`")
         return found
 
-    def found(self) -> None:
+    def bootstrap(self) -> None:
         """Record the cell durably.
 
         Raises:
             IdentityError, OSError: that failed; nothing has changed.
         """
         identity.update(self.directory, {identity.CELL: self.replicas, _FRESH: None})
-        self.is_founded = True
+        self.is_bootstrapped = True

@@ -108,7 +108,7 @@ class LockService:
         self.port.clients_max = self.locks.clients_max
         self._coming, self._has_moved = coming, has_moved
         if config.epoch and config.cell:
-            self.lock_membership.replicas, self.lock_membership.is_founded = (
+            self.lock_membership.replicas, self.lock_membership.is_bootstrapped = (
                 sorted(config.cell.replicas),
                 True,
             )
@@ -145,21 +145,21 @@ class LockService:
     @property
     def waiting(self) -> str | None:
         """Why the cell is not founded yet."""
-        if self.lock_membership.is_founded or not self.lock_membership.replicas:
+        if self.lock_membership.is_bootstrapped or not self.lock_membership.replicas:
             return None
-        doubts = self.lock_membership.doubts(self.peers.level.active, self.peers.abouts())
+        doubts = self.lock_membership.obstacles(self.peers.level.active, self.peers.abouts())
         return "; ".join(doubts) or None
 
     def found(self, refetch: Refetch) -> bool:
         """Found the cell, if that has just become possible.  Raises as `LockMembership.found`."""
-        if self.lock_membership.is_founded:
+        if self.lock_membership.is_bootstrapped:
             return False
-        self.lock_membership.hear(self.peers.abouts())
+        self.lock_membership.observe_peers(self.peers.abouts())
         if not self.lock_membership.replicas or self.waiting:
             return False
         if self.lock_membership.may_have_voted and self.is_replica:
             refetch.add(CELL_GROUP)
-        self.lock_membership.found()
+        self.lock_membership.bootstrap()
         self.peers.announce()
         self.logger.info("the lock service begins", nodes=",".join(self.lock_membership.replicas))
         return True

@@ -273,7 +273,7 @@ class Process:
     def now_s(self) -> float:
         return self.computer.clock.now_us / 1e6
 
-    def make_key(self) -> bytes:
+    def make_admin_key(self) -> bytes:
         return f"{self.name} {self.computer.clock.now_us}".encode()
 
     def active_level(self) -> int:
