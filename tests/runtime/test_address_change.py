@@ -30,7 +30,7 @@ from ringleader.runtime.config import node_file
 from ringleader.runtime.config.cluster import ClusterConfig, Tls
 from ringleader.runtime.config.parse import load_config
 from ringleader.runtime.datadir import addresses, checksummed, identity, level
-from ringleader.runtime.datadir.addresses import Record
+from ringleader.runtime.datadir.addresses import AddressRecord
 from ringleader.runtime.membership.admin_server import Door
 from ringleader.runtime.membership.map import bootstrap, map_file, relocation
 from ringleader.runtime.membership.map import cluster_map as maps
@@ -126,7 +126,7 @@ def test_a_node_at_a_new_address_waits_for_the_peers_at_old_ones(
     map = maps.EMPTY.with_nodes(*(maps.Node(name, host=name, peer_port=1) for name in "abc"))
     old = relocation.addresses_of(map.nodes.values())
     now = old | {name: (name, 2) for name in new}
-    known = (Record(), map) if has_map else (Record(used=old), None)
+    known = (AddressRecord(), map) if has_map else (AddressRecord(used=old), None)
     assert relocation.awaited("a", now, *known) == list(awaited)
 
 
@@ -296,7 +296,7 @@ def test_the_stored_record_opens_and_a_damaged_one_is_refused(tmp_path: Path) ->
     shutil.copy(STORED, path)
     stored = addresses.read(tmp_path)
     overrides = {"n1": {"host": ("10.0.0.1", "10.1.0.1"), "port": (1, 2)}}
-    assert stored == Record(1, {"n1": ("10.1.0.1", 16379)}, overrides, 7, True)
+    assert stored == AddressRecord(1, {"n1": ("10.1.0.1", 16379)}, overrides, 7, True)
     chance, data = random.Random(1), STORED.read_bytes()
     for _ in range(100):
         at = chance.randrange(len(data))

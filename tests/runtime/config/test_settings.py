@@ -13,7 +13,7 @@ import pytest
 import ringleader
 from ringleader.runtime.config.cluster import ClusterConfig, Limits, Locks, NodeConfig, Tls
 from ringleader.runtime.config.parse import parse_config
-from ringleader.runtime.config.tables import Table
+from ringleader.runtime.config.tables import TomlTable
 
 SOURCE = Path(ringleader.__file__).parent
 CONFIG = [SOURCE / "node" / "cluster" / name for name in ("config.py", "parse.py")]
@@ -94,14 +94,14 @@ def parsed(folder: Path, key: str | None = None) -> ClusterConfig:
 
 def test_all_keys_are_tried_here(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     known: set[str] = set()
-    done = Table.done
+    done = TomlTable.done
 
-    def spying(table: Table) -> None:
+    def spying(table: TomlTable) -> None:
         where = table.key("").partition("[")[0]
         known.update(f"{where}.{name}".lstrip(".") for name in table._known)
         done(table)
 
-    monkeypatch.setattr(Table, "done", spying)
+    monkeypatch.setattr(TomlTable, "done", spying)
     parsed(tmp_path)
     assert known - TABLES == VALUES.keys()
 

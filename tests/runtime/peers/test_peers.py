@@ -37,7 +37,7 @@ from ringleader.runtime.datadir.disks import Disks
 from ringleader.runtime.datadir.identity import Identity
 from ringleader.runtime.datadir.level import NEWEST, Level
 from ringleader.runtime.datadir.refetch import Refetch
-from ringleader.runtime.net.handshake import Context
+from ringleader.runtime.net.handshake import TlsContext
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers import dial as dial_module
 from ringleader.runtime.peers import link as link_module
@@ -1625,7 +1625,7 @@ def certificates(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def tls(folder: Path, name: str) -> dict[str, Any]:
     contexts = {}
     for side, purpose in (("server_ssl", ssl.PROTOCOL_TLS_SERVER), ("client_ssl", None)):
-        context = Context(purpose or ssl.PROTOCOL_TLS_CLIENT)
+        context = TlsContext(purpose or ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
         context.verify_mode = ssl.CERT_REQUIRED
         context.load_verify_locations(folder / "ca.pem")

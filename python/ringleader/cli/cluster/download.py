@@ -72,7 +72,7 @@ class Download:
         for found in await asyncio.gather(*map(self._outline, before.nodes)):
             is_ours = found and (not self._config.epoch or found.cluster_id == self._cluster_id)
             if found and is_ours and found.is_newer(self._config):
-                self._config, self._cluster_id = found.applied(before), found.cluster_id
+                self._config, self._cluster_id = found.apply_to(before), found.cluster_id
         self._writer.use(self._config.layout.shards)
         return (self._config.layout, self._config.cell) != (before.layout, before.cell)
 

@@ -322,7 +322,8 @@ class Disks:
             )
         return (
             f"its directory is new, and its peers have not confirmed that {self.name} never held "
-            f"data: {', '.join(vote_blockers)}.  If it held data, mount its disk.  Only if the disk is "
+            f"data: {', '.join(vote_blockers)}.  If it held data, mount its disk.  "
+            "Only if the disk is "
             f"lost for good: {remedy}.  If it never held data, and those peers cannot be started: "
             "start it with --new"
         )

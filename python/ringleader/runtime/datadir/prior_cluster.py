@@ -58,7 +58,8 @@ def evidence(directory: Path, cluster_id: bytes) -> str:
 def explain(name: str, evidence: str) -> str:
     """With what to do."""
     return (
-        f"{name} began with an empty directory, but its cluster exists already: {evidence}.  Mount its "
+        f"{name} began with an empty directory, but its cluster exists already: {evidence}.  "
+        "Mount its "
         "disk.  If that is lost for good, start it on an empty directory while the others run; if "
         "it still says this, run `ringleader cluster replace` on another node.  To begin a new "
         "cluster instead, stop all nodes of the old one, and start with --new once"

@@ -16,7 +16,7 @@ from typing import Any
 from ringleader.runtime.config.cluster import ClusterConfig, Tls
 from ringleader.runtime.monitor.verdict import SOON_DAYS
 from ringleader.runtime.net import tls
-from ringleader.runtime.net.handshake import names_of
+from ringleader.runtime.net.handshake import certificate_names
 
 _DAY_SECONDS = 86_400
 #: Messages that a handshake takes, and some more.
@@ -64,7 +64,7 @@ def examined(config: ClusterConfig, name: str) -> Findings:
     certificate: dict[str, Any] | None = None
     if port is not None and dial is not None:
         certificate = _try_as_peer(settings, port, dial, found)
-        if certificate is not None and name not in (names := names_of(certificate)):
+        if certificate is not None and name not in (names := certificate_names(certificate)):
             listed = ", ".join(sorted(names)) or "nobody"
             found.fatal.append(
                 f"tls.cert: {settings.cert} is for {listed}, not for {name}: its subjectAltName "

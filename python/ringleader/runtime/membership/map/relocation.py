@@ -21,7 +21,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from ringleader.runtime.config.cluster import NodeConfig
-from ringleader.runtime.datadir.addresses import Address, Overrides, Record
+from ringleader.runtime.datadir.addresses import Address, AddressRecord, Overrides
 from ringleader.runtime.membership.map.cluster_map import Map, Node
 
 
@@ -30,13 +30,15 @@ def addresses_of(nodes: Iterable[Node | NodeConfig]) -> dict[str, Address]:
     return {node.name: (node.host, node.peer_port) for node in nodes}
 
 
-def unchanged(now: Mapping[str, Address], record: Record, map: Map | None) -> list[str]:
+def unchanged(now: Mapping[str, Address], record: AddressRecord, map: Map | None) -> list[str]:
     """Return the nodes whose address in `now` is one that the directory knows for them."""
     mapped = addresses_of(map.nodes.values() if map else ())
     return [name for name in now if now[name] in (record.used.get(name), mapped.get(name))]
 
 
-def awaited(name: str, now: Mapping[str, Address], record: Record, map: Map | None) -> list[str]:
+def awaited(
+    name: str, now: Mapping[str, Address], record: AddressRecord, map: Map | None
+) -> list[str]:
     """Return the peers of which one has to dial this node before it may start; [] if it may."""
     stayed = unchanged(now, record, map)
     return [] if name in stayed else stayed

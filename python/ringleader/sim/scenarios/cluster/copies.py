@@ -14,7 +14,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ringleader.runtime.datadir.addresses import Record
+from ringleader.runtime.datadir.addresses import AddressRecord
 from ringleader.runtime.membership.map import relocation
 from ringleader.runtime.membership.map.cluster_map import Map
 from ringleader.sim.scenarios.cluster.computer import Computer, Site
@@ -41,7 +41,7 @@ def _start(site: Site, random: Random) -> None:
     now = relocation.addresses_of(staging.nodes.values())
     # An older release never waits, and neither does a copy that was wrongly declared as moved.
     is_reckless = random.randrange(2) == 0
-    if not is_reckless and relocation.awaited(source.id, now, Record(), map):
+    if not is_reckless and relocation.awaited(source.id, now, AddressRecord(), map):
         site.truth.coverage["copies that wait"] += 1
         return
     offered = replace(staging, epoch=site.truth.map.epoch + 1)
