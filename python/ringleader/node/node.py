@@ -269,7 +269,7 @@ class Node:
                 readonly_lag_s=config.readonly_bound_ms / 1000,
                 clients_max=bounds.clients_max,
                 clients_bytes_max=bounds.clients_bytes_max,
-                patience_s=bounds.patience_ms / 1000,
+                command_timeout_s=bounds.patience_ms / 1000,
                 unanswered_max=bounds.client_pending_max,
                 output_bytes_max=bounds.client_output_bytes_max,
                 idle_s_max=bounds.client_idle_s_max,

@@ -328,7 +328,7 @@ class TestLimits:
         async def main() -> None:
             router = FakeRouter(deferred=True)
             router.on_dirty = lambda: None
-            settings = {"clients_bytes_max": 2**21, "sweep_s": 0.05, "patience_s": 600.0}
+            settings = {"clients_bytes_max": 2**21, "sweep_s": 0.05, "command_timeout_s": 600.0}
             async with serving(router, **settings) as server:
                 for number in range(4):
                     async with wire(server) as client:

@@ -100,7 +100,7 @@ class ClientSettings:
         partial_s_max: time to finish sending a command.  Large commands get more.
         stalled_s_max: a client that reads none of its replies for this long is closed.
         handshake_s_max: time to authenticate, if there is a password.
-        patience_s: how long a command may stay in flight after its client is gone.
+        command_timeout_s: how long a command may stay in flight after its client is gone.
         drain_s_max: how long `drain` waits for commands in flight.
         sweep_s: the interval at which timeouts are checked.
         requests: limits of one command.
@@ -122,7 +122,7 @@ class ClientSettings:
     partial_s_max: float = CLIENT_PARTIAL_SECONDS
     stalled_s_max: float = CLIENT_STALLED_SECONDS
     handshake_s_max: float = CLIENT_HANDSHAKE_SECONDS
-    patience_s: float = 5.0
+    command_timeout_s: float = 5.0
     drain_s_max: float = CLIENT_DRAIN_SECONDS
     sweep_s: float = CLIENT_SWEEP_SECONDS
     requests: RequestLimits = field(default_factory=RequestLimits)
@@ -451,7 +451,7 @@ class ClientMemoryLimiter:
     more than their share are paused.  *Waiting* bytes depend on the client: incomplete commands and
     transactions, and unread replies.  If these then exceed half of the limit, the clients with the
     most are closed, as with Redis's maxmemory-clients.  CLIENT NO-EVICT ON puts a client last.  The
-    commands of a closed client count for `patience_s`.
+    commands of a closed client count for `command_timeout_s`.
     """
 
     def __init__(self, server: RedisServer) -> None:
@@ -472,7 +472,7 @@ class ClientMemoryLimiter:
     def leave(self, unanswered_bytes: int) -> None:
         """Count the unanswered commands of a closed client."""
         if unanswered_bytes:
-            until_s = self._server.loop.time() + self._server.settings.patience_s
+            until_s = self._server.loop.time() + self._server.settings.command_timeout_s
             self._left.append((until_s, unanswered_bytes))
             self._left_bytes += unanswered_bytes
 
