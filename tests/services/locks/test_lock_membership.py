@@ -145,7 +145,7 @@ def test_no_cell_without_its_record(directory: Path, monkeypatch: pytest.MonkeyP
         raise OSError("no space")
 
     lock_membership = started(directory)
-    monkeypatch.setattr(identity, "note", full)
+    monkeypatch.setattr(identity, "update", full)
     with pytest.raises(OSError, match="no space"):
         lock_membership.bootstrap()
     assert not lock_membership.is_bootstrapped
