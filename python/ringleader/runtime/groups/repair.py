@@ -10,7 +10,7 @@ from structlog.typing import FilteringBoundLogger
 
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.datadir.replica_ids import node_of
-from ringleader.runtime.groups.state import Replica
+from ringleader.runtime.groups.replica import Replica
 
 #: From this level on, every node understands the messages of `consensus.repair`.
 ANNOUNCED: Final = 5

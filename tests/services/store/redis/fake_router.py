@@ -49,7 +49,7 @@ class FakeRouter:
         self.level = Level(NEWEST)
         self.host = host
         self.port = 0
-        self.work = Scheduler()
+        self.scheduler = Scheduler()
         self.shard_count = shard_count
         self.shard_of_slot = tuple(shard_table(shard_count))
         self.deferred = deferred

@@ -71,7 +71,9 @@ class Paced:
         self.is_busy = False
         pacer = SimpleNamespace(costly=(), has_time=self.has_time, soon=self.calls.append)
         monkeypatch.setattr(node_group, "Driver", partial(node_group.Driver, pacer=pacer))
-        monkeypatch.setattr(node_group, "Shard", partial(node_group.Shard, has_time=self.has_time))
+        monkeypatch.setattr(
+            node_group, "Replica", partial(node_group.Replica, has_time=self.has_time)
+        )
         monkeypatch.setattr(node_group, "Store", partial(Store, has_time=self.has_time))
         monkeypatch.setattr(reads, "SHARD_READS_TURN_S", 0.0)
         self.group = node_group.NodeGroup(consensus=consensus)
@@ -170,10 +172,10 @@ def test_packed_replies_leave_room_for_the_streams_of_long_reads(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(relay, "STREAMS_SERVED_MAX", 8)
-    lender = cluster(5)["a"].router.relay
+    exporter = cluster(5)["a"].router.relay
     for _ in range(8):
-        lender.lend(streams.PackedStream(PAIRS))
-    assert isinstance(lender.lend(streams.JoinedStream([PAIRS])), replies.StreamHandle)
+        exporter.export(streams.PackedStream(PAIRS))
+    assert isinstance(exporter.export(streams.JoinedStream([PAIRS])), replies.StreamHandle)
 
 
 def test_a_transaction_with_too_large_a_reply_still_writes_but_stops_reading() -> None:
@@ -201,7 +203,7 @@ def test_long_replies_are_the_same_through_any_node_and_level(
         client.session.protocol = protocol
         client.ask(["MSET", *PAIRS], ["HSET", "{t}h", *PAIRS])
         got = client.ask(["MULTI"], *commands, ["EXEC"], ["SET", "{t}x", "1"], *commands)
-        assert not group["a"].router.relay.loans
+        assert not group["a"].router.relay.exported
         return got, len(group[name].router.relay.asked)
 
     def in_steps(store: Store, entries: Any) -> list[Any]:
@@ -216,20 +218,20 @@ def test_long_replies_are_the_same_through_any_node_and_level(
 
 @pytest.mark.parametrize("level", [4, 5])
 def test_a_long_array_is_a_stream_only_from_level_five_on(level: int) -> None:
-    lender = cluster(level)["a"].router.relay
-    packed = lender.pack(["OK"] * 10_000)
+    exporter = cluster(level)["a"].router.relay
+    packed = exporter.pack(["OK"] * 10_000)
     if level == 4:
         assert replies.unpack(packed) == ["OK"] * 10_000
     else:
-        (id,) = lender.loans
+        (id,) = exporter.exported
         assert packed == b"\xc7\x19\x04" + id + (10_000).to_bytes(8, "little") + b"a"
 
 
 def collected(pieces: list[bytes], count: int) -> Any:
-    borrower = relay.StreamRelay(lambda *_: True, lambda _: True, lambda: 0.0, Scheduler(), None)
-    stream = borrower.borrow("a", [], bytes(16) + count.to_bytes(8, "little") + b"a")
+    reader = relay.StreamRelay(lambda *_: True, lambda _: True, lambda: 0.0, Scheduler(), None)
+    stream = reader.open_remote("a", [], bytes(16) + count.to_bytes(8, "little") + b"a")
     stream.pieces = lambda: iter(pieces)
-    return finished(borrower.collected(stream))[1]
+    return finished(reader.collected(stream))[1]
 
 
 def test_the_parts_of_a_long_array_keep_their_format_and_bad_ones_are_refused() -> None:
@@ -253,9 +255,9 @@ def test_a_transaction_whose_long_reply_is_lost_is_uncertain() -> None:
     group = cluster(5)
     client = Client(group, "b")
     client.ask(["HSET", "h", *PAIRS])
-    lender = group["a"].router.relay
-    pack = lender.pack
-    lender.pack = lambda reply: (pack(reply), lender.loans.clear())[0]
+    exporter = group["a"].router.relay
+    pack = exporter.pack
+    exporter.pack = lambda reply: (pack(reply), exporter.exported.clear())[0]
     got = client.ask(["MULTI"], *[["HKEYS", "h"]] * 30, ["EXEC"])
     assert got[-1].startswith("UNCERTAIN the outcome of this command is not known")
 

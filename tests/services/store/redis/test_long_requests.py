@@ -85,7 +85,7 @@ def test_a_hash_is_read_at_its_place_in_a_pipeline(name: str, level: int, protoc
     assert isinstance(got[1], dict) == (protocol == 3)
     assert as_map(got[1]) == FIELDS
     assert (sorted(got[5][0]), got[5][1], got[6]) == (sorted(FIELDS), 1, 0)
-    assert not group["a"].router.relay.loans
+    assert not group["a"].router.relay.exported
     assert bool(group[name].router.relay.asked) == (name == "b" and level == 3)
 
 
@@ -156,17 +156,17 @@ def test_a_slow_client_gets_the_old_state_from_the_old_leader(paused: Client) ->
     group.lead("c", 0)
     group.lead("c", 1)
     group.tick(STREAM_IDLE_SECONDS * 120)
-    assert len(group["a"].router.relay.loans) == 1
+    assert len(group["a"].router.relay.exported) == 1
     paused.session.set_blocked_output(False)
     fields, pong = replies_in(paused.rest())
     assert (as_map(fields), pong) == (FIELDS, b"PONG")
 
 
 def test_the_stream_of_a_client_that_left_ends(paused: Client) -> None:
-    assert paused.group["a"].router.relay.loans
+    assert paused.group["a"].router.relay.exported
     paused.session.close()
     paused.group.tick(STREAM_IDLE_SECONDS * 120)
-    assert not paused.group["a"].router.relay.loans
+    assert not paused.group["a"].router.relay.exported
 
 
 def test_nothing_follows_half_a_reply(paused: Client) -> None:
@@ -191,7 +191,7 @@ def test_the_streams_of_a_pipeline_share_round_trips_but_wait_for_their_reader()
     client.ask(["HSET", "h", *range(2200)])
     client.session.receive(encoded("HKEYS", "h") * 100)
     group.tick(3)
-    assert len(group["a"].router.relay.loans) == 100 - STREAM_PULLS_AHEAD
+    assert len(group["a"].router.relay.exported) == 100 - STREAM_PULLS_AHEAD
     for _ in range(10):
         group.settle()
         while client.session.can_resume:
@@ -202,7 +202,7 @@ def test_the_streams_of_a_pipeline_share_round_trips_but_wait_for_their_reader()
 
 def test_a_busy_leader_answers_each_pull_before_its_reader_gives_up() -> None:
     group = cluster()
-    time, lender, reader = group["a"].time, group["a"].router.relay, group["b"].router.relay
+    time, exporter, reader = group["a"].time, group["a"].router.relay, group["b"].router.relay
 
     class Sparse:
         is_map, count = False, None
@@ -212,7 +212,7 @@ def test_a_busy_leader_answers_each_pull_before_its_reader_gives_up() -> None:
                 time.pass_s(0.1)  # the steps of a hundred other jobs
                 yield [bytes(500)]
 
-    stream = reader.borrow("a", [], lender.lend(ListingStream(Sparse(), Sparse)))
+    stream = reader.open_remote("a", [], exporter.export(ListingStream(Sparse(), Sparse)))
     pieces = []
     for piece in bytes_of(stream, 2):
         pieces += [piece] if isinstance(piece, bytes) else []
@@ -247,11 +247,11 @@ def test_a_client_that_has_quit_may_read_for_long(
 def test_handles_keep_their_format_and_bad_ones_are_refused() -> None:
     relay = NodeGroup()["a"].router.relay
     packed = b"\xc7\x19\x040123456789abcdef\x06\0\0\0\0\0\0\0%"
-    stream = replies.unpack(packed, lambda handle: relay.borrow("b", [], handle))
+    stream = replies.unpack(packed, lambda handle: relay.open_remote("b", [], handle))
     assert (stream.id, stream.count, stream.kind) == (b"0123456789abcdef", 6, b"%")
     for size in range(40):
         with pytest.raises(FormatError):
-            relay.borrow("b", [], Random(size).randbytes(size) + b"+")
+            relay.open_remote("b", [], Random(size).randbytes(size) + b"+")
 
 
 def test_a_long_write_gives_a_shard_its_keys_at_once_and_outlives_its_client() -> None:

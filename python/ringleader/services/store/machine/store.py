@@ -80,7 +80,7 @@ class Store(Keys):
     answering   whether `apply` returns replies.  If not, it skips reads.
     faults      number of invalid entries, and of commands that hit a bug.
     level       returns the level in force, which decides the version of snapshots.
-    reply_bytes_max     if set, long reads give a `Stream`, and larger replies become errors.
+    reply_bytes_max     if set, long reads give a `ReplyStream`, and larger replies become errors.
     has_time    tells whether `applying` may run another command in this step.
     generation, seed    see `halves`.
     division    its halves, if somebody prepares a split.  It saves time, and changes no result.
