@@ -30,7 +30,7 @@ from ringleader.cli.tables import console
 from ringleader.errors import LocalClusterError
 from ringleader.node import local
 from ringleader.runtime.config.parse import load_config
-from ringleader.runtime.monitor.watch import is_serving, merged, watch
+from ringleader.runtime.monitor.collect import collect_status, is_serving, merge_statuses
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="processes are run as on POSIX")
 
@@ -61,7 +61,7 @@ def cluster(
     with local.LocalCluster(config, directory) as running:
         running.start()
         for _ in range(200):
-            if is_serving(asyncio.run(watch(config))):
+            if is_serving(asyncio.run(collect_status(config))):
                 break
             time.sleep(0.05)
         else:
@@ -325,7 +325,7 @@ def test_nodes_are_restarted_and_the_stubborn_killed(
     running.start_node("us-1")
     config = running.config
     for _ in range(200):
-        if is_serving(asyncio.run(watch(config))):
+        if is_serving(asyncio.run(collect_status(config))):
             break
         time.sleep(0.05)
     assert running.stop(5.0) == ["us-1"]
@@ -437,14 +437,14 @@ def test_answers_are_put_together(tmp_path: Path) -> None:
         "us-1": says("leader", 4, 12, lag={"eu-1": 3, "ap-1": 1}),
         "ap-1": "no answer within 2 s",
     }
-    shard = merged(config, answers)["shards"][0]
+    shard = merge_statuses(config, answers)["shards"][0]
     assert (shard["leader"], shard["term"], shard["commit"]) == ("us-1", 4, 12)
     assert shard["lag"] == {"eu-1": 3, "ap-1": 1}
     answers["us-1"] = says("follower", 3, 11)
     answers["eu-1"] = says("follower", 3, 9)
-    shard = merged(config, answers)["shards"][0]
+    shard = merge_statuses(config, answers)["shards"][0]
     assert (shard["leader"], shard["commit"], shard["lag"]) == (None, 11, {"eu-1": 2})
-    assert merged(config, answers)["nodes"][2]["trouble"] == "no answer within 2 s"
+    assert merge_statuses(config, answers)["nodes"][2]["trouble"] == "no answer within 2 s"
 
 
 def test_a_node_whose_disk_hangs_is_not_well(tmp_path: Path) -> None:
@@ -454,9 +454,9 @@ def test_a_node_whose_disk_hangs_is_not_well(tmp_path: Path) -> None:
         "shards": [{"id": 0, "role": "leader", "leader": "us-1"}],
     }
     answers: Any = dict.fromkeys(("eu-1", "us-1", "ap-1"), well)
-    assert is_serving(merged(config, answers))
+    assert is_serving(merge_statuses(config, answers))
     answers["eu-1"] = well | {"disk_warning": "the disk has not answered for 7 s: log"}
-    seen = merged(config, answers)
+    seen = merge_statuses(config, answers)
     assert not is_serving(seen)
     assert [state_of(node) for node in seen["nodes"]].count("disk hangs") == 1
     assert "the disk has not answered for 7 s: log" in [node["trouble"] for node in seen["nodes"]]
@@ -470,9 +470,9 @@ def test_status_waits_for_no_full_node_unless_it_also_checks(
     full = {"ready": True, "memory_full": True, "shards": [{"id": 0, "role": "leader"}]}
 
     async def seen(*_: object, **__: object) -> Any:
-        return merged(config, dict.fromkeys(("eu-1", "us-1", "ap-1"), full))
+        return merge_statuses(config, dict.fromkeys(("eu-1", "us-1", "ap-1"), full))
 
-    monkeypatch.setattr("ringleader.runtime.monitor.watch.watch", seen)
+    monkeypatch.setattr("ringleader.runtime.monitor.collect.collect_status", seen)
     waited = run("status", "--dir", str(tmp_path), "--wait", "1")
     assert (waited.exit_code, "-OOM" in waited.stdout) == (0, True)
     assert run("status", "--dir", str(tmp_path), "--check").exit_code == 1
@@ -486,7 +486,7 @@ def test_the_status_of_the_lock_service(tmp_path: Path) -> None:
         return {"ready": True, "shards": [{"id": 0, "role": "leader"}], "locks": locks}
 
     answers = {"eu-1": says("eu-1", 1), "us-1": says("us-1"), "ap-1": says("us-1")}
-    seen = merged(config, answers)
+    seen = merge_statuses(config, answers)
     assert is_serving(seen)
     assert locks_lines(seen["locks"]) == (
         "lock service at 127.0.0.1:7300,127.0.0.1:7301,127.0.0.1:7302: "
@@ -498,7 +498,7 @@ def test_the_status_of_the_lock_service(tmp_path: Path) -> None:
         (says("us-1", failed="no space"), "no space"),
         ("refused", "no answer"),
     ):
-        seen = merged(config, answers | {"eu-1": answer})
+        seen = merge_statuses(config, answers | {"eu-1": answer})
         assert not is_serving(seen)
         assert locks_lines(seen["locks"]).endswith(f"eu-1: {words}")
 
@@ -520,7 +520,7 @@ def test_reads_are_timed_in_each_datacenter(
         await probes.run()  # on connections that are lost
         assert probes.times["us"] == (None, None)
         assert None not in probes.times["ap"]
-        seen = await watch(running.config)
+        seen = await collect_status(running.config)
         out = console()
         with out.capture() as captured:
             out.print(_view(running, seen, probes))
@@ -538,7 +538,7 @@ def test_another_node_at_the_port_is_told(
     text = (directory / "cluster.toml").read_text("utf-8").replace('"us-1"', '"us-9"')
     moved = directory / "moved.toml"
     moved.write_text(text, encoding="utf-8")
-    seen = asyncio.run(watch(load_config(moved)))
+    seen = asyncio.run(collect_status(load_config(moved)))
     assert "is another node, 'us-1'" in seen["nodes"][1]["trouble"]
 
 

@@ -15,7 +15,7 @@ import pytest
 from cluster.processes import wait_until
 
 from ringleader import errors, locks
-from ringleader.cli.locks.options import Connect
+from ringleader.cli.locks.options import Connector
 from ringleader.locks import jute, options, wire
 from ringleader.locks.jute import INT, Op, Reader, Xid
 from ringleader.locks.protocol import session, watch
@@ -198,7 +198,7 @@ def test_a_command_that_may_not_wait_gets_past_a_silent_server(
     monkeypatch.setattr(wire.Servers, "_shuffled", lambda self, hosts: hosts)
     with socket.create_server(("127.0.0.1", 0)) as silent, ThreadPoolExecutor() as pool:
         hosts = f"127.0.0.1:{silent.getsockname()[1]},{server.host}"
-        connecting = pool.submit(Connect(hosts, 60, None, None), wait=0)
+        connecting = pool.submit(Connector(hosts, 60, None, None), wait=0)
         with silent.accept()[0] as peer:
             peer.recv(1)
             server.now_s += 10.5

@@ -19,7 +19,7 @@ from ringleader.node.backup.restore import cell_without_sessions, restore
 from ringleader.node.backup.salvage import replay, salvage
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
-from ringleader.services.locks.machine import Machine
+from ringleader.services.locks.machine import CellStateMachine
 from ringleader.services.store.machine.store import Store
 
 #: Two shards with one key each, and a cell.
@@ -94,7 +94,9 @@ def test_fencing_tokens_rise_from_restore_to_restore() -> None:
     saved, now = Backup(FROZEN).sources[CELL_GROUP], int(time.time())
     zxids = []
     for seconds, source in enumerate((saved, saved, None)):
-        (machine := Machine()).restore(BytesSource(cell_without_sessions(source, now + seconds)))
+        (machine := CellStateMachine()).restore(
+            BytesSource(cell_without_sessions(source, now + seconds))
+        )
         zxids.append(machine.tree.zxid - seconds * 10**6)  # less the writes in between
     assert zxids == sorted(zxids)
     with pytest.raises(SettingError, match="last restore"):

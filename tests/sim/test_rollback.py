@@ -7,16 +7,18 @@ from support.scale import seeds
 
 from ringleader.sim import runner
 from ringleader.sim.profiles import SECOND
-from ringleader.sim.scenarios.locks.scenario import Cells
+from ringleader.sim.scenarios.locks.scenario import CellScenario
 from ringleader.sim.scenarios.store.scenario import StoreScenario
 
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
 
 @both
-@pytest.mark.parametrize("scenario", [None, StoreScenario(), Cells()], ids=["map", "store", "cell"])
+@pytest.mark.parametrize(
+    "scenario", [None, StoreScenario(), CellScenario()], ids=["map", "store", "cell"]
+)
 def test_rolled_back_followers_are_repaired(
-    consensus: str, scenario: StoreScenario | Cells | None
+    consensus: str, scenario: StoreScenario | CellScenario | None
 ) -> None:
     settings = runner.Settings(1, "lan-3", "rollback", 3 * SECOND, clients=2, consensus=consensus)
     report = runner.run(settings, scenario=scenario)

@@ -53,7 +53,7 @@ MSGPACK: dict[str, Any] = {
     "peer response": codec.PeerResponse,
     "lock command": cell_commands.Command,
     "lock message": cell_commands.Message,
-    "lock session": cell_machine.Session,
+    "lock session": cell_machine.CellSession,
     "lock znode": cell_tree.Znode,
     "lock listing": console_locks.LockListRequest | console_locks.LockListReply,
 }

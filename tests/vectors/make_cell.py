@@ -34,7 +34,12 @@ def main() -> None:
     lone.clients[-1].do(f.pack(Op.UNCACHE, "/e"))
     lone.connect(ann.session, ann.password)
     write = c.Write(lone.machine.tree.zxid, 1, (), c.SetData(b"/", b"sent", -1))
-    messages = [c.Do([write]), c.News(1, [2]), c.Confirmed(1, 2, [3]), c.Dropped({1: 2})]
+    messages = [
+        c.Forward([write]),
+        c.SessionHeartbeat(1, [2]),
+        c.HeartbeatAck(1, 2, [3]),
+        c.InvalidationAck({1: 2}),
+    ]
     vectors = {
         "session": ann.session,
         "password": ann.password.hex(),

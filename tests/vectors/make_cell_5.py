@@ -28,7 +28,7 @@ def main() -> None:
     vectors = {
         "batches": [batch.hex() for batch in lone.log],
         "snapshot": lone.machine.snapshot().hex(),
-        "news": c.encode(c.News(1, [2], True, [3])).hex(),
+        "news": c.encode(c.SessionHeartbeat(1, [2], True, [3])).hex(),
     }
     with Path(__file__).with_name("cell_5.json").open("x", encoding="utf-8") as file:
         print(json.dumps(vectors, indent=1), file=file)

@@ -278,9 +278,9 @@ def _scenario(machine: str) -> Subject | None:
     if machine == "map":
         return None
     if machine == "cell":
-        from ringleader.sim.scenarios.locks.scenario import Cells
+        from ringleader.sim.scenarios.locks.scenario import CellScenario
 
-        return Cells()
+        return CellScenario()
     if machine == "cluster":
         from ringleader.sim.scenarios.cluster.scenario import Elastic
 

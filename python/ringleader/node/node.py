@@ -58,8 +58,8 @@ from ringleader.runtime.membership.admin_server import Door
 from ringleader.runtime.membership.map.cluster_map import Map
 from ringleader.runtime.membership.moves.valve import Valve
 from ringleader.runtime.monitor import verdict
-from ringleader.runtime.monitor.health import HealthServer, NodeStatus, ShardStatus, node_state
-from ringleader.runtime.monitor.leaders import label
+from ringleader.runtime.monitor.health import HealthServer, LocalNodeStatus, ShardStatus, node_state
+from ringleader.runtime.monitor.leaders import group_label
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.monitor.scrub import Scrubber
@@ -139,7 +139,7 @@ class Node:
         self.level = admission.level
         lock_membership, incarnation = admission.lock_membership, admission.refetch.incarnation
         self.metrics = Metrics(self.status)
-        self.metrics.know({node.name: node.dc for node in config.nodes})
+        self.metrics.set_datacenters({node.name: node.dc for node in config.nodes})
         self.health = HealthServer(
             self.status, self.metrics.page, layout=lambda: outline.encode(self.config)
         )
@@ -227,7 +227,7 @@ class Node:
                 self._on_dirty,
             )
             repairs = RepairMonitor(
-                self.groups.running, self.peers.level, logger, label, config.tick_ms
+                self.groups.running, self.peers.level, logger, group_label, config.tick_ms
             )
             self.clock.drivers.append(repairs)
             self.shards = self.groups.shards
@@ -307,7 +307,7 @@ class Node:
         has_moved = cell is not None and (cell.next_life > 1 or len(cell.replicas) < len(founded))
         self.locks.use(config, coming, has_moved=has_moved)
         self.observer.use(config)
-        self.metrics.know({node.name: node.dc for node in config.nodes})
+        self.metrics.set_datacenters({node.name: node.dc for node in config.nodes})
         self.server.state.redirects.use(config)
         self.valve.use(map)
         if self.admission.has_adopted_map:
@@ -649,9 +649,9 @@ class Node:
             failed=self.failed,
         )
 
-    def status(self) -> NodeStatus:
+    def status(self) -> LocalNodeStatus:
         """The node's status, as plain values."""
-        return self.own_status() | NodeStatus(shards=list(self.shard_statuses()))
+        return self.own_status() | LocalNodeStatus(shards=list(self.shard_statuses()))
 
     def shard_statuses(self) -> Iterator[ShardStatus]:
         """Of each replica.  Turns may pass between two of them."""
@@ -666,17 +666,17 @@ class Node:
         self.agent_host.enter()
         self.agent_host.agent.admin(request, respond)
 
-    def own_status(self) -> NodeStatus:
+    def own_status(self) -> LocalNodeStatus:
         """`status` without the shards."""
-        return self._status_with(self._replica_states()) | NodeStatus(lagging=self._lagging())
+        return self._status_with(self._replica_states()) | LocalNodeStatus(lagging=self._lagging())
 
     def _state(self) -> NodeState:
         """Return the state of the node without its replicas, which the agent adds."""
         return node_state(self._status_with(ReplicaStates()))
 
-    def _status_with(self, replicas: ReplicaStates) -> NodeStatus:
+    def _status_with(self, replicas: ReplicaStates) -> LocalNodeStatus:
         clients, map = self.server.state, self.agent_host.agent.map
-        return self.observer.status() | NodeStatus(
+        return self.observer.status() | LocalNodeStatus(
             name=self.name,
             dc=self.dc,
             pid=os.getpid(),

@@ -82,7 +82,7 @@ class Reloader:
         count = bool(config.password) + bool(config.second_password)
         logger.info("reloaded", passwords=count, cert=config.tls.cert, log_level=config.log_level)
 
-    def _read(self) -> tuple[ClusterConfig, TlsContexts, certificates.Findings]:
+    def _read(self) -> tuple[ClusterConfig, TlsContexts, certificates.CertificateProblems]:
         """All that can fail or take long.  It changes nothing."""
         first = self._first
         config = (
@@ -99,7 +99,7 @@ class Reloader:
             if before != now:
                 raise ClusterFileError(f"only a restart turns {what} {'on' if now else 'off'}")
         contexts = TlsContexts.of(config.tls)
-        found = certificates.examined(config, self._node.name)
+        found = certificates.check_certificate(config, self._node.name)
         if faults := found.fatal + found.faults:
             raise ClusterFileError("\n".join(faults))
         found.advice += config.warnings()

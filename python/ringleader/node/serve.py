@@ -75,7 +75,7 @@ async def _serve(
     stop, reload = _signals()
     logger = logs.configure(config.log_level, config.log_format, node=name)
     now = at_start(config, name, directory, refetch=refetch)
-    certificate = certificates.examined(now, name)
+    certificate = certificates.check_certificate(now, name)
     if certificate.fatal:
         raise ClusterFileError("\n".join(certificate.fatal))
     for warning in (*certificate.faults, *certificate.advice, *now.warnings()):
@@ -225,9 +225,9 @@ async def until(
         except TimeoutError:
             pass
         try:
-            found = await asyncio.to_thread(certificates.examined, config(), name)
+            found = await asyncio.to_thread(certificates.check_certificate, config(), name)
         except ClusterFileError as error:
-            found = certificates.Findings(fatal=[str(error)])
+            found = certificates.CertificateProblems(fatal=[str(error)])
         if (end_s := in_use_end_s()) and found.end_s and found.end_s > end_s:
             found.advice.append("its files are renewed, but not in use: reload this node (SIGHUP)")
         for warning in (*found.fatal, *found.faults, *found.advice):

@@ -14,7 +14,7 @@ from ringleader.runtime.groups.router import Router
 from ringleader.runtime.groups.routing import NodeView, ShardView, Topology
 from ringleader.runtime.monitor.health import ShardStatus, known_lag
 from ringleader.runtime.monitor.metrics import resident_bytes
-from ringleader.runtime.monitor.state import cause
+from ringleader.runtime.monitor.state import describe_error
 from ringleader.runtime.peers.peers import Peers
 from ringleader.services.store.redis.state import ServerState
 from ringleader.storage.wal import Wal
@@ -159,6 +159,6 @@ def shard_status(replica: Replica, name: str, replicas: Sequence[str]) -> ShardS
         rests=replica.is_quiesced,
         keys=0 if replica.restoring else replica.machine.count,
         bytes=0 if replica.restoring else replica.machine.size,
-        failed=None if replica.failed is None else cause(replica.failed),
+        failed=None if replica.failed is None else describe_error(replica.failed),
         moving=name not in replicas,
     )

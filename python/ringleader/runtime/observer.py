@@ -13,13 +13,13 @@ from ringleader.runtime.datadir import disks
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.monitor import state
-from ringleader.runtime.monitor.health import NodeStatus
-from ringleader.runtime.monitor.leaders import Leaders, label
+from ringleader.runtime.monitor.health import LocalNodeStatus
+from ringleader.runtime.monitor.leaders import LeaderChangeLogger, group_label
 from ringleader.runtime.monitor.logs import Logger
-from ringleader.runtime.monitor.space import Space
+from ringleader.runtime.monitor.space import DiskMonitor
 from ringleader.runtime.monitor.state import Fault
 from ringleader.runtime.monitor.turns import SlowTurns
-from ringleader.runtime.monitor.verdict import listed
+from ringleader.runtime.monitor.verdict import format_shards
 from ringleader.runtime.peers.peers import Peers
 
 #: Election timeouts without a leader before that is a warning.
@@ -42,10 +42,12 @@ class NodeObserver:
         #: When the certificate in use, or its authority, expires; in seconds since 1970.
         self.certificate_end_s: float | None = None
         self.turns = SlowTurns(logger, config.tick_ms / 1000)
-        self.space = Space(logger)
+        self.space = DiskMonitor(logger)
         self._shards = config.layout.of(peers.name)
         patience_s = ELECTIONS_QUIET * config.election_ms / 1000
-        self._leaders = Leaders(config.groups_of(peers.name), logger, self._absence, patience_s)
+        self._leaders = LeaderChangeLogger(
+            config.groups_of(peers.name), logger, self._absence, patience_s
+        )
         self._own_absence = ""
         # As last logged.
         self._part = self._own_part()
@@ -74,7 +76,7 @@ class NodeObserver:
         with the groups that may have changed, and the sizes of all."""
         self._own_absence = "has a disk that hangs" if hangs else "" if is_ready else "is stopping"
         self._follow_groups(groups)
-        self.space.judge(sizes)
+        self.space.update(sizes)
         has_failed = any(isinstance(replica.failed, StorageError) for replica in groups.values())
         self._guard_disks(has_failed=has_failed)
         was, self._part = self._part, self._own_part()
@@ -95,13 +97,13 @@ class NodeObserver:
         begun: dict[Fault, list[str]] = {}
         for number, fault in sorted(self._faults.items()):
             if before.get(number) != fault:
-                begun.setdefault(fault, []).append(label(number))
+                begun.setdefault(fault, []).append(group_label(number))
         for fault, labels in begun.items():
             log = self.logger.warning if fault.kind == state.LAGGING else self.logger.error
             why = {"why": fault.why} if fault.why else {}
             log(_EVENTS[fault.kind], shards=",".join(labels), **why)
         if ended := sorted(before.keys() - self._faults.keys()):
-            self.logger.info("replica fault has ended", shards=",".join(map(label, ended)))
+            self.logger.info("replica fault has ended", shards=",".join(map(group_label, ended)))
 
     def _guard_disks(self, *, has_failed: bool) -> None:
         """Refuse more data for shards whose majority needs a disk without room.  One such disk of
@@ -126,9 +128,11 @@ class NodeObserver:
         before, self.router.disk_full_errors = self.router.disk_full_errors, refusals
         if begun := sorted(refusals.keys() - before.keys()):
             why = "no majority has room on its disks"
-            self.logger.error("refusing writes", shards=listed(begun), why=why)
+            self.logger.error("refusing writes", shards=format_shards(begun), why=why)
         if ended := sorted(before.keys() - refusals.keys()):
-            self.logger.info("no longer refusing writes for disk space", shards=listed(ended))
+            self.logger.info(
+                "no longer refusing writes for disk space", shards=format_shards(ended)
+            )
 
     def _own_part(self) -> str:
         return disks.MEMBER if self.peers.disks is None else self.peers.disks.state
@@ -140,13 +144,15 @@ class NodeObserver:
                 continue
             replicas[number] = replica.leader, replica.term
             if replicas[number] != self._replicas.get(number):
-                self.logger.debug("replica", shards=label(number), **replica.status()._asdict())
+                self.logger.debug(
+                    "replica", shards=group_label(number), **replica.status()._asdict()
+                )
             index = replica.snapshot_index
             if index != self._snapshots.setdefault(number, index):
                 self._snapshots[number] = index
-                self.logger.debug("snapshot", shards=label(number), index=index)
+                self.logger.debug("snapshot", shards=group_label(number), index=index)
         self._replicas = replicas
-        self._leaders.see(replicas, time.monotonic())
+        self._leaders.observe(replicas, time.monotonic())
 
     def _absence(self, name: str) -> str:
         peers = self.peers
@@ -162,10 +168,10 @@ class NodeObserver:
             return "does not answer"
         return "" if about.state == disks.MEMBER else "lacks its data"
 
-    def status(self) -> NodeStatus:
+    def status(self) -> LocalNodeStatus:
         """Its part of the node's status."""
         leaders = filter(None, map(self.router.known_leader, range(self.router.shard_count)))
-        status = NodeStatus(
+        status = LocalNodeStatus(
             cut_off=not any(it == self.peers.name or self.peers.connected(it) for it in leaders),
             refuses_writes=self.router.is_full or bool(self.router.disk_full_errors),
             memory_full=self.router.is_full,

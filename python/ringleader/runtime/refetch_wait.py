@@ -30,7 +30,7 @@ from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
 from ringleader.runtime.membership.map.effective import at_start, last_map, spec_of
-from ringleader.runtime.monitor.health import HealthServer, LocksStatus, NodeStatus
+from ringleader.runtime.monitor.health import HealthServer, LocalNodeStatus, LocksStatus
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.net import tls
@@ -143,10 +143,10 @@ class RefetchWaiter:
             "directory without --refetch"
         )
 
-    def status(self) -> NodeStatus:
+    def status(self) -> LocalNodeStatus:
         own, waiting = self.own, self.waiting or "it begins to fetch its shards"
         locks = LocksStatus(port=own.locks_port, waiting="its replica has not begun")
-        return NodeStatus(
+        return LocalNodeStatus(
             name=own.name,
             dc=own.dc,
             pid=os.getpid(),

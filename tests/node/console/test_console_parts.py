@@ -20,8 +20,8 @@ from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.membership.planner.goal import finish
-from ringleader.runtime.monitor.health import Request
-from ringleader.services.locks.listing import Survey
+from ringleader.runtime.monitor.health import HttpRequest
+from ringleader.services.locks.listing import LockListing
 
 NODES = [{"name": name, "host": f"{name}.example"} for name in "abc"]
 CONFIG = parse_config({"name": "t", "shards": 512, "replicas": 3, "nodes": NODES})
@@ -63,7 +63,7 @@ def test_who_sees_secrets(settings: str, peer: str, headers: dict[str, str], sta
     server = SimpleNamespace(service=service)
     config = SimpleNamespace(node=CONFIG.node, tls=Tls(clients="tls" in settings))
     host: Any = SimpleNamespace(name="a", server=server, config=config)
-    request = Request("/", {"host": OWN} | headers, (peer, 1), (OWN, 2))
+    request = HttpRequest("/", {"host": OWN} | headers, (peer, 1), (OWN, 2))
     assert access.Access(host).check(request).state == state
 
 
@@ -117,7 +117,9 @@ def test_bad_bytes_of_a_node_do_no_harm(data: bytes, start: bytes) -> None:
 
 def test_messages_keep_their_bytes() -> None:
     assert msgspec.msgpack.encode(locks.LockListRequest(7, b"/a")).hex() == "930007c4022f61"
-    assert msgspec.msgpack.encode(locks.LockListReply(7, Survey([], 0, 0, [], 0, True, 5))) == (
+    assert msgspec.msgpack.encode(
+        locks.LockListReply(7, LockListing([], 0, 0, [], 0, True, 5))
+    ) == (
         b"\x93\x01\x07\x87\xa5locks\x90\xa5count\x00\xa6hidden\x00\xa6doubts\x90"
         b"\xabdoubt_count\x00\xacknows_doubts\xc3\xa5at_ms\x05"
     )

@@ -16,7 +16,7 @@ from ringleader.errors import ClusterFileError
 from ringleader.node import serve
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
-from ringleader.runtime.monitor.certificates import Findings, examined
+from ringleader.runtime.monitor.certificates import CertificateProblems, check_certificate
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "operations.md"
 SAN = "subjectAltName=DNS:eu-1,IP:10.0.1.1"
@@ -41,8 +41,8 @@ def configured(of: Authority, cert: Path, *, nodes: int = 3, **tls: Any) -> Clus
     return parse_config(given)
 
 
-def found(of: Authority, cert: Path, **given: Any) -> Findings:
-    return examined(configured(of, cert, **given), "eu-1")
+def found(of: Authority, cert: Path, **given: Any) -> CertificateProblems:
+    return check_certificate(configured(of, cert, **given), "eu-1")
 
 
 def test_a_good_one_has_nothing_wrong(ca: Authority) -> None:
@@ -52,8 +52,10 @@ def test_a_good_one_has_nothing_wrong(ca: Authority) -> None:
         assert (seen.fatal, seen.faults) == ([], [])
         (words,) = seen.advice
         assert "on Python 3.13 or newer may refuse" in words
-    assert found(ca, ca.issue("eu-1", SAN), clients=False) == Findings()
-    assert found(ca, ca.issue("eu-1"), clients=False) == Findings()  # a common name alone
+    assert found(ca, ca.issue("eu-1", SAN), clients=False) == CertificateProblems()
+    assert (
+        found(ca, ca.issue("eu-1"), clients=False) == CertificateProblems()
+    )  # a common name alone
 
 
 @pytest.mark.parametrize(
@@ -124,7 +126,7 @@ def test_the_key_of_another_is_refused(ca: Authority) -> None:
 
 @pytest.mark.needs("openssl")
 def test_the_recipe_of_the_page(tmp_path: Path) -> None:
-    """As it stands there, and strict as Python 3.13 is: `examined` tries that."""
+    """As it stands there, and strict as Python 3.13 is: `check_certificate` tries that."""
     section = PAGE.read_text(encoding="utf-8").partition("### TLS\n")[2].partition("```")[0]
     commands = "".join(re.findall(r"^    (.*\n)", section, re.MULTILINE))
     assert commands.count("openssl ") == 3
@@ -133,8 +135,8 @@ def test_the_recipe_of_the_page(tmp_path: Path) -> None:
     given = {"name": "orders", "shards": 1, "replicas": 1, "tls": tls}
     nodes = [{"name": f"eu-{n}", "host": f"10.0.1.{n}"} for n in (1, 2)]
     config = parse_config({**given, "nodes": nodes}, path=str(tmp_path / "cluster.toml"))
-    assert examined(config, "eu-1") == Findings()
-    assert "is for eu-1, not for eu-2" in examined(config, "eu-2").fatal[0]
+    assert check_certificate(config, "eu-1") == CertificateProblems()
+    assert "is for eu-1, not for eu-2" in check_certificate(config, "eu-2").fatal[0]
 
 
 def test_a_running_node_warns_again(ca: Authority, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -166,6 +168,6 @@ def test_of_two_authorities_the_end_of_the_signer_counts(tmp_path: Path, peers: 
     both.write_text(old.pem.read_text("utf-8") + new.pem.read_text("utf-8"), encoding="utf-8")
     for signer in (old, new):
         cert = signer.issue("eu-1", SAN, "authorityKeyIdentifier=keyid")
-        seen = examined(configured(signer, cert, ca=str(both), peers=peers), "eu-1")
+        seen = check_certificate(configured(signer, cert, ca=str(both), peers=peers), "eu-1")
         assert seen.fatal == seen.faults == []
         assert any("both.pem expires" in words for words in seen.advice) == (signer is old)

@@ -45,7 +45,7 @@ def test_an_idle_disk_is_probed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     syncs, answers = threading.Event(), threading.Event()
     monkeypatch.setattr(os, "fsync", lambda fd: syncs.set() or answers.wait())
     monkeypatch.setattr(space, "PROBE_PERIOD_S", 0)
-    watched = space.Space(CapturingLogger())
+    watched = space.DiskMonitor(CapturingLogger())
     watched.start(tmp_path)
     try:
         assert syncs.wait(60)
@@ -70,7 +70,7 @@ def test_an_idle_disk_that_fails_its_probe_is_found(
 
     monkeypatch.setattr(space, "PROBE_PERIOD_S", 0)
     monkeypatch.setattr(space, "PROBE_S_MAX", 0)
-    watched = space.Space(CapturingLogger())
+    watched = space.DiskMonitor(CapturingLogger())
     with monkeypatch.context() as patch:
         patch.setattr(os, "fsync", fail)
         watched.measure(tmp_path)

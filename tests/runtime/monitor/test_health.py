@@ -17,12 +17,12 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from ringleader.limits import HTTP_CONNECTIONS_MAX, HTTP_REQUEST_BYTES_MAX, REASONS_MAX
 from ringleader.runtime.monitor import health, logs
-from ringleader.runtime.monitor.health import HealthServer, NodeStatus, probe
+from ringleader.runtime.monitor.health import HealthServer, LocalNodeStatus, probe
 from ringleader.runtime.monitor.metrics import BUCKETS, Latencies, Metrics
 from ringleader.runtime.monitor.verdict import Severity
 
 
-def status(**changes: Any) -> NodeStatus:
+def status(**changes: Any) -> LocalNodeStatus:
     made: dict[str, Any] = {
         "name": "eu-1",
         "dc": "eu",
@@ -108,7 +108,7 @@ def test_the_four_pages() -> None:
 
 
 def test_troubles_are_named() -> None:
-    def troubles(of: NodeStatus) -> list[str]:
+    def troubles(of: LocalNodeStatus) -> list[str]:
         return probe(of, Severity.UNHEALTHY)
 
     assert troubles(status()) == []
@@ -157,7 +157,7 @@ def test_any_request_is_answered_or_waits_for_more(request: bytes) -> None:
 
 
 def test_a_failing_status_fails_one_answer_only() -> None:
-    def broken() -> NodeStatus:
+    def broken() -> LocalNodeStatus:
         raise RuntimeError("no status")
 
     async def use(port: int) -> None:
@@ -193,7 +193,7 @@ def test_connections_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_the_status_is_taken_once_in_a_turn() -> None:
     taken: list[int] = []
 
-    def counted() -> NodeStatus:
+    def counted() -> LocalNodeStatus:
         taken.append(1)
         return status()
 
@@ -232,7 +232,7 @@ def samples(page: bytes) -> dict[tuple[str, tuple[tuple[str, str], ...]], float]
 
 def test_what_is_counted_is_on_the_page() -> None:
     metrics = Metrics(status)
-    metrics.know({"eu-1": "eu", "us-1": "us", "us-2": "us", "ap-1": "ap"})
+    metrics.set_datacenters({"eu-1": "eu", "us-1": "us", "us-2": "us", "ap-1": "ap"})
     metrics.commands("write", "ok", 37, 0.003)
     metrics.commands("write", "ok", 3, 0.003)
     metrics.commands("read", "error", 1)

@@ -8,7 +8,7 @@ from typing import Any
 from structlog.testing import CapturingLogger
 
 from ringleader.limits import CELL_GROUP
-from ringleader.runtime.monitor.leaders import Leaders
+from ringleader.runtime.monitor.leaders import LeaderChangeLogger
 
 
 def test_leaders_come_and_go() -> None:
@@ -16,12 +16,12 @@ def test_leaders_come_and_go() -> None:
     specs: Any = [SimpleNamespace(number=n, replicas="abc", priorities={"a": 1}) for n in numbers]
     logger: Any = CapturingLogger()
     down: set[str] = set()
-    leaders = Leaders(specs, logger, lambda name: "is down" if name in down else "", 5)
+    leaders = LeaderChangeLogger(specs, logger, lambda name: "is down" if name in down else "", 5)
 
     def said(leader: str | None, term: int, now_s: float) -> list[str]:
         logger.calls.clear()
         for _ in range(2):
-            leaders.see(dict.fromkeys(numbers, (leader, term)), now_s)
+            leaders.observe(dict.fromkeys(numbers, (leader, term)), now_s)
         assert all(call.kwargs["shards"] == "0,locks" for call in logger.calls)
         return [f"{call.args[0]}: {call.kwargs['why']}" for call in logger.calls]
 

@@ -11,9 +11,9 @@ from rich.console import Console
 
 from ringleader.cli.cluster.status import show, state_of
 from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.monitor.collect import is_serving, merge_statuses, problems
 from ringleader.runtime.monitor.health import HealthServer
 from ringleader.runtime.monitor.metrics import Metrics
-from ringleader.runtime.monitor.watch import is_serving, merged, problems
 
 NODES = [{"name": name, "host": name} for name in "abc"]
 CONFIG = parse_config({"name": "t", "shards": 2, "replicas": 3, "nodes": NODES})
@@ -26,7 +26,7 @@ def status(role: str = "follower", **changes: Any) -> Any:
 
 
 def seen_with(**changes: Any) -> dict[str, Any]:
-    return merged(CONFIG, {"a": status("leader"), "b": status(**changes), "c": status()})
+    return merge_statuses(CONFIG, {"a": status("leader"), "b": status(**changes), "c": status()})
 
 
 def first_line(seen: dict[str, Any]) -> str:
@@ -75,7 +75,7 @@ def test_a_failed_disk_is_one_problem() -> None:
 
 def test_others_are_not_blamed_for_a_dead_node() -> None:
     left = status(peers={"a": {"connected": False}}, shards=[{"id": 0}, {"id": 1}])
-    seen = merged(CONFIG, {"a": "refused", "b": left, "c": left})
+    seen = merge_statuses(CONFIG, {"a": "refused", "b": left, "c": left})
     assert problems(seen) == ["no leader for shard 0, 1", "a: no answer: refused"]
 
 

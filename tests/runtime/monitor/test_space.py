@@ -6,15 +6,15 @@ from typing import Any
 
 from structlog.testing import CapturingLogger
 
-from ringleader.runtime.monitor.space import Space
+from ringleader.runtime.monitor.space import DiskMonitor
 
 MIB = 2**20
 
 
 def test_each_bound_is_logged_once() -> None:
     logger: Any = CapturingLogger()
-    space = Space(logger)
-    space.judge([])  # nothing is measured yet
+    space = DiskMonitor(logger)
+    space.update([])  # nothing is measured yet
     for free, events in (
         (1001, []),
         (999, ["disk space is low"]),
@@ -26,6 +26,6 @@ def test_each_bound_is_logged_once() -> None:
         (2000, ["the disk has room again"]),
     ):
         space.usage = free * MIB, 10_000 * MIB
-        space.judge([10 * MIB, 30 * MIB, 20 * MIB])
+        space.update([10 * MIB, 30 * MIB, 20 * MIB])
         assert [call.args[0] for call in logger.calls] == events, free
         logger.calls.clear()

@@ -13,7 +13,7 @@ from ringleader.limits import CELL_GROUP, SHARDS_MAX
 from ringleader.node.console import overview
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.membership.planner.balance import finish
-from ringleader.runtime.monitor import state, verdict, watch
+from ringleader.runtime.monitor import collect, state, verdict
 from ringleader.runtime.monitor.health import probe
 from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.monitor.state import Fault, NodeState, ReplicaStates
@@ -30,18 +30,18 @@ def leader(**more) -> NodeState:
     return NodeState(replicas=ReplicaStates(leads=[*GROUPS], **more))
 
 
-def judged(away=None, groups=GROUPS, **states) -> verdict.Health:
+def judged(away=None, groups=GROUPS, **states) -> verdict.ClusterHealth:
     states = {"a": leader(), "b": NodeState(), "c": NodeState()} | states
     return finish(verdict.assess(groups, states, away))
 
 
-def safe(health: verdict.Health) -> str:
+def safe(health: verdict.ClusterHealth) -> str:
     return "".join(name for name in health.nodes if not health.stop_risks(name))
 
 
 def test_any_node_of_a_healthy_cluster_may_stop() -> None:
     health = judged()
-    assert (health.leaderless, health.unsound, health.unchecked) == ([], {}, [])
+    assert (health.leaderless, health.unhealthy_replicas, health.unchecked) == ([], {}, [])
     assert health.nodes == {"a": [], "b": [], "c": []}
     assert safe(health) == "abc"
 
@@ -50,11 +50,11 @@ def test_any_node_of_a_healthy_cluster_may_stop() -> None:
 @pytest.mark.parametrize("kind", sorted({*state.KINDS, "unknown"} - {state.LEADERLESS}))
 def test_a_faulty_replica_is_a_problem_and_no_stop_relies_on_it(number: int, kind: str) -> None:
     health = judged(b=NodeState(replicas=ReplicaStates({number: Fault(kind, "why")})))
-    (text,) = health.texts("b")
+    (text,) = health.problem_texts("b")
     assert NAMES[number] in text
     assert text.endswith(": why")
-    assert health.texts("a") == health.texts("c") == []
-    assert health.unsound == {number: {"b": kind}}
+    assert health.problem_texts("a") == health.problem_texts("c") == []
+    assert health.unhealthy_replicas == {number: {"b": kind}}
     assert safe(health) == "b"
     assert health.stop_risks("c")[0].startswith(
         f"{NAMES[number]} would have no up-to-date majority"
@@ -74,13 +74,13 @@ def test_a_faulty_replica_is_a_problem_and_no_stop_relies_on_it(number: int, kin
 )
 def test_no_stop_relies_on_a_faulty_node(broken: NodeState | str) -> None:
     health = judged(b=broken)
-    assert [len(health.texts(name)) for name in "abc"] == [0, 1, 0]
+    assert [len(health.problem_texts(name)) for name in "abc"] == [0, 1, 0]
     assert safe(health) == "b"
 
 
 def test_a_short_lag_prevents_a_stop_and_a_long_one_is_a_problem() -> None:
     health = judged(a=leader(behind={0: {"b": 1.0}}))
-    assert (health.texts("b"), safe(health)) == ([], "b")
+    assert (health.problem_texts("b"), safe(health)) == ([], "b")
     lags = leader(behind={0: {"b": state.LAGGING_S}})
     assert judged(a=lags).texts("b") == ["it lags behind the leader of shard 0"]
     assert [verdict.lagging(name, [lags]) for name in "abc"] == [[], [0], []]
@@ -91,7 +91,7 @@ def test_no_stop_relies_on_a_replica_that_its_leader_cannot_reach() -> None:
     cut = msgspec.structs.replace(leader(), unreachable={"b": "timed out"})
     assert safe(judged(a=cut)) == "b"
     unled = NodeState(replicas=ReplicaStates({0: Fault(state.LEADERLESS)}))
-    assert judged(a=cut, b=unled).unsound == {0: {"b": state.LEADERLESS}}
+    assert judged(a=cut, b=unled).unhealthy_replicas == {0: {"b": state.LEADERLESS}}
 
 
 def test_without_a_leader_no_stop_is_safe() -> None:
@@ -155,14 +155,15 @@ def probes(of) -> list[bool]:
 
 def test_refused_writes_fail_the_check_but_not_the_probe_of_a_balancer() -> None:
     full = status("b", ReplicaStates(), memory_full=True, memory_bytes_max=1)
-    seen = watch.merged(CONFIG, answers(b=full))
-    assert "-OOM" in watch.problems(seen)[0]
-    assert watch.is_serving(seen)
+    seen = collect.merge_statuses(CONFIG, answers(b=full))
+    assert "-OOM" in collect.problems(seen)[0]
+    assert collect.is_serving(seen)
     assert probes(full) == [True, True, False]
     # The disks of other nodes are full.
     refusing = status("b", ReplicaStates(), no_room=[0], memory_full=False, refuses_writes=True)
     assert (
-        "no majority has disk space" in watch.problems(watch.merged(CONFIG, answers(b=refusing)))[0]
+        "no majority has disk space"
+        in collect.problems(collect.merge_statuses(CONFIG, answers(b=refusing)))[0]
     )
     assert probes(refusing) == [True, True, True]
 
@@ -185,21 +186,23 @@ def test_a_service_fails_the_probe_only_where_its_replica_is_at_fault(number: in
 def test_the_status_tells_of_the_map() -> None:
     config = dataclasses.replace(CONFIG, epoch=1)
     unled = ReplicaStates({SHARDS_MAX: Fault(state.LEADERLESS)})
-    seen = watch.merged(config, answers(b=status("b", unled)))
-    assert watch.problems(seen) == ["no leader for the map"]
+    seen = collect.merge_statuses(config, answers(b=status("b", unled)))
+    assert collect.problems(seen) == ["no leader for the map"]
     # An older release does not say whether it leads the map.
-    assert not watch.problems(watch.merged(config, answers(b=status("b", unled), c=status("c"))))
+    assert not collect.problems(
+        collect.merge_statuses(config, answers(b=status("b", unled), c=status("c")))
+    )
 
 
 def test_an_older_release_is_judged_by_what_it_reports() -> None:
     older = {name: status(name) for name in "abc"}
-    assert watch.problems(watch.merged(CONFIG, older)) == []
+    assert collect.problems(collect.merge_statuses(CONFIG, older)) == []
     for changes, words in (
         ({"b": status("b", shard={"failed": ""})}, "b: shard 0 failed"),
         ({"a": status("a", shard={"lag": {"b": 5000}})}, "b: it lags behind the leader of shard 0"),
         ({"b": status("b", refuses_writes=True)}, "b: writes that add data are refused with -OOM"),
     ):
-        (found,) = watch.problems(watch.merged(CONFIG, older | changes))
+        (found,) = collect.problems(collect.merge_statuses(CONFIG, older | changes))
         assert found.startswith(words)
 
 
@@ -211,7 +214,7 @@ def test_the_console_shows_no_shard_as_whole_while_a_replica_is_missing() -> Non
 
 def test_the_lag_of_a_dead_node_is_not_the_whole_log() -> None:
     given = answers(a=status("a", shard={"lag": {"b": 900, "c": 2}}), b="connection refused")
-    assert watch.merged(CONFIG, given)["shards"][0]["lag"] == {"c": 2}
+    assert collect.merge_statuses(CONFIG, given)["shards"][0]["lag"] == {"c": 2}
     now = finish(overview.summary(CONFIG, given, {}, set(), None))
     assert [node["lag"] for node in now["nodes"]] == [0, None, 2]
 

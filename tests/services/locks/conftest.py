@@ -5,14 +5,14 @@ from collections.abc import Iterator
 import pytest
 from services.locks.lone import Client, Lone, apply, contents, restored
 
-from ringleader.services.locks.machine import Machine
+from ringleader.services.locks.machine import CellStateMachine
 
 
 @pytest.fixture
 def lone() -> Iterator[Lone]:
     """After each test, both its log and its snapshot must give the same state again."""
     yield (lone := Lone())
-    apply(replica := Machine(), *lone.log)
+    apply(replica := CellStateMachine(), *lone.log)
     assert replica.snapshot() == lone.machine.snapshot()
     assert contents(restored(replica.snapshot()).tree) == lone.contents()
 

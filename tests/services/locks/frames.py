@@ -7,11 +7,11 @@ from random import Random
 
 from ringleader.locks import jute
 from ringleader.locks.jute import INT, LONG, Op
-from ringleader.services.locks import acl as rights
+from ringleader.services.locks.acl import digest
 
 #: The modes of `create`.
 EPHEMERAL, SEQUENTIAL, CLAIM, CONTAINER, TTL = 1, 2, 3, 4, 5
-ANN = rights.digest(b"ann:secret").decode()
+ANN = digest(b"ann:secret").decode()
 
 
 def pack(*fields: bool | int | str | bytes | None) -> bytes:
@@ -24,7 +24,7 @@ def pack(*fields: bool | int | str | bytes | None) -> bytes:
     return b"".join(packed)
 
 
-def greeting(
+def command(
     session: int = 0,
     password: bytes = bytes(16),
     *,

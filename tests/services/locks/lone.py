@@ -15,22 +15,22 @@ from ringleader.locks import jute
 from ringleader.locks.jute import Code, Op, Reader, Stat, Xid
 from ringleader.services.locks import commands as c
 from ringleader.services.locks.cell import Cell
-from ringleader.services.locks.group import Settings
-from ringleader.services.locks.machine import Machine
-from ringleader.services.locks.tree import Tree
+from ringleader.services.locks.group import CellSettings
+from ringleader.services.locks.machine import CellStateMachine
+from ringleader.services.locks.tree import DataTree
 
 
-def apply(machine: Machine, *batches: bytes) -> None:
+def apply(machine: CellStateMachine, *batches: bytes) -> None:
     machine.apply(SimpleNamespace(commands=lambda: batches))
 
 
-def restored(snapshot: bytes) -> Machine:
-    machine = Machine()
+def restored(snapshot: bytes) -> CellStateMachine:
+    machine = CellStateMachine()
     machine.restore(BytesSource(snapshot))
     return machine
 
 
-def contents(tree: Tree) -> dict[str, object]:
+def contents(tree: DataTree) -> dict[str, object]:
     """A copy of the znodes and of all indexes, in no order."""
     fields = {key: value for key, value in vars(tree).items() if key not in ("zxid", "now")}
 
@@ -51,10 +51,10 @@ class Lone:
         self.is_stuck = False
         self.log: list[bytes] = []
         self.clients: list[Client] = []
-        self.machine = Machine()
+        self.machine = CellStateMachine()
         self._proposed: list[c.Command] = []
         self._lost: tuple[type, ...] = ()
-        own = Settings(name="a", replicas=("a",), random=Random(seed).randbytes, **settings)
+        own = CellSettings(name="a", replicas=("a",), random=Random(seed).randbytes, **settings)
         self.cell = Cell(own, self.machine, self)
         self.settle()
 
@@ -120,7 +120,7 @@ class Lone:
             self.seconds += 1 / 8
             for client in self.clients:
                 if client.session and not (client.is_silent or client.is_closed):
-                    client.speaker.feed(jute.buffer(frames.pack(Xid.PING, Op.PING)))
+                    client.connection.feed(jute.buffer(frames.pack(Xid.PING, Op.PING)))
             self.settle()
 
     def expire(self, client: Client) -> None:
@@ -132,9 +132,9 @@ class Lone:
             self.wait(1 / 8)
         raise AssertionError("the session does not expire")
 
-    def connect(self, *session: Any, who: bytes = b"ip:127.0.0.1", **greeting: Any) -> Client:
+    def connect(self, *session: Any, who: bytes = b"ip:127.0.0.1", **command: Any) -> Client:
         client = Client(self, who)
-        client.feed(frames.greeting(*session, **greeting))
+        client.feed(frames.command(*session, **command))
         if client.received:
             reader = client.frame()
             _, client.timeout_ms, client.session = reader.record(jute.CONNECTED)
@@ -163,7 +163,9 @@ class Client:
         self.password = b""
         self.is_read_only: bool | None = None
         self._events: list[tuple[int, str]] = []
-        self.speaker = lone.cell.accept(self, (who,), f"{who[3:].decode()}:{len(lone.clients) + 1}")
+        self.connection = lone.cell.accept(
+            self, (who,), f"{who[3:].decode()}:{len(lone.clients) + 1}"
+        )
         lone.clients.append(self)
 
     def write(self, data: bytes) -> None:
@@ -181,12 +183,12 @@ class Client:
 
     def close(self) -> None:
         self.is_closed = True
-        self.speaker.close()
+        self.connection.close()
 
     abort = close
 
     def feed(self, data: bytes) -> None:
-        self.speaker.feed(data)
+        self.connection.feed(data)
         self.lone.settle()
 
     def send(self, *requests: bytes) -> None:

@@ -14,8 +14,8 @@ from ringleader.errors import FormatError
 from ringleader.locks.jute import Event, Op
 from ringleader.services.locks import commands as c
 from ringleader.services.locks import pieces
-from ringleader.services.locks.machine import Machine
-from ringleader.services.locks.throttler import Gate
+from ringleader.services.locks.machine import CellStateMachine
+from ringleader.services.locks.throttler import RequestThrottler
 
 
 def fill(client: Client, count: int, mode: int = 0) -> None:
@@ -53,7 +53,7 @@ def test_a_snapshot_of_any_other_length_is_refused(lone: Lone, ann: Client) -> N
 def test_a_restore_shows_no_half_state(lone: Lone, ann: Client) -> None:
     fill(ann, 3000, f.EPHEMERAL)
     ann.do(f.put("/d", bytes(2**20)))
-    machine = Machine()
+    machine = CellStateMachine()
     sizes = [
         len(machine.tree.nodes) for _ in machine.restoring(BytesSource(lone.machine.snapshot()))
     ]
@@ -65,28 +65,28 @@ def test_a_restore_shows_no_half_state(lone: Lone, ann: Client) -> None:
 def test_heavy_commands_enter_the_log_one_by_one(lone: Lone, ann: Client) -> None:
     fill(ann, 1000, f.EPHEMERAL)
     log: list[c.Command] = []
-    gate = Gate(lone.machine, lambda command: log.append(command) or len(log))
+    throttler = RequestThrottler(lone.machine, lambda command: log.append(command) or len(log))
     multis = [c.Write(90, n, (), c.Multi([c.Check(b"/", -1)] * 600)) for n in range(3)]
-    small, expiry = c.Write(91, 1, (), c.Check(b"/", -1)), c.Expire(ann.speaker.attachment, 1)
-    gate.add([*multis, small, expiry])
+    small, expiry = c.Write(91, 1, (), c.Check(b"/", -1)), c.Expire(ann.connection.attachment, 1)
+    throttler.add([*multis, small, expiry])
     done = 0
     for flight in ([multis[0]], [multis[1], small], [expiry], [multis[2]], []):
         assert log[done:] == flight
-        gate.settle(done := len(log))
+        throttler.release(done := len(log))
 
 
 def test_a_copy_of_a_connect_is_dropped_while_the_first_is_in_flight(lone: Lone) -> None:
     log: list[c.Command] = []
-    gate = Gate(lone.machine, lambda command: log.append(command) or len(log))
+    throttler = RequestThrottler(lone.machine, lambda command: log.append(command) or len(log))
     new, moved, moved_on = (
         c.Open(b"a", "n1", b"secret", 4000),
         c.Attach(b"b", "n1", b"secret", 7, 1),
         c.Attach(b"b", "n1", b"secret", 7, 2),
     )
-    gate.add([new, moved, new, moved, moved_on])
+    throttler.add([new, moved, new, moved, moved_on])
     assert log == [new, moved, moved_on]
-    gate.settle(1)  # the outcome may be that it was lost
-    gate.add([new, moved])
+    throttler.release(1)  # the outcome may be that it was lost
+    throttler.add([new, moved])
     assert log[3:] == [new]
 
 
@@ -95,7 +95,7 @@ def test_long_listings(lone: Lone, ann: Client) -> None:
     assert ann.names("/d") == sorted(map(str, range(2500)))
     lone.is_stuck = True
     ann.send(f.put("/"), f.ls("/d"), f.ls("/d"))
-    assert len(ann.speaker._started) == 1
+    assert len(ann.connection._started) == 1
     lone.is_stuck = False
     lone.settle()
     assert len(ann.replies()) == 3
@@ -106,7 +106,7 @@ def test_many_events_for_many_clients(lone: Lone, ann: Client) -> None:
     for each in clients:
         each.do(f.pack(Op.ADD_WATCH, "/", 1))
     lone.cell.watches.fire([(Event.CREATED, b"/%d" % n, b"") for n in range(50)])
-    assert len(clients[0].speaker.stream._ready) == 1
+    assert len(clients[0].connection.stream._ready) == 1
     lone.cell.flush()
     assert sum(not each.received for each in clients) == 9
     lone.settle()

@@ -76,7 +76,7 @@ def test_a_ping_waits_until_the_recorded_deadline_is_removed(lone: Lone) -> None
     late = lone.connect(timeout_ms=10_000)
     late.is_silent = True
     lone.wait(6)
-    assert list(lone.machine.recorded.deadlines) == [late.speaker.attachment]
+    assert list(lone.machine.recorded.deadlines) == [late.connection.attachment]
     with lone.losing(c.Checkpoint):
         late.ping()
         lone.wait(3 / 8)

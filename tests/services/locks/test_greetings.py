@@ -40,7 +40,7 @@ def test_a_late_expiry_is_void(lone: Lone, ann: Client, bob: Client) -> None:
     back = lone.connect(ann.session, ann.password)
     lone.term = 2
     lone.settle()
-    lone.propose([c.Expire(ann.speaker.attachment, 2), c.Expire(bob.speaker.attachment, 1)])
+    lone.propose([c.Expire(ann.connection.attachment, 2), c.Expire(bob.connection.attachment, 1)])
     back.do(f.put("/"))
     bob.do(f.put("/"))
 
@@ -51,11 +51,11 @@ def test_no_ping_is_answered_while_an_expiry_is_on_its_way(
     proposed: list[c.Command] = []
     propose = lone.propose
     monkeypatch.setattr(lone, "propose", lambda some: (proposed.extend(some), propose(some)))
-    ann.speaker.pings.until_s += 60  # as on a node whose clock is slow
+    ann.connection.pings.until_s += 60  # as on a node whose clock is slow
     ann.is_silent = True
     with lone.losing(c.Expire):
         lone.wait(3)
-        assert c.Expire(ann.speaker.attachment, 1) in proposed
+        assert c.Expire(ann.connection.attachment, 1) in proposed
         ann.is_silent = False
         lone.wait(1 / 4)
     assert (ann.is_closed, ann.received) == (False, b"")
@@ -191,11 +191,11 @@ def test_stat_has_the_lines_of_zookeeper_and_mntr_has_latencies(lone: Lone, bob:
 
 def test_the_leader_knows_which_nodes_have_no_clients(lone: Lone) -> None:
     lone.wait(0.25)
-    assert lone.cell.unused == {"a"}
+    assert lone.cell.nodes_without_clients == {"a"}
     ann = lone.connect()
-    assert not lone.cell.unused, "at once, or the client would wait for a heartbeat"
+    assert not lone.cell.nodes_without_clients, "at once, or the client would wait for a heartbeat"
     lone.wait(1)
-    assert not lone.cell.unused
-    ann.speaker.close()
+    assert not lone.cell.nodes_without_clients
+    ann.connection.close()
     lone.wait(0.25)
-    assert lone.cell.unused == {"a"}
+    assert lone.cell.nodes_without_clients == {"a"}

@@ -6,12 +6,12 @@ from typing import Any
 
 from services.locks.lone import Lone
 
-from ringleader.services.locks import acl as rights
+from ringleader.services.locks.acl import READ, encode
 from ringleader.services.locks.commands import EPHEMERAL, PLACEHOLDER
-from ringleader.services.locks.listing import CLAIMS_SHOWN, LOCKS_SHOWN, Survey, survey
+from ringleader.services.locks.listing import CLAIMS_SHOWN, LOCKS_SHOWN, LockListing, list_locks
 from ringleader.services.locks.tree import Znode
 
-PRIVATE = rights.encode([(rights.READ, b"digest", b"owner:x")])
+PRIVATE = encode([(READ, b"digest", b"owner:x")])
 
 
 def add(lone: Lone, path: bytes, data: bytes = b"", acl: bytes = b"", **fields: Any) -> None:
@@ -24,8 +24,8 @@ def claim(lone: Lone, lock: bytes, number: int, who: bytes = b"", acl: bytes = b
     add(lone, b"%b/x__lock__%010d" % (lock, number), who, acl, kind=EPHEMERAL, owner=number + 1)
 
 
-def surveyed(lone: Lone, part: bytes = b"", between: Any = lambda: None) -> Survey:
-    steps = survey(lone.machine, lone.cell.tracker, part)
+def surveyed(lone: Lone, part: bytes = b"", between: Any = lambda: None) -> LockListing:
+    steps = list_locks(lone.machine, lone.cell.tracker, part)
     try:
         while True:
             next(steps)
@@ -55,12 +55,12 @@ def test_acls_hide_locks_also_from_a_search() -> None:
     claim(lone, b"/open", 2, b"secret", PRIVATE)
     seen = surveyed(lone)
     assert [(it.path, it.claims[0].who) for it in seen.locks] == [("/open", "")]
-    nothing = Survey([], 0, 2, [], 0, True, lone.time_ms())
+    nothing = LockListing([], 0, 2, [], 0, True, lone.time_ms())
     assert surveyed(lone, b"shut") == surveyed(lone, b"other") == nothing
 
 
 def test_locks_that_the_password_opens_are_shown() -> None:
-    lone, acl = Lone(), rights.encode([(31, b"digest", b"default:*")])
+    lone, acl = Lone(), encode([(31, b"digest", b"default:*")])
     add(lone, b"/a", acl=acl), claim(lone, b"/a", 0, b"me", acl)
     assert [(it.path, it.claims[0].who) for it in surveyed(lone).locks] == [("/a", "me")]
 

@@ -22,7 +22,7 @@ def logged_in(lone: Lone, credential: str = "default:sesame") -> Client:
 
 
 def set_password(lone: Lone, password: bytes) -> None:
-    lone.cell.floor.settings = replace(lone.cell.floor.settings, password=password)
+    lone.cell.shared.settings = replace(lone.cell.shared.settings, password=password)
 
 
 @pytest.mark.parametrize("who", ["auth:", DIGEST])

@@ -18,7 +18,7 @@ from ringleader.errors import FormatError
 from ringleader.locks import jute
 from ringleader.locks.jute import Code, Op
 from ringleader.services.locks import commands as c
-from ringleader.services.locks.machine import Machine
+from ringleader.services.locks.machine import CellStateMachine
 
 VECTORS = json.loads((Path(__file__).parents[2] / "vectors/cell.json").read_text("utf-8"))
 SNAPSHOT = bytes.fromhex(VECTORS["snapshot"])
@@ -44,7 +44,7 @@ def opened(snapshot: bytes = SNAPSHOT) -> Lone:
 
 @pytest.mark.parametrize("source", ["log", "snapshot"])
 def test_what_the_first_release_stored(source: str) -> None:
-    apply(replica := Machine(), *BATCHES)
+    apply(replica := CellStateMachine(), *BATCHES)
     assert replica.snapshot() == restored(SNAPSHOT).snapshot()
     lone = opened(replica.snapshot() if source == "log" else SNAPSHOT)
     assert lone.machine.writes.bounds == c.Bounds(
@@ -64,16 +64,18 @@ def test_what_the_first_release_stored(source: str) -> None:
 
 def test_what_the_first_release_sends() -> None:
     assert [c.decode(c.MESSAGE, each) for each in MESSAGES[1:]] == [
-        c.News(round=1, attachments=[2]),
-        c.Confirmed(round=1, zxid=2, refused=[3]),
-        c.Dropped(sessions={1: 2}),
+        c.SessionHeartbeat(round=1, attachments=[2]),
+        c.HeartbeatAck(round=1, zxid=2, refused=[3]),
+        c.InvalidationAck(sessions={1: 2}),
     ]
 
 
 def test_what_level_5_stores_and_sends() -> None:
-    apply(replica := Machine(), *BATCHES_5)
+    apply(replica := CellStateMachine(), *BATCHES_5)
     assert replica.snapshot() == restored(SNAPSHOT_5).snapshot()
-    assert c.decode(c.MESSAGE, bytes.fromhex(LEVEL_5["news"])) == c.News(1, [2], True, [3])
+    assert c.decode(c.MESSAGE, bytes.fromhex(LEVEL_5["news"])) == c.SessionHeartbeat(
+        1, [2], True, [3]
+    )
     (lone := Lone(seed=2)).machine.restore(BytesSource(SNAPSHOT_5))
     lone.restart()
     machine = lone.machine
@@ -180,7 +182,7 @@ def test_damaged_frames(seed: int) -> None:
     for _ in range(300):
         requests = [f.random_request(random, names) for _ in range(6)]
         requests.insert(random.randrange(6), random.choice(rare))
-        bodies = [f.greeting()[4:], *(f.pack(1) + each for each in requests)]
+        bodies = [f.command()[4:], *(f.pack(1) + each for each in requests)]
         data = b"".join(
             jute.buffer(torn(random, each) if random.random() < 0.2 else each) for each in bodies
         )
@@ -190,12 +192,14 @@ def test_damaged_frames(seed: int) -> None:
         client.feed(data[cut:])
         client.close()
     other.do(f.put("/zookeeper"))
-    assert list(lone.cell.floor.speakers) == [other.speaker]
+    assert list(lone.cell.shared.connections) == [other.connection]
     assert not lone.cell.watches.by_path
     use_up(lone)
 
 
 def test_a_write_that_its_connection_never_sent(lone: Lone, ann: Client, bob: Client) -> None:
-    lone.cell.receive("b", c.Do([c.Write(ann.speaker.attachment, 1, (), c.Check(b"/", -1))]))
+    lone.cell.receive(
+        "b", c.Forward([c.Write(ann.connection.attachment, 1, (), c.Check(b"/", -1))])
+    )
     bob.do(f.put("/"))
     assert ann.is_closed

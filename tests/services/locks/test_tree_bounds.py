@@ -19,14 +19,14 @@ def refused(
     client: Client, request: bytes, code: int | None = Code.BAD_ARGUMENTS, counts: int = 1
 ) -> None:
     """None: the connection is closed.  `counts` is how many counters grow."""
-    lone, floor = client.lone, client.lone.cell.floor
+    lone, shared = client.lone, client.lone.cell.shared
     other = lone.connect()
     before = lone.contents(), lone.cell.watches.count
-    counted = (floor.refused + floor.closed).total()
+    counted = (shared.refused + shared.closed).total()
     assert client.code(request) == code
     assert client.is_closed == (code is None)
     assert (lone.contents(), lone.cell.watches.count) == before
-    assert (floor.refused + floor.closed).total() == counted + counts
+    assert (shared.refused + shared.closed).total() == counted + counts
     other.do(f.put("/"), f.get("/"))
 
 
@@ -155,7 +155,7 @@ def test_sessions() -> None:
     lone = Lone(bounds=c.Bounds(sessions_max=1))
     first, second = lone.connect(), lone.connect()
     assert (second.is_closed, second.password) == (True, b"")
-    assert lone.cell.floor.refused == {"locks.sessions_max": 1}
+    assert lone.cell.shared.refused == {"locks.sessions_max": 1}
     lone.connect(first.session, first.password).do(f.put("/"), f.pack(Op.CLOSE))
     assert lone.connect().has("/")
 
@@ -163,7 +163,7 @@ def test_sessions() -> None:
 def test_unanswered_requests(lone: Lone, ann: Client, bob: Client) -> None:
     lone.is_stuck = True
     ann.send(*[f.put("/")] * 1100)
-    assert (ann.is_paused, lone.cell.floor.requests) == (True, 1000)
+    assert (ann.is_paused, lone.cell.shared.requests) == (True, 1000)
     assert bob.stat("/").version == 0
     lone.is_stuck = False
     lone.settle()

@@ -29,7 +29,7 @@ def test_watches_stay_within_the_memory_for_clients() -> None:
     tracemalloc.stop()
     assert codes == [Code.OK] * 4 + [Code.BAD_ARGUMENTS] * 4
     assert used / 2 < lone.cell.watches.memory_bytes / 1.5 < used < 2**21
-    assert lone.cell.floor.refused == {"limits.clients_bytes_max": 4}
+    assert lone.cell.shared.refused == {"limits.clients_bytes_max": 4}
     for client in clients:
         client.close()
     lone.settle()
@@ -63,7 +63,7 @@ def test_requests_that_are_under_way_together_share_the_room() -> None:
     clients = [lone.connect() for _ in range(4)]
     for number, client in enumerate(clients):
         body = f.set_watches(0, [], names(number, 2500), [])
-        client.speaker.feed(jute.buffer(f.pack(1) + body))
+        client.connection.feed(jute.buffer(f.pack(1) + body))
     lone.settle()
     assert lone.cell.watches.count == 2500
 

@@ -83,6 +83,6 @@ def test_after_a_reconnect_missed_changes_fire(lone: Lone, ann: Client, bob: Cli
 def test_others_go_on_during_a_long_set_watches(ann: Client, bob: Client) -> None:
     request = f.set_watches(0, [], [f"/{n:0400}" for n in range(5000)], [])
     assert len(request) > limits.CELL_REQUEST_BYTES_MAX
-    ann.speaker.feed(jute.buffer(f.pack(1) + request))
+    ann.connection.feed(jute.buffer(f.pack(1) + request))
     bob.do(f.create(path := f"/{7:0400}"))
     assert ann.received == jute.event(CREATED, path.encode()) + jute.reply(1, bob.zxid)

@@ -31,7 +31,7 @@ def test_a_refused_request_changes_nothing(lone: Lone, ann: Client) -> None:
     ann.do(f.create("/a"), f.create("/a/e", mode=f.EPHEMERAL))
     before = lone.contents()
     invalid = ("", "a", "/a/", "//a", "/a/.", "/../a", "/\0", "/\x7f", "/\ue000", b"/\xff")
-    strangers = ("world:all", "digest:ann", "ip:home", "x509:ann", "sasl:ann", "auth:")
+    unauthenticated = ("world:all", "digest:ann", "ip:home", "x509:ann", "sasl:ann", "auth:")
     for code, requests in {
         Code.NO_NODE: [f.create("/b/c"), f.put("/b"), f.delete("/b"), f.get("/b"), f.ls("/b")],
         Code.NODE_EXISTS: [f.create("/a"), f.create("/"), f.create("/ringleader")],
@@ -49,7 +49,7 @@ def test_a_refused_request_changes_nothing(lone: Lone, ann: Client) -> None:
             f.create("/b", mode=7),
             f.pack(Op.ADD_WATCH, "/a", 7),
         ],
-        Code.INVALID_ACL: [f.set_acl("/a", f.acl((31, who))) for who in strangers],
+        Code.INVALID_ACL: [f.set_acl("/a", f.acl((31, who))) for who in unauthenticated],
         Code.UNIMPLEMENTED: [f.pack(op) for op in (20, 102, 999)],
         Code.RECONFIG_DISABLED: [f.pack(Op.RECONFIG)],
     }.items():

@@ -37,7 +37,7 @@ from ringleader.errors import LocalClusterError
 from ringleader.hashing import redis_slot
 from ringleader.node import local
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.monitor.watch import is_serving, watch
+from ringleader.runtime.monitor.collect import collect_status, is_serving
 
 DCS = ("eu", "us", "ap")
 HOME = "eu"  #: the leaders' datacenter, which is killed
@@ -184,7 +184,7 @@ def _wait_until(cluster: local.LocalCluster, what: str, is_so: Callable[[], bool
 
 
 def _is_led_from_home(config: ClusterConfig) -> bool:
-    seen = asyncio.run(watch(config))
+    seen = asyncio.run(collect_status(config))
     dc_of = {node["name"]: node["dc"] for node in seen["nodes"]}
     return is_serving(seen) and all(dc_of.get(shard["leader"]) == HOME for shard in seen["shards"])
 

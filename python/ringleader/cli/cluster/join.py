@@ -141,7 +141,7 @@ def _join(
     joining.check_ports(bind or host, ports)
     nodes = (NodeConfig(name, "", "", host, 0, 0, 0),)
     alone = ClusterConfig(name="", shards=1, replicas=1, nodes=nodes, tls=tls)
-    if faults := certificates.examined(alone, name).faults:
+    if faults := certificates.check_certificate(alone, name).faults:
         raise SettingError("\n".join(faults))
     with durable.removed_if_empty(folder), working("joining"):
         welcome = newcomer.apply(folder, host, ports)

@@ -99,7 +99,7 @@ def serve(
     if check:
         written, config = config, at_start(config, name, data)
         node = config.node(name)
-        found = certificates.examined(config, name)
+        found = certificates.check_certificate(config, name)
         if faults := found.fatal + found.faults:
             raise ClusterFileError("\n".join(faults))
         if (data / identity.FILE_NAME).exists():

@@ -65,7 +65,7 @@ def status(
 
     from ringleader.cli.cluster.finding import cluster_of
     from ringleader.node import local
-    from ringleader.runtime.monitor.watch import is_serving, problems, watch
+    from ringleader.runtime.monitor.collect import collect_status, is_serving, problems
 
     directory = cluster_directory(directory, file)
     config = cluster_of(directory, file, read_only=True)
@@ -73,7 +73,7 @@ def status(
     end_s = time.monotonic() + (wait_s or 0)
     with working("waiting for the cluster", seconds=wait_s or seconds, at_most=True):
         while True:
-            seen = asyncio.run(watch(config, pids=pids, seconds=seconds))
+            seen = asyncio.run(collect_status(config, pids=pids, seconds=seconds))
             is_well = not problems(seen) if check else is_serving(seen)
             if is_well or time.monotonic() >= end_s:
                 break
@@ -89,8 +89,8 @@ def status(
 
 
 def show(out: Console, seen: dict[str, Any]) -> None:
-    """Print the result of `watch`, beginning with what is wrong."""
-    from ringleader.runtime.monitor.watch import problems
+    """Print the result of `collect_status`, beginning with what is wrong."""
+    from ringleader.runtime.monitor.collect import problems
 
     lines = [(words, "red") for words in problems(seen)]
     for node in seen["nodes"]:

@@ -193,7 +193,7 @@ class _signals_interrupt(contextlib.ContextDecorator):
 async def _run(out: Console, cluster: LocalCluster, start: StartAttempt, as_json: bool) -> int:
     """Wait until the cluster is ready, then show its status until interrupted."""
     from ringleader.cli.cluster.finding import current_config
-    from ringleader.runtime.monitor.watch import is_serving, problems, watch
+    from ringleader.runtime.monitor.collect import collect_status, is_serving, problems
 
     config = current_config(cluster.config)
     begun = time.monotonic()
@@ -203,7 +203,7 @@ async def _run(out: Console, cluster: LocalCluster, start: StartAttempt, as_json
     )
     with working("starting the nodes"):
         while not (ended := cluster.ended()):
-            seen = await watch(config, pids=cluster.pids())
+            seen = await collect_status(config, pids=cluster.pids())
             if is_serving(seen) or time.monotonic() - begun > START_SECONDS:
                 break
             await asyncio.sleep(0.1)
@@ -256,7 +256,7 @@ async def _watch(
     from rich.live import Live
 
     from ringleader.cli.cluster.finding import current_config
-    from ringleader.runtime.monitor.watch import is_serving, watch
+    from ringleader.runtime.monitor.collect import collect_status, is_serving
 
     told: set[str] = set()
     was_ready = is_serving(seen)
@@ -281,7 +281,7 @@ async def _watch(
             if live is None and was_ready:
                 continue
             probes.config = current_config(cluster.config)  # nodes come and go
-            seen = await watch(probes.config, pids=cluster.pids(), seconds=REFRESH_SECONDS)
+            seen = await collect_status(probes.config, pids=cluster.pids(), seconds=REFRESH_SECONDS)
             if not was_ready and is_serving(seen):
                 was_ready = start.is_kept = True
                 out.print("The problems have ended: all nodes serve now.")

@@ -49,16 +49,16 @@ def upgrade(
     finish = finish and not dry_run
     from ringleader.cli.cluster.finding import cluster_of
     from ringleader.cli.tables import console
-    from ringleader.runtime.monitor.watch import watch
+    from ringleader.runtime.monitor.collect import collect_status
 
     with refusals(as_json=as_json), working("asking the nodes"):
         config = cluster_of(cluster_directory(directory, file), file, secrets=finish)
-        seen = asyncio.run(watch(config))
+        seen = asyncio.run(collect_status(config))
         newest = max((node["knows"] or 0 for node in seen["nodes"]), default=0)
         reasons = missing(seen, newest)
         if not reasons and not is_active(seen, newest) and finish:
             reasons = asyncio.run(_finish(config, newest))
-            seen = asyncio.run(watch(config))
+            seen = asyncio.run(collect_status(config))
     is_done = not reasons and is_active(seen, newest)
     if is_done:
         words = f"Level {newest} is in force on all nodes."
@@ -81,7 +81,7 @@ def upgrade(
 
 def next_to_restart(seen: dict[str, Any], newest: int) -> str | None:
     """The node of an older level that leads least, if no group is a leader or a voter short."""
-    from ringleader.runtime.monitor.watch import is_serving
+    from ringleader.runtime.monitor.collect import is_serving
 
     if not is_serving(seen):
         return None
@@ -130,7 +130,7 @@ async def _finish(config: ClusterConfig, level: int) -> list[str]:
         RingleaderError: the node refused.
         OSError: no node can be reached.
     """
-    from ringleader.runtime.monitor.watch import watch
+    from ringleader.runtime.monitor.collect import collect_status
 
     error: OSError = OSError("the cluster has no nodes")
     for node in config.nodes:
@@ -143,7 +143,7 @@ async def _finish(config: ClusterConfig, level: int) -> list[str]:
     else:
         raise error
     until = time.monotonic() + SPREAD_SECONDS
-    while not is_active(seen := await watch(config), level):
+    while not is_active(seen := await collect_status(config), level):
         if time.monotonic() > until:
             return [
                 f"{each['name']} has not reported the new level yet"

@@ -12,7 +12,7 @@ from typing import Any
 import click
 
 from ringleader.cli.as_json import json_option, json_text, print_json
-from ringleader.cli.locks.options import Connect, finds_cell
+from ringleader.cli.locks.options import Connector, cell_options
 from ringleader.cli.progress import working
 from ringleader.errors import CellError, OutcomeUnknown, SequencerError, ZnodeNotFound
 from ringleader.limits import CELL_DATA_BYTES_MAX
@@ -44,8 +44,8 @@ def cell() -> None:
 @cell.command()
 @click.argument("path", default="/")
 @json_option
-@finds_cell
-def ls(connect: Connect, path: str, as_json: bool) -> None:
+@cell_options
+def ls(connect: Connector, path: str, as_json: bool) -> None:
     """List the children of a znode."""
     with connect() as client:
         names = client.children(path)
@@ -56,8 +56,8 @@ def ls(connect: Connect, path: str, as_json: bool) -> None:
 @cell.command()
 @click.argument("path")
 @json_option
-@finds_cell
-def get(connect: Connect, path: str, as_json: bool) -> None:
+@cell_options
+def get(connect: Connector, path: str, as_json: bool) -> None:
     """Print the data of a znode; with --json also its metadata."""
     with connect() as client:
         data, stat = client.read(path)
@@ -71,8 +71,8 @@ def get(connect: Connect, path: str, as_json: bool) -> None:
 @click.argument("path")
 @click.argument("data")
 @_version
-@finds_cell
-def set_(connect: Connect, path: str, data: str, version: int | None) -> None:
+@cell_options
+def set_(connect: Connector, path: str, data: str, version: int | None) -> None:
     """Write a znode, or create it.  DATA "-" is standard input."""
     raw = sys.stdin.buffer.read(CELL_DATA_BYTES_MAX + 1) if data == "-" else os.fsencode(data)
     with connect() as client:
@@ -83,8 +83,8 @@ def set_(connect: Connect, path: str, data: str, version: int | None) -> None:
 @click.argument("path")
 @click.option("-r", "--recursive", is_flag=True, help="Also all below it, one after the other.")
 @_version
-@finds_cell
-def rm(connect: Connect, path: str, recursive: bool, version: int | None) -> None:
+@cell_options
+def rm(connect: Connector, path: str, recursive: bool, version: int | None) -> None:
     """Delete a znode."""
     if recursive and (path == "/" or version is not None):
         raise click.UsageError("--recursive takes neither / nor --version.")
@@ -104,8 +104,8 @@ def rm(connect: Connect, path: str, recursive: bool, version: int | None) -> Non
 @click.argument("path")
 @click.option("--count", type=click.IntRange(1), help="End after so many changes.")
 @json_option
-@finds_cell
-def watch(connect: Connect, path: str, count: int | None, as_json: bool) -> None:
+@cell_options
+def watch(connect: Connector, path: str, count: int | None, as_json: bool) -> None:
     """Print a line for each change at or below a path.
 
     "unknown" says that changes may have been missed.
@@ -123,8 +123,8 @@ def watch(connect: Connect, path: str, count: int | None, as_json: bool) -> None
 @cell.command()
 @click.argument("path")
 @json_option
-@finds_cell
-def holders(connect: Connect, path: str, as_json: bool) -> None:
+@cell_options
+def holders(connect: Connector, path: str, as_json: bool) -> None:
     """Show who holds a lock, and who waits for it."""
     with connect() as client:
         queue = client.contenders(path)
@@ -134,8 +134,8 @@ def holders(connect: Connect, path: str, as_json: bool) -> None:
 
 @cell.command()
 @json_option
-@finds_cell
-def sessions(connect: Connect, as_json: bool) -> None:
+@cell_options
+def sessions(connect: Connector, as_json: bool) -> None:
     """Show the sessions of all other clients."""
     with connect(chroot=False) as client:
         try:
@@ -155,9 +155,9 @@ def sessions(connect: Connect, as_json: bool) -> None:
 @click.argument("path", required=False)
 @click.option("--exclusive", is_flag=True, help="Refuse a shared holder.")
 @json_option
-@finds_cell
+@cell_options
 def check(
-    connect: Connect, sequencer: str, path: str | None, exclusive: bool, as_json: bool
+    connect: Connector, sequencer: str, path: str | None, exclusive: bool, as_json: bool
 ) -> None:
     """Exit with 0 if a sequencer holds its lock, else with 1.
 

@@ -10,8 +10,8 @@ from typing import Any
 
 import click
 
-from ringleader.cli.locks.keeper import EXIT_SIGNAL, PASSED_ON, Keeper, on_signals
-from ringleader.cli.locks.options import Connect, duration, finds_cell
+from ringleader.cli.locks.options import Connector, cell_options, duration
+from ringleader.cli.locks.supervisor import EXIT_SIGNAL, PASSED_ON, Supervisor, on_signals
 from ringleader.cli.progress import working
 from ringleader.errors import LockTimeout
 from ringleader.locks.lock import NAMES
@@ -42,9 +42,9 @@ EXIT_TAKEN = 75
     show_default=True,
     help="The library whose locks must respect this one.",
 )
-@finds_cell
+@cell_options
 def lock(
-    connect: Connect,
+    connect: Connector,
     path: str,
     command: tuple[str, ...],
     wait: float | None,
@@ -66,7 +66,7 @@ def lock(
     if not command[0]:
         raise click.UsageError("The command is empty.")
     label = os.fsencode(f"{socket.gethostname()}:{os.getpid()}" if data is None else data)
-    keeper = Keeper(command)
+    supervisor = Supervisor(command)
     on_signals(PASSED_ON, lambda number: sys.exit(EXIT_SIGNAL + number))  # withdraws the claim
     began_s = now()
     with connect(wait=wait) as cell, ExitStack() as stack:
@@ -78,4 +78,4 @@ def lock(
             click.echo(error, err=True)
             cell.close(CLEANUP_S)
             sys.exit(EXIT_TAKEN)
-        sys.exit(keeper.run(held, cell.timeout))
+        sys.exit(supervisor.run(held, cell.timeout))

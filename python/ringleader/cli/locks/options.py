@@ -21,7 +21,7 @@ from ringleader.locks.wire import round_s
 _UNITS = {"ms": 0.001, "s": 1, "": 1, "m": 60, "h": 3600}
 
 
-class Connect(NamedTuple):
+class Connector(NamedTuple):
     """What the options say about the cell.  Call it to open a session."""
 
     hosts: str
@@ -50,8 +50,8 @@ def duration(given: str) -> float:
     return float(parts[1]) * _UNITS[parts[2]]
 
 
-def finds_cell(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the options that name a cell.  The command gets a `Connect` as its first argument."""
+def cell_options(command: Callable[..., None]) -> Callable[..., None]:
+    """Add the options that name a cell.  The command gets a `Connector` as its first argument."""
 
     @dir_option
     @config_option
@@ -92,14 +92,14 @@ def finds_cell(command: Callable[..., None]) -> Callable[..., None]:
             raise click.UsageError(f"--password-env {password_env}: this variable is not set.")
         password = None if password_env is None else os.environ[password_env]
         if hosts is None:
-            hosts, password, ca = _of_cluster(directory, file, password, ca)
+            hosts, password, ca = _from_cluster_file(directory, file, password, ca)
         tls = None if ca is None else _tls(ca)
-        command(Connect(hosts, timeout, password, tls), **others)
+        command(Connector(hosts, timeout, password, tls), **others)
 
     return found
 
 
-def _of_cluster(
+def _from_cluster_file(
     directory: str | None, file: str | None, password: str | None, ca: str | None
 ) -> tuple[str, str | None, str | None]:
     """The hosts of a cluster's cell, and its password and authority unless they are given."""

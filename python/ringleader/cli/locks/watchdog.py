@@ -57,15 +57,15 @@ class Watchdog:
             )
         finally:
             os.close(reader)
-        self._tell(self.mark)
+        self._write_line(self.mark)
 
     def guard(self, pid: int) -> None:
-        self._tell(str(pid))
+        self._write_line(str(pid))
 
     def cancel(self) -> None:
         """The command and its children are gone."""
-        self._tell("cancel")
+        self._write_line("cancel")
 
-    def _tell(self, line: str) -> None:
+    def _write_line(self, line: str) -> None:
         with suppress(BrokenPipeError):
             os.write(self._writer, f"{line}\n".encode())

@@ -34,7 +34,7 @@ from ringleader.node.backup.gather import from_backup
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import identity
 from ringleader.services.locks import commands
-from ringleader.services.locks.machine import Machine, Recorded
+from ringleader.services.locks.machine import CellStateMachine, RecordedDeadlines
 from ringleader.storage import durable, examine
 from ringleader.storage.directory import Directory
 from ringleader.storage.snapshot import Received
@@ -120,13 +120,13 @@ def cell_without_sessions(source: SnapshotSource | None, token: int) -> bytes:
 
     A session that stayed could hold a lock that it has given up since the backup.
     """
-    machine = Machine()
+    machine = CellStateMachine()
     if source is not None:
         machine.restore(source)
     if machine.tree.zxid >= token * ZXIDS_PER_SECOND:
         raise SettingError(f"the token {token} is not newer than that of the last restore")
     machine.tree.zxid, machine.term = token * ZXIDS_PER_SECOND, 0  # terms begin anew
-    machine.recorded = Recorded()  # the new cluster may begin at a lower level
+    machine.recorded = RecordedDeadlines()  # the new cluster may begin at a lower level
     for attachment in sorted(machine.attached):
         machine.run(commands.Expire(attachment, machine.term))
     return machine.snapshot()

@@ -168,7 +168,7 @@ class BackupSource:
 
 def _may_copy(cell: Cell, password: bytes) -> bool:
     """A snapshot ignores ACLs.  So it is for "super"; without that user, only if no ACL is set."""
-    settings = cell.floor.settings
+    settings = cell.shared.settings
     if not settings.super_password:
         return not any(
             node.acl and path != CONFIG for path, node in cell.machine.tree.nodes.items()

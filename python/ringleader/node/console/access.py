@@ -9,7 +9,7 @@ from typing import Final, Literal, NamedTuple
 from urllib.parse import unquote_to_bytes
 
 from ringleader.node.console.interfaces import ConsoleHost
-from ringleader.runtime.monitor.health import Request
+from ringleader.runtime.monitor.health import HttpRequest
 from ringleader.runtime.net.listener import host_of, is_local_connection
 
 #: An address may guess so often at once, and then once in `GUESS_S`.
@@ -49,7 +49,7 @@ class PasswordThrottle:
         self._clear_s[account] = self._clear_s.get(account, self._now_s()) + GUESS_S
 
 
-def password_of(request: Request) -> bytes | None:
+def password_of(request: HttpRequest) -> bytes | None:
     """It comes percent-encoded, as `Authorization: Bearer`, which no browser adds by itself."""
     scheme, _, given = request.headers.get("authorization", "").partition(" ")
     return unquote_to_bytes(given) if scheme.lower() == "bearer" else None
@@ -73,7 +73,7 @@ class Access:
         self._host = host
         self._guesses = PasswordThrottle()
 
-    def check(self, request: Request) -> AccessDecision:
+    def check(self, request: HttpRequest) -> AccessDecision:
         server, config = self._host.server, self._host.config
         own = config.node(self._host.name)
         tunnel = f"ssh -L {own.http_port}:{own.host}:{own.http_port} {own.host}"

@@ -20,9 +20,9 @@ import msgspec
 from ringleader.node.console.interfaces import ConsoleHost
 from ringleader.node.console.tasks import CachedResult, Steps, TaskRunner
 from ringleader.runtime.config.cluster import NodeConfig
-from ringleader.runtime.monitor.health import LocksStatus, NodeStatus, ShardStatus
+from ringleader.runtime.monitor.collect import fetch_page
+from ringleader.runtime.monitor.health import LocalNodeStatus, LocksStatus, ShardStatus
 from ringleader.runtime.monitor.state import ReplicaStates
-from ringleader.runtime.monitor.watch import page_of
 
 T = TypeVar("T")
 
@@ -38,7 +38,7 @@ WINDOW_S: Final = 10.0
 LATE: Final = "no answer yet"
 
 
-class StatusSample(NodeStatus, total=False):
+class StatusSample(LocalNodeStatus, total=False):
     """A status, the node's monotonic time of it, and `Metrics.write_counts`."""
 
     at_s: float
@@ -156,7 +156,7 @@ class StatusCollector:
         self._runner = runner
         self._sources: dict[str, Poller[StatusSample]] = {}
 
-    async def answers(self, nodes: Sequence[NodeConfig]) -> dict[str, NodeStatus | str]:
+    async def answers(self, nodes: Sequence[NodeConfig]) -> dict[str, LocalNodeStatus | str]:
         """The status of each node, or the reason why there is none."""
         self._sources = {
             it.name: self._sources.get(it.name) or Poller(self._runner) for it in nodes
@@ -170,7 +170,7 @@ class StatusCollector:
         return {name: await task for name, task in asked.items()}
 
     async def _ask(self, node: NodeConfig, meter: TrafficMeter) -> StatusSample | str:
-        page = await (self.own.get() if node.name == self._name else page_of(node, PATH))
+        page = await (self.own.get() if node.name == self._name else fetch_page(node, PATH))
         if isinstance(page, str):
             return page or "its answer is damaged"
         if not isinstance(sample := await self._runner.run(parse_status(page, node.name)), str):

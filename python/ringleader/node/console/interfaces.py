@@ -7,7 +7,7 @@ from typing import Protocol
 
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.groups.router import Router
-from ringleader.runtime.monitor.health import NodeStatus, ShardStatus
+from ringleader.runtime.monitor.health import LocalNodeStatus, ShardStatus
 from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.peers.peers import Peers
 from ringleader.services.locks.hosting import service
@@ -25,7 +25,7 @@ class ConsoleHost(Protocol):
     router: Router
     server: RedisServer
 
-    def own_status(self) -> NodeStatus: ...
+    def own_status(self) -> LocalNodeStatus: ...
     def shard_statuses(self) -> Iterator[ShardStatus]: ...
     def ask_coordinator(self, request: bytes, respond: Callable[[bytes], None]) -> None: ...
     def wake(self) -> None: ...

@@ -11,7 +11,7 @@ from ringleader.node.console.tasks import Unavailable
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.routing import PENDING, Origin
-from ringleader.services.locks.listing import text
+from ringleader.services.locks.listing import preview
 from ringleader.services.store.machine.commands import COMMANDS
 
 VALUE_BYTES_SHOWN: Final = 1024
@@ -53,7 +53,7 @@ async def find(host: ConsoleHost, key: bytes) -> dict[str, Any]:
             if kind == "string":
                 found["bytes"] = await _read(host, origin, b"STRLEN", key)
                 start = await _read(host, origin, b"GETRANGE", key, b"0", b"%d" % VALUE_BYTES_SHOWN)
-                found["value"] = text(start, VALUE_BYTES_SHOWN)
+                found["value"] = preview(start, VALUE_BYTES_SHOWN)
             elif kind == "hash":
                 found["fields"] = await _read(host, origin, b"HLEN", key)
     except TimeoutError:

@@ -1,4 +1,4 @@
-"""Gets a `Survey` of the locks from a node of the cell.
+"""Gets a `LockListing` of the locks from a node of the cell.
 
 That goes over the nodes' own connections, which TLS may protect, and never to an HTTP port.  The
 node that a browser asks has checked the password.  Older releases drop these messages.
@@ -15,7 +15,7 @@ import msgspec
 
 from ringleader.node.console.interfaces import ConsoleHost
 from ringleader.node.console.tasks import CachedResult, TaskRunner, Unavailable
-from ringleader.services.locks.listing import Survey, survey
+from ringleader.services.locks.listing import LockListing, list_locks
 
 #: Begins the node data of consoles.
 PREFIX: Final = b"c"
@@ -37,7 +37,7 @@ class LockListReply(msgspec.Struct, frozen=True, tag=1, array_like=True):
     """The answer, or why there is none."""
 
     id: int
-    survey: Survey | str
+    survey: LockListing | str
 
 
 _MESSAGE: msgspec.msgpack.Decoder[LockListRequest | LockListReply] = msgspec.msgpack.Decoder(
@@ -52,10 +52,10 @@ class LockLister:
         self._host = host
         self._runner = runner
         self._own = CachedResult(runner, self._survey, KEEP_S)
-        self._asked: dict[tuple[str, int], asyncio.Future[Survey | str]] = {}
+        self._asked: dict[tuple[str, int], asyncio.Future[LockListing | str]] = {}
         self._answering: set[asyncio.Task[None]] = set()
 
-    async def ask(self, node: str, part: bytes) -> Survey:
+    async def ask(self, node: str, part: bytes) -> LockListing:
         """What this node of the cell sees.  Raises `Unavailable`."""
         id, part = secrets.randbits(63), part[:PART_BYTES_MAX]
         answer = self._asked[node, id] = asyncio.get_running_loop().create_future()
@@ -98,7 +98,7 @@ class LockLister:
             self._host.peers.send_data(peer, PREFIX + msgspec.msgpack.encode(message))
             self._host.wake()
 
-    async def _survey(self, part: bytes) -> Survey | str:
+    async def _survey(self, part: bytes) -> LockListing | str:
         if (cell := self._host.locks.cell) is None:
             return f"{self._host.name} has no replica of the lock service now."
-        return await self._runner.run(survey(cell.machine, cell.tracker, part))
+        return await self._runner.run(list_locks(cell.machine, cell.tracker, part))

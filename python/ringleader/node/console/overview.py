@@ -15,9 +15,9 @@ from ringleader.node.console.interfaces import ConsoleHost
 from ringleader.node.console.tasks import Steps, TaskRunner
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.membership.report import Status
-from ringleader.runtime.monitor import watch
-from ringleader.runtime.monitor.health import NodeStatus
-from ringleader.runtime.monitor.verdict import listed, titles
+from ringleader.runtime.monitor import collect
+from ringleader.runtime.monitor.health import LocalNodeStatus
+from ringleader.runtime.monitor.verdict import describe_groups, format_shards
 
 #: Those in trouble come first.
 SHARDS_SHOWN: Final = 64
@@ -74,7 +74,9 @@ def _shards(seen: Mapping[str, Any]) -> Steps[tuple[dict[str, Any], Counter[str]
         yield
     problems = []
     if without := [shard["id"] for shard in by_state["leaderless"]]:
-        problems.append(f"No leader for shard {listed(without)}: these keys cannot be written")
+        problems.append(
+            f"No leader for shard {format_shards(without)}: these keys cannot be written"
+        )
     if short := len(by_state["short"]):
         problems.append(
             f"{short:,} of {len(seen['shards']):,} shards serve with a replica missing or unhealthy"
@@ -95,7 +97,7 @@ def _shards(seen: Mapping[str, Any]) -> Steps[tuple[dict[str, Any], Counter[str]
 
 def summary(
     config: ClusterConfig,
-    answers: Mapping[str, NodeStatus | str],
+    answers: Mapping[str, LocalNodeStatus | str],
     traffics: Mapping[str, Traffic],
     heard: set[str],
     changes: Status | None,
@@ -107,13 +109,13 @@ def summary(
         heard: the nodes that this one hears at their `peer_port`.
         changes: the coordinator's status, if there is one.
     """
-    seen = yield from watch.merging(config, answers)
+    seen = yield from collect.merge_statuses_in_steps(config, answers)
     shards, lag, of_shards = yield from _shards(seen)
     roles = {node.name: node.state for node in changes.nodes} if changes else {}
     locks, nodes, absent, others, warnings = seen["locks"], [], [], [], []
     for node in seen["nodes"]:
         name, answer = node["name"], answers[node["name"]]
-        status: NodeStatus = {} if isinstance(answer, str) else answer
+        status: LocalNodeStatus = {} if isinstance(answer, str) else answer
         own = node["problems"]
         if isinstance(answer, str):
             state, words = _absence(name, answer, name in heard)
@@ -132,7 +134,9 @@ def summary(
             | {"lag": lag[name] if node["alive"] else None}
         )
         yield
-    unled = [f"No leader for {titles([it])}" for it in seen["leaderless"] if it >= SHARDS_MAX]
+    unled = [
+        f"No leader for {describe_groups([it])}" for it in seen["leaderless"] if it >= SHARDS_MAX
+    ]
     problems = [*absent, *of_shards, *unled, *others]
     # Of the coordinator's problems, only those of moves are not listed above.
     repeated = ("no leader", *(f"{node['name']}: " for node in nodes))

@@ -30,7 +30,7 @@ from ringleader.node.console.interfaces import ConsoleHost
 from ringleader.node.console.locks import LockLister
 from ringleader.node.console.overview import Overview
 from ringleader.node.console.tasks import CachedResult, TaskRunner, Unavailable
-from ringleader.runtime.monitor.health import JSON, Answer, Request
+from ringleader.runtime.monitor.health import JSON, HttpRequest, HttpResponse
 
 QUERY: Final = "ringleader-query"
 KEEP_S: Final = 0.5
@@ -42,7 +42,7 @@ _TYPES: Final = {
 }
 
 
-def files() -> dict[str, Answer]:
+def files() -> dict[str, HttpResponse]:
     """By path.  Read at the start: later, the disk may hang, or hold another release."""
     found = {
         f"/console/{file.name}": (HTTPStatus.OK, _TYPES[kind], file.read_bytes())
@@ -53,12 +53,12 @@ def files() -> dict[str, Answer]:
     return found
 
 
-def _argument(request: Request, name: str) -> bytes:
+def _argument(request: HttpRequest, name: str) -> bytes:
     pairs = (each.partition("=") for each in request.headers[QUERY].split("&"))
     return next((unquote_to_bytes(value) for key, _, value in pairs if key == name), b"")
 
 
-def _json(value: object, status: HTTPStatus = HTTPStatus.OK) -> Answer:
+def _json(value: object, status: HTTPStatus = HTTPStatus.OK) -> HttpResponse:
     return status, JSON, msgspec.json.encode(value)
 
 
@@ -77,7 +77,7 @@ class Console:
         self._lines = overview.collector.own
         self._now = CachedResult(runner, overview.make, KEEP_S)
         self._plans = CachedResult(runner, partial(moves.plan, host), KEEP_S, is_remote=True)
-        self._views: dict[str, Callable[[Request], Awaitable[object]]] = {
+        self._views: dict[str, Callable[[HttpRequest], Awaitable[object]]] = {
             "/console/now": lambda request: self._now.get(),
             "/console/plan": self._plan,
             "/console/access": self._verdict,
@@ -89,13 +89,13 @@ class Console:
         self._runner.close()
         self._locks_runner.close()
 
-    def route(self, request: Request) -> Callable[[], Awaitable[Answer]] | None:
+    def route(self, request: HttpRequest) -> Callable[[], Awaitable[HttpResponse]] | None:
         """As `HealthServer.console`."""
         path = request.target.partition("?")[0]
         is_own = path in self._files or path in self._views or request.target == gather.PATH
         return partial(self._answer, path, request) if is_own else None
 
-    async def _answer(self, path: str, request: Request) -> Answer:
+    async def _answer(self, path: str, request: HttpRequest) -> HttpResponse:
         if path in self._files:
             return self._files[path]
         if request.target == gather.PATH:
@@ -113,14 +113,14 @@ class Console:
         except TimeoutError:
             return _json({"error": "The cluster has not answered in time. Try again."})
 
-    async def _verdict(self, request: Request) -> object:
+    async def _verdict(self, request: HttpRequest) -> object:
         return {"access": self._access.check(request)._asdict()}
 
-    async def _plan(self, request: Request) -> object:
+    async def _plan(self, request: HttpRequest) -> object:
         place = (_argument(request, name).decode(errors="replace") for name in ("dc", "zone"))
         return await self._plans.get(*place)
 
-    async def _locks(self, request: Request) -> object:
+    async def _locks(self, request: HttpRequest) -> object:
         if (cell := (await self._now.get())["locks"]) is None:
             raise Unavailable("This cluster has no lock service.")
         if cell["leader"] is None:

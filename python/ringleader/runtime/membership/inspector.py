@@ -104,7 +104,7 @@ def snapshot_file(driver: Driver) -> SnapshotFile | None:
 
 def _fault(driver: Driver) -> Fault | None:
     if driver.failed is not None:
-        return Fault(state.FAILED, state.cause(driver.failed))
+        return Fault(state.FAILED, state.describe_error(driver.failed))
     if (file := snapshot_file(driver)) is not None and file.damage:
         return Fault(state.DAMAGED, file.damage)
     core: Any = driver.core

@@ -28,7 +28,7 @@ from ringleader.runtime.membership.planner.balance import Steps, yield_point
 from ringleader.runtime.membership.planner.capacity import ProjectedUsage, current_usage
 from ringleader.runtime.membership.planner.forecast import seconds_after_copy
 from ringleader.runtime.monitor import verdict
-from ringleader.runtime.monitor.verdict import Health, titles
+from ringleader.runtime.monitor.verdict import ClusterHealth, describe_groups
 
 #: Of the moves that have not begun, so many are listed.
 WAITING_LISTED: Final = 64
@@ -144,7 +144,7 @@ class Status(Struct, frozen=True):
     unchecked: tuple[str, ...] | None = None
 
 
-def assess(map: Map, census: Census, epoch: int) -> Steps[Health]:
+def assess(map: Map, census: Census, epoch: int) -> Steps[ClusterHealth]:
     """Judge the cluster by the last reports.
 
     A stop relies only on nodes that have saved the map of `epoch`.  A drain makes a new epoch, so
@@ -183,15 +183,15 @@ def status(
     if progress is None:
         problems.append("no coordinator answers: the cluster serves, but cannot change")
     if unled := set(health.leaderless):
-        problems.append(f"no leader for {titles(unled)}")
+        problems.append(f"no leader for {describe_groups(unled)}")
     for name in sorted(map.nodes.keys() - down.keys()):
-        problems += [f"{name}: {words}" for words in health.texts(name)]
+        problems += [f"{name}: {words}" for words in health.problem_texts(name)]
     for words, numbers in (
         *((words, numbers & unled) for words, numbers in sorted(tally.stranded.items())),
         ("a move stands still", {move.group for move in tally.moves if move.is_stuck}),
     ):
         if numbers:
-            problems.append(f"{words}: {titles(numbers)}")
+            problems.append(f"{words}: {describe_groups(numbers)}")
     problems += [f"moves wait for room: {why}" for _, why in sorted(tally.full.items())]
     rate = progress.rate(now_s) if progress else 0.0
     return Status(
@@ -206,7 +206,7 @@ def status(
         tuple(
             replace(
                 tally.node(node, census.reports.get(name), down.get(name), census.host.wall_ms()),
-                problems=tuple(health.texts(name)),
+                problems=tuple(health.problem_texts(name)),
                 stop_risks=tuple(health.stop_risks(name)),
             )
             for name, node in sorted(map.nodes.items())

@@ -36,7 +36,7 @@ _UNSIGNED = "it must be signed by tls.ca; append intermediate certificates to it
 
 
 @dataclass
-class Findings:
+class CertificateProblems:
     """The problems of a node's certificate, in words.
 
     Attributes:
@@ -52,13 +52,13 @@ class Findings:
     end_s: float | None = field(default=None, compare=False)
 
 
-def examined(config: ClusterConfig, name: str) -> Findings:
+def check_certificate(config: ClusterConfig, name: str) -> CertificateProblems:
     """Check the certificate of this node in all its roles.
 
     Raises:
         ClusterFileError: a file of `[tls]` is unusable, or the key does not match the certificate.
     """
-    found = Findings()
+    found = CertificateProblems()
     settings = config.tls
     port, dial = tls.peer_port(settings), tls.peer_dial(settings)
     certificate: dict[str, Any] | None = None
@@ -78,9 +78,9 @@ def examined(config: ClusterConfig, name: str) -> Findings:
         if certificate is not None and settings.ca:
             _advise_for_clients(settings, own, config.node(name).host, found)
     if certificate is not None:
-        _tell_end(f"tls.cert: {settings.cert}", [certificate], found)
+        _check_expiry(f"tls.cert: {settings.cert}", [certificate], found)
         if settings.ca:
-            _tell_end(f"tls.ca: {settings.ca}", _signers(settings), found)
+            _check_expiry(f"tls.ca: {settings.ca}", _signers(settings), found)
     return found
 
 
@@ -95,13 +95,13 @@ def _signers(settings: Tls) -> list[dict[str, Any]]:
         client.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         client.load_verify_locations(cadata=authority)
         with contextlib.suppress(ssl.SSLError):
-            _shaken(client, server)
+            _handshake(client, server)
             signers += client.get_ca_certs()
     return signers
 
 
 def _try_as_peer(
-    settings: Tls, port: ssl.SSLContext, dial: ssl.SSLContext, found: Findings
+    settings: Tls, port: ssl.SSLContext, dial: ssl.SSLContext, found: CertificateProblems
 ) -> dict[str, Any] | None:
     """The certificate, if other nodes accept it."""
     server = tls.any_port(settings)
@@ -112,9 +112,9 @@ def _try_as_peer(
     certificate = None
     for role, pair, judge in (("server", (dial, server), 0), ("client", (client, port), 1)):
         try:
-            certificate = _shaken(*pair)[judge].getpeercert()
+            certificate = _handshake(*pair)[judge].getpeercert()
         except ssl.SSLError as error:
-            refused.setdefault(_why(error), []).append(role)
+            refused.setdefault(_reason(error), []).append(role)
     for (code, words), roles in refused.items():
         text = (
             f"tls.cert: other nodes do not accept {settings.cert} for a {' or '.join(roles)}: "
@@ -124,13 +124,15 @@ def _try_as_peer(
     return None if refused else certificate
 
 
-def _try_for_clients(settings: Tls, own: ssl.SSLContext, found: Findings) -> dict[str, Any] | None:
+def _try_for_clients(
+    settings: Tls, own: ssl.SSLContext, found: CertificateProblems
+) -> dict[str, Any] | None:
     """The certificate, if clients that trust its authority accept it."""
     client = _client(settings)
     try:
-        return _shaken(client, own)[0].getpeercert()
+        return _handshake(client, own)[0].getpeercert()
     except ssl.SSLError as error:
-        code, words = _why(error)
+        code, words = _reason(error)
         found.faults.append(
             f"tls.cert: clients do not accept {settings.cert}: {words}: "
             f"{_ADVICE.get(code, _UNSIGNED)}"
@@ -138,7 +140,9 @@ def _try_for_clients(settings: Tls, own: ssl.SSLContext, found: Findings) -> dic
         return None
 
 
-def _advise_for_clients(settings: Tls, own: ssl.SSLContext, host: str, found: Findings) -> None:
+def _advise_for_clients(
+    settings: Tls, own: ssl.SSLContext, host: str, found: CertificateProblems
+) -> None:
     """Warn if stricter clients may refuse the certificate."""
     strict, named = _client(settings), _client(settings)
     strict.verify_flags |= ssl.VERIFY_X509_STRICT
@@ -148,10 +152,10 @@ def _advise_for_clients(settings: Tls, own: ssl.SSLContext, host: str, found: Fi
         (named, f"that check the host name {host}"),
     ):
         try:
-            _shaken(client, own, host)
+            _handshake(client, own, host)
         except ssl.SSLError as error:
             found.advice.append(
-                f"tls.cert: clients {who} may refuse {settings.cert}: {_why(error)[1]}"
+                f"tls.cert: clients {who} may refuse {settings.cert}: {_reason(error)[1]}"
             )
 
 
@@ -165,7 +169,7 @@ def _client(settings: Tls) -> ssl.SSLContext:
     return context
 
 
-def _shaken(
+def _handshake(
     client: ssl.SSLContext, server: ssl.SSLContext, host: str | None = None
 ) -> tuple[ssl.SSLObject, ssl.SSLObject]:
     """Both sides of a connection in memory.
@@ -190,13 +194,15 @@ def _shaken(
     raise ssl.SSLError("the handshake does not end")
 
 
-def _why(error: ssl.SSLError) -> tuple[int, str]:
+def _reason(error: ssl.SSLError) -> tuple[int, str]:
     if isinstance(error, ssl.SSLCertVerificationError):
         return error.verify_code, error.verify_message
     return 0, error.reason or str(error)
 
 
-def _tell_end(what: str, certificates: Sequence[dict[str, Any]], found: Findings) -> None:
+def _check_expiry(
+    what: str, certificates: Sequence[dict[str, Any]], found: CertificateProblems
+) -> None:
     """Whether the last of these expires soon."""
     ends = [ssl.cert_time_to_seconds(each["notAfter"]) for each in certificates]
     if ends and (found.end_s is None or max(ends) < found.end_s):

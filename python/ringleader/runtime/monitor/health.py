@@ -12,7 +12,7 @@
 The event loop that serves clients also serves this port, so an answer proves that the loop runs.
 Each connection has one request.  Its size, its time, and the number of connections are limited.
 
-`status()` of a node returns a `NodeStatus`, whose values are all from the same moment.  The probes
+`status()` of a node returns a `LocalNodeStatus`, whose values are all from the same moment.  The probes
 show what `verdict` makes of it.
 """
 
@@ -54,10 +54,10 @@ _HEADERS = {
 }
 
 #: Status, content type and body.
-Answer: TypeAlias = tuple[HTTPStatus, str, bytes]
+HttpResponse: TypeAlias = tuple[HTTPStatus, str, bytes]
 
 
-class Request(NamedTuple):
+class HttpRequest(NamedTuple):
     """A GET or HEAD.  Headers are named in lower case; `peer` and `local` are socket addresses."""
 
     target: str
@@ -127,7 +127,7 @@ class LocksStatus(TypedDict, total=False):
     refused: dict[str, int]
 
 
-class NodeStatus(TypedDict, total=False):
+class LocalNodeStatus(TypedDict, total=False):
     """One node.  Counters begin at 0 when the node starts, and never decrease.
 
     Attributes:
@@ -146,7 +146,7 @@ class NodeStatus(TypedDict, total=False):
         data_bytes, memory_bytes_max, memory_full, no_room: as in `state.NodeState`.
         replica_states: the faults of its replicas, and what it knows as a leader.
         lagging: the groups whose leaders say that its replica lags.
-        disk_free_bytes, disk_size_bytes, disk_low, disk_short: see `space.Space`.
+        disk_free_bytes, disk_size_bytes, disk_low, disk_short: see `space.DiskMonitor`.
         certificate_left_s: seconds until its certificate or authority expires; only with TLS.
         slow_turns, slow_turns_s: turns of the event loop above 50 ms, and their total length.
         consensus: "raft" or "paxos".
@@ -206,7 +206,7 @@ class NodeStatus(TypedDict, total=False):
     disk_silent_s: float
 
 
-def node_state(status: NodeStatus) -> NodeState:
+def node_state(status: LocalNodeStatus) -> NodeState:
     """Return the state in the status of a node of any release."""
     return NodeState(
         ready=bool(status.get("ready")),
@@ -233,7 +233,7 @@ def node_state(status: NodeStatus) -> NodeState:
     )
 
 
-def _replica_states(status: NodeStatus) -> ReplicaStates:
+def _replica_states(status: LocalNodeStatus) -> ReplicaStates:
     """An older release reports no `replica_states`.  Its shards and locks tell most of that."""
     with contextlib.suppress(msgspec.ValidationError):
         return msgspec.convert(status.get("replica_states"), ReplicaStates, str_keys=True)
@@ -266,7 +266,7 @@ def known_lag(lag: Mapping[str, int], last: int, targets: Container[str] = ()) -
     return {name: count for name, count in lag.items() if count < last or name in targets}
 
 
-def probe(status: NodeStatus, least: Severity) -> list[str]:
+def probe(status: LocalNodeStatus, least: Severity) -> list[str]:
     """Return the reasons why a node fails the probe for problems of at least this severity."""
     return verdict.probe(node_state(status), status.get("lagging", []), least)
 
@@ -291,18 +291,20 @@ class HealthServer:
 
     def __init__(
         self,
-        status: Callable[[], NodeStatus],
+        status: Callable[[], LocalNodeStatus],
         metrics: Callable[[], bytes] | None = None,
         layout: Callable[[], bytes] | None = None,
     ) -> None:
-        self.console: Callable[[Request], Callable[[], Awaitable[Answer]] | None] | None = None
+        self.console: (
+            Callable[[HttpRequest], Callable[[], Awaitable[HttpResponse]] | None] | None
+        ) = None
         self._layout = layout
         self._status = status
         self._metrics = metrics
         self._server: asyncio.Server | None = None
         #: As they came.
         self._open: dict[_Connection, None] = {}
-        self._now: NodeStatus | None = None
+        self._now: LocalNodeStatus | None = None
 
     async def start(self, host: str, port: int) -> None:
         """Listen.
@@ -328,7 +330,7 @@ class HealthServer:
                 connection.abort()
             await self._server.wait_closed()
 
-    def _looked_up(self) -> NodeStatus:
+    def _looked_up(self) -> LocalNodeStatus:
         """The node's status.  Requests in the same iteration of the event loop share it."""
         if self._now is None:
             self._now = self._status()
@@ -338,7 +340,7 @@ class HealthServer:
     def _forget(self) -> None:
         self._now = None
 
-    def answer(self, method: str, path: str) -> Answer:
+    def answer(self, method: str, path: str) -> HttpResponse:
         """Status, content type and body of the answer to one request."""
         if method not in {"GET", "HEAD"}:
             return HTTPStatus.METHOD_NOT_ALLOWED, TEXT, b"only GET and HEAD\n"
@@ -361,7 +363,7 @@ class HealthServer:
                 return HTTPStatus.NOT_FOUND, TEXT, b"not found; the paths are:\n" + known
 
 
-def _failure(error: Exception) -> Answer:
+def _failure(error: Exception) -> HttpResponse:
     """The client is told; the node continues."""
     words = f"{type(error).__name__}: {error}\n".encode(errors="replace")
     return HTTPStatus.INTERNAL_SERVER_ERROR, TEXT, words
@@ -429,14 +431,14 @@ class _Connection(asyncio.Protocol):
         except Exception as error:
             self._send(method, *_failure(error))
 
-    def _request(self, target: str, fields: Sequence[bytes]) -> Request:
+    def _request(self, target: str, fields: Sequence[bytes]) -> HttpRequest:
         assert self._transport is not None
         pairs = (field.decode("latin-1").partition(":") for field in fields)
         headers = {name.lower(): value.strip(" \t") for name, _, value in pairs}
         about = self._transport.get_extra_info
-        return Request(target, headers, about("peername"), about("sockname"))
+        return HttpRequest(target, headers, about("peername"), about("sockname"))
 
-    async def _send_later(self, method: str, make: Callable[[], Awaitable[Answer]]) -> None:
+    async def _send_later(self, method: str, make: Callable[[], Awaitable[HttpResponse]]) -> None:
         try:
             answer = await make()
         except Exception as error:

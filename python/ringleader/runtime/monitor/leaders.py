@@ -14,7 +14,7 @@ from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.monitor.logs import Logger
 
 #: An event, and its fields.
-_News = tuple[str, dict[str, str]]
+_LogLine = tuple[str, dict[str, str]]
 
 
 @dataclass(slots=True)
@@ -28,7 +28,7 @@ class _Group:
     is_warned: bool = False
 
 
-class Leaders:
+class LeaderChangeLogger:
     """See the module docstring.
 
     Args:
@@ -56,20 +56,24 @@ class Leaders:
             group = self._groups[spec.number] = known.get(spec.number) or _Group(spec)
             group.spec = spec
 
-    def see(self, leaders: Mapping[int, tuple[object, int]], now_s: float) -> None:
+    def observe(self, leaders: Mapping[int, tuple[object, int]], now_s: float) -> None:
         """Log what has changed.  `leaders` has each group's leader or None, and its term."""
         lines: dict[tuple[str, tuple[tuple[str, str], ...]], list[str]] = {}
         for number, (leader, term) in leaders.items():
             if (group := self._groups.get(number)) is None:
                 continue  # the replica is still coming, or is going
-            news = self._led(group, str(leader), term) if leader else self._unled(group, now_s)
-            if news is not None:
-                lines.setdefault((news[0], tuple(news[1].items())), []).append(label(number))
+            line = (
+                self._on_leader(group, str(leader), term)
+                if leader
+                else self._on_no_leader(group, now_s)
+            )
+            if line is not None:
+                lines.setdefault((line[0], tuple(line[1].items())), []).append(group_label(number))
         for (event, fields), labels in lines.items():
             log = self._logger.warning if event == "no leader" else self._logger.info
             log(event, shards=",".join(labels), **dict(fields))
 
-    def _led(self, group: _Group, leader: str, term: int) -> _News | None:
+    def _on_leader(self, group: _Group, leader: str, term: int) -> _LogLine | None:
         old = group.leader
         if leader == old and term == group.term and group.lost_s is None:
             return None
@@ -83,24 +87,24 @@ class Leaders:
         elif not self._absence(old) and rank.get(leader, 0) > rank.get(old, 0):
             why = f"{leader} is preferred to {old}"
         else:
-            why = self._why_not(old)
+            why = self._why_replaced(old)
         group.leader, group.term, group.lost_s, group.is_warned = leader, term, None, False
         return "new leader", {"leader": leader, "why": why}
 
-    def _unled(self, group: _Group, now_s: float) -> _News | None:
+    def _on_no_leader(self, group: _Group, now_s: float) -> _LogLine | None:
         if group.lost_s is None:
             group.lost_s = now_s
-            return ("election", {"why": self._why_not(group.leader)}) if group.leader else None
+            return ("election", {"why": self._why_replaced(group.leader)}) if group.leader else None
         if group.is_warned or now_s - group.lost_s < self._patience_s:
             return None
         group.is_warned = True
         absent = [f"{it} {why}" for it in sorted(group.spec.replicas) if (why := self._absence(it))]
         return "no leader", {"why": "; ".join(absent) or "all replicas answer, but none is elected"}
 
-    def _why_not(self, old: str) -> str:
+    def _why_replaced(self, old: str) -> str:
         return f"{old} {self._absence(old) or 'handed over, or heartbeats came too late'}"
 
 
-def label(number: int) -> str:
+def group_label(number: int) -> str:
     """A group's name in the log."""
     return {CELL_GROUP: "locks", SHARDS_MAX: "map"}.get(number, str(number))

@@ -28,7 +28,7 @@ from prometheus_client.metrics_core import (
 
 from ringleader.limits import METRICS_SECONDS_MIN, REASONS_MAX, SHARDS_MAX
 from ringleader.runtime.monitor import state, verdict
-from ringleader.runtime.monitor.health import NodeStatus, node_state
+from ringleader.runtime.monitor.health import LocalNodeStatus, node_state
 from ringleader.runtime.monitor.verdict import Severity
 
 #: Kinds of commands: writes; linearizable reads; READONLY reads; about the connection or cluster.
@@ -82,7 +82,7 @@ class Metrics:
         status: the node's.
     """
 
-    def __init__(self, status: Callable[[], NodeStatus]) -> None:
+    def __init__(self, status: Callable[[], LocalNodeStatus]) -> None:
         self.registry = CollectorRegistry(auto_describe=False)
         self._status = status
         self._dc_of: dict[str, str] = {}
@@ -118,7 +118,7 @@ class Metrics:
 
     # --- the page -------------------------------------------------------------------------------
 
-    def know(self, datacenters: dict[str, str]) -> None:
+    def set_datacenters(self, datacenters: dict[str, str]) -> None:
         """In which datacenter each node is, by name: for lag by datacenter."""
         self._dc_of = dict(datacenters)
 
@@ -149,7 +149,7 @@ class _Collector:
         yield from self._clients(status)
         yield from self._wal(status)
 
-    def _node(self, status: NodeStatus) -> Iterator[Metric]:
+    def _node(self, status: LocalNodeStatus) -> Iterator[Metric]:
         about = InfoMetricFamily("ringleader_node", "Which node this is.")
         labels = ("name", "dc", "version", "consensus")
         about.add_metric([], {key: str(status.get(key, "")) for key in labels})
@@ -176,7 +176,7 @@ class _Collector:
             "ringleader_slow_turns_seconds", "Time in slow turns.", status.get("slow_turns_s", 0)
         )
 
-    def _health(self, status: NodeStatus) -> Iterator[Metric]:
+    def _health(self, status: LocalNodeStatus) -> Iterator[Metric]:
         own, lags = node_state(status), status.get("lagging", [])
         for name, words, least in (
             ("ready", "1 if the node works and reaches a leader.", Severity.UNREADY),
@@ -200,7 +200,7 @@ class _Collector:
         ):
             yield _gauge(f"shards_{kind}", words, counts[kind])
 
-    def _room(self, status: NodeStatus) -> Iterator[Metric]:
+    def _room(self, status: LocalNodeStatus) -> Iterator[Metric]:
         for key, name, words in (
             ("refuses_writes", "refusing_writes", "1 without memory or disk space for more data."),
             ("disk_low", "disk_low", "1 if the node warns of little disk space."),
@@ -211,7 +211,7 @@ class _Collector:
             if isinstance(value := status.get(key), int | float):
                 yield _gauge(name, words, value)
 
-    def _commands(self, status: NodeStatus) -> Iterator[Metric]:
+    def _commands(self, status: LocalNodeStatus) -> Iterator[Metric]:
         metrics = self._metrics
         outcomes = CounterMetricFamily(
             "ringleader_commands", "Commands of clients.", labels=["kind", "outcome"]
@@ -236,7 +236,7 @@ class _Collector:
             refused.add_metric([reason], count)
         yield refused
 
-    def _shards(self, status: NodeStatus) -> Iterator[Metric]:
+    def _shards(self, status: LocalNodeStatus) -> Iterator[Metric]:
         shards = status.get("shards", [])
         led = [shard for shard in shards if shard.get("role") == "leader"]
         yield _gauge("shards", "Shards of which the node has a replica.", len(shards))
@@ -274,7 +274,7 @@ class _Collector:
             by_dc.add_metric([dc], behind)
         yield by_dc
 
-    def _locks(self, status: NodeStatus) -> Iterator[Metric]:
+    def _locks(self, status: LocalNodeStatus) -> Iterator[Metric]:
         locks: dict[str, Any] = dict(status.get("locks") or {})
         if not locks:
             return
@@ -301,7 +301,7 @@ class _Collector:
                 family.add_metric([reason], count)
             yield family
 
-    def _peers(self, status: NodeStatus) -> Iterator[Metric]:
+    def _peers(self, status: LocalNodeStatus) -> Iterator[Metric]:
         peers = status.get("peers", {})
         connected = GaugeMetricFamily(
             "ringleader_peer_connected", "1 if the peer is connected.", labels=["peer", "dc"]
@@ -330,7 +330,7 @@ class _Collector:
         yield rtt
         yield from counters.values()
 
-    def _clients(self, status: NodeStatus) -> Iterator[Metric]:
+    def _clients(self, status: LocalNodeStatus) -> Iterator[Metric]:
         clients = status.get("clients", {})
         yield _gauge("clients", "Connections of clients.", clients.get("connected", 0))
         yield _gauge(
@@ -350,7 +350,7 @@ class _Collector:
                 family.add_metric([str(reason)], count)
             yield family
 
-    def _wal(self, status: NodeStatus) -> Iterator[Metric]:
+    def _wal(self, status: LocalNodeStatus) -> Iterator[Metric]:
         wal = status.get("wal", {})
         for key, words in (
             ("batches", "Batches written to the write-ahead log."),

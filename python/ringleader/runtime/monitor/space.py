@@ -37,7 +37,7 @@ def low_bytes(total: int, reserve: int) -> float:
     return max(total * LOW_PART, 2 * reserve)
 
 
-class Space:
+class DiskMonitor:
     """See the module docstring.
 
     Attributes:
@@ -102,7 +102,7 @@ class Space:
                 return
         self._probing_s, self.probe_error = None, ""
 
-    def judge(self, sizes: Iterable[int]) -> None:
+    def update(self, sizes: Iterable[int]) -> None:
         """Compare the last measurement with what groups of these sizes need, and log a change."""
         if (usage := self.usage) is None:
             return

@@ -99,7 +99,7 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
     replicas: ReplicaStates = ReplicaStates()
 
 
-def cause(error: BaseException) -> str:
+def describe_error(error: BaseException) -> str:
     """Describe an error.  The result is never empty, although `str(MemoryError())` is."""
     if isinstance(error, MemoryError):
         return "the process ran out of memory (MemoryError)"

@@ -74,13 +74,13 @@ _FAULTS: Final = {
 
 
 @dataclass(slots=True)
-class Health:
+class ClusterHealth:
     """The health of a cluster.
 
     Attributes:
         leaderless: the groups without a leader.
         nodes: the problems of each node.
-        unsound: for each group that has such replicas, the nodes whose replica is a problem, each
+        unhealthy_replicas: for each group that has such replicas, the nodes whose replica is a problem, each
             with one word: a kind of fault, "down", or "unavailable" if the node has the fault.
         unchecked: the nodes of an older release, which reports too little for a safe stop.
         at_risk: the groups that need a node for an up-to-date majority, by that node and by the
@@ -90,13 +90,13 @@ class Health:
 
     leaderless: list[int] = field(default_factory=list)
     nodes: dict[str, list[Problem]] = field(default_factory=dict)
-    unsound: dict[int, dict[str, str]] = field(default_factory=dict)
+    unhealthy_replicas: dict[int, dict[str, str]] = field(default_factory=dict)
     unchecked: list[str] = field(default_factory=list)
     at_risk: defaultdict[str, dict[tuple[tuple[str, str], ...], list[int]]] = field(
         default_factory=lambda: defaultdict(dict)
     )
 
-    def texts(self, node: str) -> list[str]:
+    def problem_texts(self, node: str) -> list[str]:
         """Return the problems of a node, without its warnings."""
         return [it.text for it in self.nodes[node] if it.severity > Severity.WARNING]
 
@@ -116,20 +116,20 @@ class Health:
                 words = "; ".join(text for name, text in reasons if name != node)
                 by_reason.setdefault(words or "it has too few replicas", set()).update(numbers)
         return sorted(
-            f"{titles(numbers)} would have no up-to-date majority: {words}"
+            f"{describe_groups(numbers)} would have no up-to-date majority: {words}"
             for words, numbers in by_reason.items()
         )
 
 
-def listed(numbers: Sequence[int]) -> str:
+def format_shards(numbers: Sequence[int]) -> str:
     """Return the first of these shard numbers, for a message."""
     return ", ".join(map(str, numbers[:16])) + (", ..." if len(numbers) > 16 else "")
 
 
-def titles(numbers: Collection[int]) -> str:
+def describe_groups(numbers: Collection[int]) -> str:
     """Name groups for a message, as in "shard 0, 3 and the map"."""
     shards = sorted(number for number in numbers if number not in _SERVICES)
-    names = [f"shard {listed(shards)}"] if shards else []
+    names = [f"shard {format_shards(shards)}"] if shards else []
     names += [name for number, name in _SERVICES.items() if number in numbers]
     return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
 
@@ -150,7 +150,7 @@ def node_problems(state: NodeState, faults: Mapping[int, Fault]) -> list[Problem
             by_fault.setdefault(fault, []).append(number)
     for fault, numbers in by_fault.items():
         severity, words = _FAULTS.get(fault.kind, (Severity.UNHEALTHY, "{groups} is {kind}"))
-        text = words.format(groups=titles(numbers), kind=fault.kind)
+        text = words.format(groups=describe_groups(numbers), kind=fault.kind)
         found.append(Problem(severity, f"{text}: {fault.why}" if fault.why else text))
     return sorted([*found, *_shortages(state)], key=lambda problem: -problem.severity)
 
@@ -172,7 +172,7 @@ def _shortages(state: NodeState) -> Iterable[Problem]:
     elif state.disk_low:
         yield Problem(Severity.WARNING, f"disk space is low: {free}")
     if state.no_room:
-        text = f"writes that add data to {titles(state.no_room)} are refused with -OOM"
+        text = f"writes that add data to {describe_groups(state.no_room)} are refused with -OOM"
         yield Problem(Severity.CLUSTER, f"{text}: no majority has disk space", is_refusal=True)
     if state.memory_full:
         text = "writes that add data are refused with -OOM in the shards that it leads"
@@ -203,7 +203,9 @@ def probe(state: NodeState, lags: Iterable[int], least: Severity) -> list[str]:
     # Clients could not use such a shard through another node either, so the node stays ready.  The
     # map and the lock service may have lost their majority while all shards serve.
     if shards := [number for number in unled if number not in _SERVICES]:
-        text = f"no known leader for {titles(shards)}: check that most of its replicas are up"
+        text = (
+            f"no known leader for {describe_groups(shards)}: check that most of its replicas are up"
+        )
         found.append(Problem(Severity.UNHEALTHY, text))
     if state.cut_off:
         found.append(Problem(Severity.UNREADY, "it reaches no shard's leader"))
@@ -212,7 +214,7 @@ def probe(state: NodeState, lags: Iterable[int], least: Severity) -> list[str]:
 
 def assess(
     groups: Mapping[int, Sequence[str]], states: States, away: Mapping[str, str] | None = None
-) -> Generator[None, None, Health]:
+) -> Generator[None, None, ClusterHealth]:
     """Judge a cluster, in short steps.
 
     Args:
@@ -226,7 +228,7 @@ def assess(
         for number in state.replicas.leads:
             leaders.setdefault(number, []).append(state)
         yield
-    health = Health()
+    health = ClusterHealth()
     health.unchecked = sorted(name for name, it in up.items() if not it.replicas.checks_followers)
     out = {name: texts[0] for name, state in up.items() if (texts := _outages(state))}
     # Writes are refused if the majority needs a full disk.
@@ -251,7 +253,7 @@ def assess(
 
 
 def _assess_group(
-    health: Health,
+    health: ClusterHealth,
     number: int,
     placed: Sequence[str],
     leaders: Sequence[NodeState],
@@ -273,7 +275,7 @@ def _assess_group(
     reasons: dict[str, str] = {}
     for name in sorted({*placed}.union(*voters)):
         if name not in faults:
-            health.unsound.setdefault(number, {})[name] = "down"
+            health.unhealthy_replicas.setdefault(number, {})[name] = "down"
             reasons[name] = f"{name} is down"
             continue
         fault = faults[name].get(number)
@@ -290,7 +292,7 @@ def _assess_group(
             reasons[name] = unfit[name]
         if name in out or number in faults[name]:
             word = "unavailable" if name in out else faults[name][number].kind
-            health.unsound.setdefault(number, {})[name] = word
+            health.unhealthy_replicas.setdefault(number, {})[name] = word
     if not leaders:
         health.leaderless.append(number)
         health.at_risk[""].setdefault((("", "there is no leader"),), []).append(number)

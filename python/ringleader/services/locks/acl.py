@@ -16,7 +16,7 @@ from ringleader.errors import FormatError
 from ringleader.limits import CELL_ACL_BYTES_MAX
 from ringleader.locks import jute
 from ringleader.locks.jute import Code, Reader
-from ringleader.services.locks.commands import Identities, Refused
+from ringleader.services.locks.commands import Identities, KeeperError
 
 READ: Final = 1
 WRITE: Final = 2
@@ -43,13 +43,15 @@ def digest(credential: bytes) -> bytes:
 
 
 @lru_cache(maxsize=1024)
-def split(who: Identities) -> tuple[tuple[bytes, ...], Identities]:
+def split_identities(identities: Identities) -> tuple[tuple[bytes, ...], Identities]:
     """The digests of the cluster's password, as ids in an ACL; and all other identities."""
-    if DEFAULT not in who:
-        return (), who
-    secret = [each for each in who if each.startswith(b"digest:default:") and each != DEFAULT]
+    if DEFAULT not in identities:
+        return (), identities
+    secret = [
+        each for each in identities if each.startswith(b"digest:default:") and each != DEFAULT
+    ]
     ids = tuple(each.removeprefix(b"digest:") for each in secret)
-    return ids, tuple(each for each in who if each not in secret)
+    return ids, tuple(each for each in identities if each not in secret)
 
 
 def encode(entries: Collection[Entry]) -> bytes:
@@ -58,7 +60,7 @@ def encode(entries: Collection[Entry]) -> bytes:
     )
 
 
-def take(reader: Reader) -> bytes:
+def read_from(reader: Reader) -> bytes:
     """The bytes of the ACL in a request.
 
     Raises:
@@ -71,14 +73,14 @@ def take(reader: Reader) -> bytes:
     for _ in range(reader.int32()):
         reader.int32(), reader.buffer(), reader.buffer()
         if reader.at - start > CELL_ACL_BYTES_MAX:
-            raise Refused(Code.INVALID_ACL, "length of an ACL")
+            raise KeeperError(Code.INVALID_ACL, "length of an ACL")
     return reader.data[start : reader.at]
 
 
 @lru_cache(maxsize=256)
-def kept(given: bytes, who: Identities) -> bytes | None:
-    """An ACL from `take`, as it is kept; None if it is invalid, or becomes too long."""
-    digests, public = split(who)
+def normalize(given: bytes, identities: Identities) -> bytes | None:
+    """An ACL from `read_from`, as it is kept; None if it is invalid, or becomes too long."""
+    digests, public = split_identities(identities)
     own = [each.partition(b":") for each in public if each.startswith((b"digest:", b"x509:"))]
     if len(own) > 1:  # all clients know the cluster's password, so it would open the znode to all
         own = [each for each in own if b"".join(each) != DEFAULT]
@@ -126,31 +128,31 @@ def _network(text: bytes) -> ipaddress.IPv4Network | ipaddress.IPv6Network | Non
 
 
 @lru_cache(maxsize=1024)
-def _granted(acl: bytes, who: Identities) -> int:
+def _granted(acl: bytes, identities: Identities) -> int:
     granted = 0
-    addresses = [_network(each[3:]) for each in who if each.startswith(b"ip:")]
+    addresses = [_network(each[3:]) for each in identities if each.startswith(b"ip:")]
     for may, scheme, id in _entries(acl):
         network = _network(id) if scheme == b"ip" else None
         is_inside = network and any(each and each[0] in network for each in addresses)
-        if is_inside or scheme == b"world" or scheme + b":" + id in who:
+        if is_inside or scheme == b"world" or scheme + b":" + id in identities:
             granted |= may
     return granted
 
 
-def allows(acl: bytes, who: Identities, wanted: int) -> bool:
+def allows(acl: bytes, identities: Identities, wanted: int) -> bool:
     """Whether the ACL grants one of the wanted permissions."""
-    return not acl or SUPER in who or bool(_granted(acl, who) & wanted)
+    return not acl or SUPER in identities or bool(_granted(acl, identities) & wanted)
 
 
-def require(acl: bytes, who: Identities, wanted: int) -> None:
-    if acl and not allows(acl, who, wanted):
-        raise Refused(Code.NO_AUTH)
+def require(acl: bytes, identities: Identities, wanted: int) -> None:
+    if acl and not allows(acl, identities, wanted):
+        raise KeeperError(Code.NO_AUTH)
 
 
-def shown(acl: bytes, who: Identities) -> bytes:
+def for_reply(acl: bytes, identities: Identities) -> bytes:
     """The ACL for a reply.  Only administrators see the hashes of passwords."""
-    if allows(acl, who, ADMIN):
-        if (digests := split(who)[0]) and _DEFAULT_ID in acl:
+    if allows(acl, identities, ADMIN):
+        if (digests := split_identities(identities)[0]) and _DEFAULT_ID in acl:
             ids = {(b"digest", _DEFAULT_ID): digests[-1]}  # as the client knows it
             return encode([(may, by, ids.get((by, id), id)) for may, by, id in _entries(acl)])
         return acl or jute.OPEN_ACL

@@ -23,9 +23,9 @@ from dataclasses import dataclass
 from ringleader.limits import CELL_INVALIDATED_MAX
 from ringleader.locks.jute import Code
 from ringleader.services.locks import acl, paths
-from ringleader.services.locks.commands import Dropped, Refused
-from ringleader.services.locks.group import Group, Settings
-from ringleader.services.locks.machine import Machine
+from ringleader.services.locks.commands import InvalidationAck, KeeperError
+from ringleader.services.locks.group import CellSettings, ConsensusGroup
+from ringleader.services.locks.machine import CellStateMachine
 from ringleader.services.locks.tree import Change
 
 #: The share of `clients_bytes_max` for the subtrees that all sessions cache.  Watches get the rest.
@@ -33,7 +33,7 @@ _MEMORY_SHARE = 1 / 4
 
 
 @dataclass(slots=True)
-class Hold:
+class ReplyHold:
     """A reply that waits for the caches of `sessions`, at most until `until_s`."""
 
     zxid: int
@@ -44,25 +44,27 @@ class Hold:
 class Caches:
     """One node's part in C2 and C3."""
 
-    def __init__(self, settings: Settings, machine: Machine, group: Group) -> None:
+    def __init__(
+        self, settings: CellSettings, machine: CellStateMachine, group: ConsensusGroup
+    ) -> None:
         self.settings = settings
         self.machine = machine
         self.group = group
         #: Session -> the highest zxid that it has confirmed.
-        self._dropped: dict[int, int] = {}
+        self._acked: dict[int, int] = {}
         #: The same for this node's clients, until the others are told.
-        self._untold: dict[int, int] = {}
+        self._unsent_acks: dict[int, int] = {}
         #: Whom to call when a hold is over.
-        self.waiting: dict[Callable[[], None], Hold] = {}
+        self.waiting: dict[Callable[[], None], ReplyHold] = {}
 
     def check_memory(self, session: int, path: bytes) -> None:
         """Refuse a new subtree before it enters the log, from where every replica must keep it."""
         machine = self.machine
         is_new = session not in machine.cached.get(path, ())
         if is_new and machine.cached_bytes > self.settings.clients_bytes_max * _MEMORY_SHARE:
-            raise Refused(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
+            raise KeeperError(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
 
-    def concerned(self, changes: list[Change]) -> dict[int, list[Change]]:
+    def affected(self, changes: list[Change]) -> dict[int, list[Change]]:
         """The sessions that may have cached what changed, each with its changes.  Too many for one
         invalidation become one change of the empty path, which stands for all."""
         below: dict[bytes, dict[Change, None]] = {}
@@ -76,30 +78,32 @@ class Caches:
                 found.setdefault(session, []).extend(own if is_few else [(0, b"", acl.OPEN)])
         return found
 
-    def hold(self, sessions: Iterable[int]) -> Hold:
+    def hold(self, sessions: Iterable[int]) -> ReplyHold:
         """What the write that was just applied has to wait for."""
         machine, ids = self.machine, list(sessions)
         wait_s = max(machine.sessions[id].cache_ms for id in ids) / 1000
-        return Hold(machine.tree.zxid, ids, self.group.now_s() + wait_s)
+        return ReplyHold(machine.tree.zxid, ids, self.group.now_s() + wait_s)
 
-    def is_over(self, hold: Hold) -> bool:
+    def is_over(self, hold: ReplyHold) -> bool:
         left, alive = hold.sessions, self.machine.sessions
-        while left and (left[-1] not in alive or self._dropped.get(left[-1], 0) >= hold.zxid):
+        while left and (left[-1] not in alive or self._acked.get(left[-1], 0) >= hold.zxid):
             left.pop()
         return not left or self.group.now_s() >= hold.until_s
 
     def confirm(self, session: int, zxid: int) -> None:
         """A client of this node has dropped all that changed up to this zxid."""
-        self._untold[session] = max(self._untold.get(session, 0), min(zxid, self.machine.tree.zxid))
+        self._unsent_acks[session] = max(
+            self._unsent_acks.get(session, 0), min(zxid, self.machine.tree.zxid)
+        )
 
-    def on_dropped(self, message: Dropped) -> None:
+    def on_ack(self, message: InvalidationAck) -> None:
         for session, zxid in message.sessions.items():
-            self._dropped[session] = max(zxid, self._dropped.get(session, 0))
+            self._acked[session] = max(zxid, self._acked.get(session, 0))
 
     def turn(self) -> None:
         """Pass on confirmations, and release replies."""
-        if self._untold:
-            message, self._untold = Dropped(self._untold), {}
+        if self._unsent_acks:
+            message, self._unsent_acks = InvalidationAck(self._unsent_acks), {}
             for node in self.settings.replicas:
                 self.group.send(node, message)
         if self.waiting:
@@ -109,6 +113,6 @@ class Caches:
 
     def poll(self) -> None:
         """Forget sessions that have ended."""
-        for session in self._dropped.keys() - self.machine.sessions.keys():
-            if self._dropped[session] <= self.machine.tree.zxid:
-                del self._dropped[session]
+        for session in self._acked.keys() - self.machine.sessions.keys():
+            if self._acked[session] <= self.machine.tree.zxid:
+                del self._acked[session]

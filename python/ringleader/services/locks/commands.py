@@ -27,19 +27,19 @@ TTL: Final = 3
 PLACEHOLDER: Final = 4
 
 
-class Refused(Exception):
-    """A request is answered with a `jute.Code`.  `bound` names the limit that it met, if any."""
+class KeeperError(Exception):
+    """A request is answered with a `jute.Code`.  `limit` names the limit that it met, if any."""
 
-    def __init__(self, code: int, bound: str = "") -> None:
+    def __init__(self, code: int, limit: str = "") -> None:
         self.code = code
-        self.bound = bound
+        self.limit = limit
 
 
-class Record(msgspec.Struct, array_like=True, gc=False):
+class ArrayStruct(msgspec.Struct, array_like=True, gc=False):
     """An array of its tag, if it has one, and its fields."""
 
 
-class Bounds(Record):
+class Bounds(ArrayStruct):
     """The settings that decide results.  They are in the log, because nodes' files may differ."""
 
     znodes_max: Natural = 250_000
@@ -52,7 +52,7 @@ class Bounds(Record):
 # --- what a client's write does ------------------------------------------------------------------
 
 
-class Create(Record, tag=1):
+class Create(ArrayStruct, tag=1):
     path: bytes
     data: bytes | None
     acl: bytes
@@ -62,43 +62,43 @@ class Create(Record, tag=1):
     wants_stat: bool
 
 
-class Delete(Record, tag=2):
+class Delete(ArrayStruct, tag=2):
     path: bytes
     version: Int32
 
 
-class SetData(Record, tag=3):
+class SetData(ArrayStruct, tag=3):
     path: bytes
     data: bytes | None
     version: Int32
 
 
-class SetAcl(Record, tag=4):
+class SetAcl(ArrayStruct, tag=4):
     path: bytes
     acl: bytes
     version: Int32
 
 
-class Check(Record, tag=5):
+class Check(ArrayStruct, tag=5):
     path: bytes
     version: Int32
 
 
-class Fail(Record, tag=6):
+class Fail(ArrayStruct, tag=6):
     """An invalid part of a multi.  An earlier part may fail first.  With OK: an empty write."""
 
     code: Int32
 
 
-Part: TypeAlias = Create | Delete | SetData | Check | Fail
+MultiOp: TypeAlias = Create | Delete | SetData | Check | Fail
 
 
-class Multi(Record, tag=7):
-    parts: list[Part]
+class Multi(ArrayStruct, tag=7):
+    parts: list[MultiOp]
 
 
 @final
-class Cache(Record, tag=8):
+class Cache(ArrayStruct, tag=8):
     """The session begins or ceases to cache a subtree."""
 
     path: bytes
@@ -106,16 +106,16 @@ class Cache(Record, tag=8):
 
 
 @final
-class Close(Record, tag=9):
+class Close(ArrayStruct, tag=9):
     """The session ends, and releases its locks at once."""
 
 
-Operation: TypeAlias = Part | SetAcl | Multi | Cache | Close
+Operation: TypeAlias = MultiOp | SetAcl | Multi | Cache | Close
 
 # --- commands: all that changes the cell ---------------------------------------------------------
 
 
-class Open(Record, tag=1):
+class Open(ArrayStruct, tag=1):
     """A new session.  `secret` is its password's hash.  `token` names the connection."""
 
     token: bytes
@@ -124,7 +124,7 @@ class Open(Record, tag=1):
     timeout_ms: Int32
 
 
-class Attach(Record, tag=2):
+class Attach(ArrayStruct, tag=2):
     """A new connection for a session.  Void unless the attachment `replaces` is in force."""
 
     token: bytes
@@ -134,33 +134,33 @@ class Attach(Record, tag=2):
     replaces: Natural
 
 
-class Write(Record, tag=3):
+class Write(ArrayStruct, tag=3):
     attachment: Natural
     number: Natural
-    who: Identities
+    identities: Identities
     operation: Operation
 
 
-class Lead(Record, tag=4):
+class Lead(ArrayStruct, tag=4):
     """A new leader's first command.  It voids the `Expire` commands of earlier ones."""
 
     term: int
     bounds: Bounds
 
 
-class Expire(Record, tag=5):
+class Expire(ArrayStruct, tag=5):
     attachment: Natural
     term: int
 
 
-class Reap(Record, tag=6):
+class Reap(ArrayStruct, tag=6):
     """Removes a container, a TTL znode or a placeholder, if it is the same one and still due."""
 
     path: bytes
     czxid: Natural
 
 
-class Checkpoint(Record, tag=7):
+class Checkpoint(ArrayStruct, tag=7):
     """Changes the recorded deadlines (`services.locks.deadlines`).  Void unless its number is next,
     and its
     term is that of the newest `Lead`.  Level 5."""
@@ -172,7 +172,7 @@ class Checkpoint(Record, tag=7):
     removed: list[Natural]
 
 
-class Prune(Record, tag=8):
+class Prune(ArrayStruct, tag=8):
     """Removes an empty container, also before its time, if `zxid` was the last change of its data
     or its children, and its lock-delay is still `delay_ms`.  Level 5."""
 
@@ -186,13 +186,13 @@ Command: TypeAlias = Open | Attach | Write | Lead | Expire | Reap | Checkpoint |
 # --- messages: they may be lost, repeated or late ------------------------------------------------
 
 
-class Do(Record, tag=1):
+class Forward(ArrayStruct, tag=1):
     """To the leader: commands to propose.  Their results come through the log."""
 
     commands: list[Open | Attach | Write]
 
 
-class News(Record, tag=2):
+class SessionHeartbeat(ArrayStruct, tag=2):
     """To the leader: these attachments are alive, and those in `closed` have lost their
     connections.  Older releases ignore `closed`."""
 
@@ -202,7 +202,7 @@ class News(Record, tag=2):
     closed: list[Natural] = msgspec.field(default_factory=list)
 
 
-class Confirmed(Record, tag=3):
+class HeartbeatAck(ArrayStruct, tag=3):
     """From the leader, which has reached `zxid`: the news counts, but not for `refused`."""
 
     round: Natural
@@ -210,13 +210,13 @@ class Confirmed(Record, tag=3):
     refused: list[Natural]
 
 
-class Dropped(Record, tag=4):
+class InvalidationAck(ArrayStruct, tag=4):
     """To all: for some sessions, the zxid up to which their caches have dropped what changed."""
 
     sessions: dict[Natural, Natural]
 
 
-Message: TypeAlias = Do | News | Confirmed | Dropped
+Message: TypeAlias = Forward | SessionHeartbeat | HeartbeatAck | InvalidationAck
 
 #: A log entry: the leader's clock, and commands.
 BATCH: Final = msgspec.msgpack.Decoder(tuple[Time, list[Command]])

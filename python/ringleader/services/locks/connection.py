@@ -24,17 +24,16 @@ from ringleader import limits
 from ringleader.errors import FormatError
 from ringleader.locks import jute
 from ringleader.locks.jute import Code, Op, Reader, Xid
-from ringleader.services.locks import acl as rights
+from ringleader.services.locks import acl, logins, reads, requests
 from ringleader.services.locks import commands as c
-from ringleader.services.locks import logins, reads, requests
-from ringleader.services.locks.caches import Caches, Hold
-from ringleader.services.locks.commands import Identities, Refused
-from ringleader.services.locks.forwarder import Courier
-from ringleader.services.locks.group import Group, Settings
-from ringleader.services.locks.machine import SESSION_BASE, Machine, Session
+from ringleader.services.locks.caches import Caches, ReplyHold
+from ringleader.services.locks.commands import Identities, KeeperError
+from ringleader.services.locks.forwarder import Forwarder
+from ringleader.services.locks.group import CellSettings, ConsensusGroup
+from ringleader.services.locks.machine import SESSION_BASE, CellSession, CellStateMachine
 from ringleader.services.locks.pings import Pings
-from ringleader.services.locks.stream import Stream, Transport
-from ringleader.services.locks.traffic import Traffic
+from ringleader.services.locks.stats import ServerStats
+from ringleader.services.locks.stream import ClientTransport, FrameStream
 from ringleader.services.locks.tree import Change
 
 #: The states of a connection.  In ENDING it takes no more requests, and sends what it owes.
@@ -42,7 +41,7 @@ NEW, CONNECTING, ATTACHED, READ_ONLY, ENDING, CLOSED = range(6)
 
 
 @dataclass
-class Floor:
+class SharedState:
     """What the speakers of a node share.
 
     speakers     all open connections, oldest first.
@@ -55,27 +54,27 @@ class Floor:
     refused      how many requests met each bound.
     """
 
-    settings: Settings
-    machine: Machine
-    group: Group
-    courier: Courier
+    settings: CellSettings
+    machine: CellStateMachine
+    group: ConsensusGroup
+    forwarder: Forwarder
     caches: Caches
     reads: reads.Reads
     word: Callable[[bytes], bytes]
-    speakers: dict[Speaker, None] = field(default_factory=dict)
-    strangers: dict[Speaker, None] = field(default_factory=dict)
-    connecting: dict[bytes, Speaker] = field(default_factory=dict)
-    attached: dict[int, Speaker] = field(default_factory=dict)
-    busy: dict[Speaker, None] = field(default_factory=dict)
-    dirty: dict[Speaker, None] = field(default_factory=dict)
-    overtaking: dict[Speaker, float] = field(default_factory=dict)
+    connections: dict[ClientConnection, None] = field(default_factory=dict)
+    unauthenticated: dict[ClientConnection, None] = field(default_factory=dict)
+    connecting: dict[bytes, ClientConnection] = field(default_factory=dict)
+    attached: dict[int, ClientConnection] = field(default_factory=dict)
+    busy: dict[ClientConnection, None] = field(default_factory=dict)
+    dirty: dict[ClientConnection, None] = field(default_factory=dict)
+    overtaking: dict[ClientConnection, float] = field(default_factory=dict)
     closed: Counter[str] = field(default_factory=Counter)
     refused: Counter[str] = field(default_factory=Counter)
     requests: int = 0
-    traffic: Traffic = field(init=False)
+    stats: ServerStats = field(init=False)
 
     def __post_init__(self) -> None:
-        self.traffic = Traffic(self.group.now_s())
+        self.stats = ServerStats(self.group.now_s())
 
 
 class _Request(Struct, gc=False):
@@ -91,7 +90,7 @@ class _Request(Struct, gc=False):
     code: int = Code.OK
 
 
-class Speaker:
+class ClientConnection:
     """See the module docstring.
 
     Args:
@@ -101,20 +100,22 @@ class Speaker:
     `login_s` is when a new session has had its chance to show the password.
     """
 
-    def __init__(self, floor: Floor, transport: Transport, who: Identities, address: str) -> None:
-        self.floor = floor
-        self.stream = Stream(transport)
-        self.who = who
+    def __init__(
+        self, shared: SharedState, transport: ClientTransport, identities: Identities, address: str
+    ) -> None:
+        self.shared = shared
+        self.stream = FrameStream(transport)
+        self.identities = identities
         self.state = NEW
         self.session = self.attachment = self.timeout_ms = 0
         self.address = address
-        self.received = self.sent = self._hurried = 0
-        self.pings = Pings(floor.group.now_s() + limits.CELL_HANDSHAKE_S)
+        self.received = self.sent = self._expedited = 0
+        self.pings = Pings(shared.group.now_s() + limits.CELL_HANDSHAKE_S)
         self.login_s = float("inf")
-        self._is_admitted = not floor.settings.password
+        self._is_authenticated = not shared.settings.password
         #: The connect request.
-        self._greeting: c.Open | c.Attach | None = None
-        self._greeted_s = 0.0
+        self._connect_command: c.Open | c.Attach | None = None
+        self._requested_s = 0.0
         self._password = b""
         self._seen = 0
         self._may_read_only: bool | None = None
@@ -125,7 +126,7 @@ class Speaker:
         self._written = self._applied = 0
         self._synced = -1
         self._watching: Iterator[bool] | None = None
-        floor.speakers[self] = floor.strangers[self] = None
+        shared.connections[self] = shared.unauthenticated[self] = None
 
     @property
     def buffered_bytes(self) -> int:
@@ -143,20 +144,20 @@ class Speaker:
             self.wake()
 
     def wake(self) -> None:
-        if not self.floor.busy:
-            self.floor.group.wake()
-        self.floor.busy[self] = None
+        if not self.shared.busy:
+            self.shared.group.wake()
+        self.shared.busy[self] = None
 
     def turn(self, until_s: float) -> None:
         """Take and start some requests.  If that lasts beyond `until_s`, the rest has to wait."""
         try:
             if self.state == NEW:
-                self._greet()
+                self._read_connect_request()
             if self.state in (ATTACHED, READ_ONLY):
-                before, now_s = self.received, self.floor.group.now_s()
+                before, now_s = self.received, self.shared.group.now_s()
                 self._take(now_s)
                 if self.received > before:
-                    self._on_news(now_s)
+                    self._on_activity(now_s)
                 self._start(until_s)
             elif self.state == CONNECTING:
                 self.stream.pause(bool(self.stream.received))
@@ -164,7 +165,7 @@ class Speaker:
             self.close("bad or oversized frame")
 
     def _take(self, now_s: float) -> None:
-        floor, stream = self.floor, self.stream
+        shared, stream = self.shared, self.stream
         for _ in range(limits.CELL_TURN_REQUESTS):
             if (
                 not stream.received
@@ -172,24 +173,24 @@ class Speaker:
                 or self._request_bytes >= limits.CELL_PENDING_BYTES_MAX
             ):
                 break
-            frame = stream.take(is_trusted=self._is_admitted)
+            frame = stream.take(is_trusted=self._is_authenticated)
             if frame is None:
                 stream.pause(False)
                 return
             if len(frame) < jute.REQUEST.size:
                 raise FormatError("a request has no header")
             xid, op = jute.REQUEST.unpack_from(frame)
-            floor.requests += 1
+            shared.requests += 1
             self.received += 1
             if op == Op.PING:
                 self.pings.add()
             elif op == Op.CONFIRM:
-                floor.caches.confirm(self.session, Reader(frame, jute.REQUEST.size).int64())
+                shared.caches.confirm(self.session, Reader(frame, jute.REQUEST.size).int64())
             else:
-                round, pings = floor.courier.next_round, self.pings.received
+                round, pings = shared.forwarder.next_round, self.pings.received
                 self._waiting.append(_Request(xid, op, frame, round, pings, now_s))
                 self._request_bytes += len(frame)
-                floor.traffic.outstanding += 1
+                shared.stats.outstanding += 1
             if op == Op.AUTH:  # it decides how long the next frame may be
                 self.wake()
                 break
@@ -199,10 +200,10 @@ class Speaker:
 
     # --- the session ----------------------------------------------------------------------------
 
-    def _greet(self) -> None:
-        floor, settings = self.floor, self.floor.settings
+    def _read_connect_request(self) -> None:
+        shared, settings = self.shared, self.shared.settings
         if len(word := bytes(self.stream.received[:4])) == 4 and word.isalpha():
-            self._end(floor.word(word))
+            self._end(shared.word(word))
             return
         if (frame := self.stream.take(is_trusted=False)) is None:
             return
@@ -211,61 +212,61 @@ class Speaker:
         self._password = reader.string()
         self._may_read_only = reader.flag() if reader.has_more else None
         self.timeout_ms = max(settings.timeout_ms_min, min(asked_ms, settings.timeout_ms_max))
-        self._greeted_s = floor.group.now_s()
+        self._requested_s = shared.group.now_s()
         token = settings.random(12)
         if not self.session:
             self._password = settings.random(jute.PASSWORD_BYTES)
-            secret = logins.hashed(self._password)
-            self._greeting = c.Open(token, settings.name, secret, self.timeout_ms)
+            secret = logins.hash_secret(self._password)
+            self._connect_command = c.Open(token, settings.name, secret, self.timeout_ms)
         else:
-            known = floor.machine.sessions.get(self.session)
+            known = shared.machine.sessions.get(self.session)
             id = self.session if 0 < self.session < 2 * SESSION_BASE else 0
             replaces = known.attachment if known and self._may_move(known) else 0
-            secret = logins.hashed(self._password)
-            self._greeting = c.Attach(token, settings.name, secret, id, replaces)
+            secret = logins.hash_secret(self._password)
+            self._connect_command = c.Attach(token, settings.name, secret, id, replaces)
         self.state = CONNECTING
-        if floor.courier.is_cut_off:
+        if shared.forwarder.is_cut_off:
             self.on_cut_off()
         else:
-            floor.connecting[token] = self
-            floor.courier.deliver(self, self._greeting)
+            shared.connecting[token] = self
+            shared.forwarder.forward(self, self._connect_command)
 
-    def on_connect(self, session: Session | None) -> None:
+    def on_connect(self, session: CellSession | None) -> None:
         """This connection's `Open` or `Attach` has run."""
-        floor, greeting = self.floor, self._greeting
-        assert greeting is not None
-        if isinstance(greeting, c.Attach) and session and session.token != greeting.token:
+        shared, command = self.shared, self._connect_command
+        assert command is not None
+        if isinstance(command, c.Attach) and session and session.token != command.token:
             if self.state == CONNECTING and not self._may_move(session):
                 self.close("not authenticated")  # not "expired": its proof may be on its way
-            elif self.state == CONNECTING and greeting.replaces != session.attachment:
+            elif self.state == CONNECTING and command.replaces != session.attachment:
                 # This replica was behind.
-                self._greeting = replace(greeting, replaces=session.attachment)
-                floor.courier.forget(self)
-                floor.courier.deliver(self, self._greeting)
+                self._connect_command = replace(command, replaces=session.attachment)
+                shared.forwarder.forget(self)
+                shared.forwarder.forward(self, self._connect_command)
                 self.wake()
             return
-        del floor.connecting[greeting.token]
-        floor.courier.forget(self)
+        del shared.connecting[command.token]
+        shared.forwarder.forget(self)
         if self.state != CONNECTING:
-            self._abandon(session.attachment if session else 0)
-        elif session is None and isinstance(greeting, c.Open):
-            floor.refused["locks.sessions_max"] += 1
+            self._close_unused_session(session.attachment if session else 0)
+        elif session is None and isinstance(command, c.Open):
+            shared.refused["locks.sessions_max"] += 1
             self.close("too many sessions")
         elif session is None or (self.session and self._seen >= session.attachment):
             # In the second case, the client has seen more than there is: the data went back.
             self.session = self.timeout_ms = 0
             self._password = bytes(jute.PASSWORD_BYTES)
-            self._end(self._welcome())
+            self._end(self._connect_response())
         else:
             self.session, self.attachment = session.id, session.attachment
             self.timeout_ms = session.timeout_ms
-            floor.attached[self.attachment] = self
+            shared.attached[self.attachment] = self
             self._begin(ATTACHED)
 
     def on_cut_off(self) -> None:
         """No leader will answer the connect request: serve reads, or let the client move on."""
-        if self._may_read_only and self._seen <= self.floor.machine.tree.zxid:
-            self.floor.courier.forget(self)
+        if self._may_read_only and self._seen <= self.shared.machine.tree.zxid:
+            self.shared.forwarder.forget(self)
             self._begin(READ_ONLY)
         else:
             self.close("no leader")
@@ -273,70 +274,76 @@ class Speaker:
     def _begin(self, state: int) -> None:
         self.state = state
         self.pings.timeout_s = self.timeout_ms / 1000
-        self.pings.confirm(self._greeted_s, 0)
-        self.tell(self._welcome())
+        self.pings.confirm(self._requested_s, 0)
+        self.send(self._connect_response())
         if state == READ_ONLY:
             self.session = 0  # nobody has checked that it is this client's
-        if self._is_admitted:
-            del self.floor.strangers[self]
-        elif state == ATTACHED and isinstance(self._greeting, c.Open):
-            self.login_s = self.floor.group.now_s() + limits.CELL_LOGIN_S
+        if self._is_authenticated:
+            del self.shared.unauthenticated[self]
+        elif state == ATTACHED and isinstance(self._connect_command, c.Open):
+            self.login_s = self.shared.group.now_s() + limits.CELL_LOGIN_S
         self.wake()
 
-    def _welcome(self) -> bytes:
+    def _connect_response(self) -> bytes:
         is_read_only = self.state == READ_ONLY
         id = self.session or int(is_read_only)  # the log never has a session 1
         flag = b"" if self._may_read_only is None else jute.BOOL.pack(is_read_only)
         head = jute.CONNECTED.pack(0, self.timeout_ms, id)
         return jute.buffer(head + jute.buffer(self._password) + flag)
 
-    def _abandon(self, attachment: int) -> None:
+    def _close_unused_session(self, attachment: int) -> None:
         """End a new session that was never used, so that strangers cannot use up all sessions."""
-        if attachment and isinstance(self._greeting, c.Open):
-            self.floor.courier.deliver(None, c.Write(attachment, 1, (), c.Close()))
-            self.floor.group.wake()
+        if attachment and isinstance(self._connect_command, c.Open):
+            self.shared.forwarder.forward(None, c.Write(attachment, 1, (), c.Close()))
+            self.shared.group.wake()
 
-    def _may_move(self, session: Session) -> bool:
-        """A stranger's session stays on its first connection, or it would escape `_abandon`."""
+    def _may_move(self, session: CellSession) -> bool:
+        """A stranger's session stays on its first connection, or it would escape `_close_unused_session`."""
         is_unused = session.id == SESSION_BASE + session.attachment and not session.written
-        return not (is_unused and self.floor.settings.password)
+        return not (is_unused and self.shared.settings.password)
 
-    def _prove(self) -> bool:
+    def _record_login(self) -> bool:
         """A new session has shown the password.  An empty write tells `_may_move` on all nodes."""
-        is_new = self.state == ATTACHED and isinstance(self._greeting, c.Open) and not self._written
-        if not (is_new and self._is_admitted and self.floor.settings.password):
+        is_new = (
+            self.state == ATTACHED
+            and isinstance(self._connect_command, c.Open)
+            and not self._written
+        )
+        if not (is_new and self._is_authenticated and self.shared.settings.password):
             return False
         self._written = 1
-        self.floor.courier.deliver(self, c.Write(self.attachment, 1, (), c.Fail(Code.OK)))
+        self.shared.forwarder.forward(self, c.Write(self.attachment, 1, (), c.Fail(Code.OK)))
         return True
 
     def _authenticate(self, reader: Reader) -> bool:
         _, scheme, credential = reader.int32(), reader.string(), reader.string()
-        if (who := logins.log_in(self.floor.settings, self.who, scheme, credential)) is None:
+        if (
+            identities := logins.log_in(self.shared.settings, self.identities, scheme, credential)
+        ) is None:
             return False
-        self.who = who
-        if logins.has_password(who):
-            self._is_admitted = True
-            self.floor.strangers.pop(self, None)
+        self.identities = identities
+        if logins.has_password(identities):
+            self._is_authenticated = True
+            self.shared.unauthenticated.pop(self, None)
         return True
 
     # --- pings ----------------------------------------------------------------------------------
 
-    def _on_news(self, now_s: float) -> None:
+    def _on_activity(self, now_s: float) -> None:
         pings = self.pings
         if self.state != ATTACHED:
             self.on_confirmed(now_s, pings.received)
             return
-        self.floor.courier.hear(self)
+        self.shared.forwarder.touch(self)
         awaited = self._waiting[-1].pings if self._waiting else 0
-        if pings.expect(now_s) or (awaited > pings.confirmed and awaited > self._hurried):
-            self._hurried = pings.received
-            self.floor.courier.hurry(self)
+        if pings.expect(now_s) or (awaited > pings.confirmed and awaited > self._expedited):
+            self._expedited = pings.received
+            self.shared.forwarder.expedite(self)
 
     def on_confirmed(self, sent_s: float, pings: int) -> None:
         self.pings.confirm(sent_s, pings)
-        if self.floor.courier.has_news(self):
-            self.pings.expect(self.floor.group.now_s())
+        if self.shared.forwarder.has_unconfirmed(self):
+            self.pings.expect(self.shared.group.now_s())
         if self.pings.answered < self.pings.confirmed:
             self.answer_pings()
         if self._waiting:
@@ -344,23 +351,23 @@ class Speaker:
 
     def answer_pings(self, *, overtakes: bool = False) -> None:
         """Answer the confirmed pings that came before all unanswered requests, or all of them."""
-        floor, pings, ahead = self.floor, self.pings, self._started or self._waiting
+        shared, pings, ahead = self.shared, self.pings, self._started or self._waiting
         if count := pings.take(ahead[0].pings if ahead and not overtakes else pings.confirmed):
-            self.tell(jute.reply(Xid.PING, floor.machine.tree.zxid) * count, overtakes=True)
-            floor.overtaking.pop(self, None)
+            self.send(jute.reply(Xid.PING, shared.machine.tree.zxid) * count, overtakes=True)
+            shared.overtaking.pop(self, None)
         if pings.answered < pings.confirmed:
-            floor.overtaking.setdefault(self, floor.group.now_s() + pings.wait_s)
+            shared.overtaking.setdefault(self, shared.group.now_s() + pings.wait_s)
 
     # --- requests -------------------------------------------------------------------------------
 
     def _start(self, until_s: float) -> None:
-        floor, waiting, started = self.floor, self._waiting, self._started
+        shared, waiting, started = self.shared, self._waiting, self._started
         while waiting and self.state < ENDING and self.stream.backlog < limits.CELL_BACKLOG_BYTES:
             request = waiting[0]
             op, frame, code = request.op, request.frame, Code.OK
             if request.pings > self.pings.confirmed:
                 return
-            if not self._is_admitted and op not in (Op.AUTH, Op.CLOSE):
+            if not self._is_authenticated and op not in (Op.AUTH, Op.CLOSE):
                 if op in reads.SET_WATCHES:  # clients would ignore NoAuth, and lose their watches
                     self.close("not authenticated")
                     return
@@ -377,11 +384,11 @@ class Speaker:
                 code = outcome
             elif len(started) - (self._written - self._applied) >= limits.CELL_STARTED_READS_MAX:
                 return
-            elif started and floor.reads.is_long(op, frame):
+            elif started and shared.reads.is_long(op, frame):
                 return  # behind a write, it would run outside of any turn's budget
             elif request.round > self._synced and reads.needs_sync(op, frame):
                 if self.state == ATTACHED:
-                    floor.courier.sync(self, request.round, self._on_synced)
+                    shared.forwarder.sync(self, request.round, self._on_synced)
                     return
                 code = Code.NOT_READ_ONLY
             request.code = code
@@ -390,20 +397,20 @@ class Speaker:
                 self._answer_reads()
             if op == Op.CLOSE and self.state < ENDING:
                 self.state = ENDING
-            elif waiting and floor.group.now_s() > until_s:
+            elif waiting and shared.group.now_s() > until_s:
                 self.wake()
                 return
 
     def _set_watches(self, op: int, frame: bytes) -> int | None:
         """Do this request, or one step of a long one.  Returns its code when it is done."""
         reader, code = Reader(frame, jute.REQUEST.size), Code.OK
-        self._watching = self._watching or self.floor.reads.set_watches(op, reader, self)
+        self._watching = self._watching or self.shared.reads.set_watches(op, reader, self)
         try:
             for _ in self._watching:
                 if len(frame) > limits.CELL_TURN_WATCH_BYTES:
                     self.wake()
                     return None
-        except Refused as refusal:
+        except KeeperError as refusal:
             code = self._counted(refusal)
             if not isinstance(refusal, reads.WatchesFired):
                 self.close("watches cannot be set again")
@@ -416,26 +423,28 @@ class Speaker:
         if self.state == READ_ONLY:
             return Code.NOT_READ_ONLY
         try:
-            operation = requests.operation(op, Reader(frame, jute.REQUEST.size), self.who)
+            operation = requests.operation(op, Reader(frame, jute.REQUEST.size), self.identities)
             if type(operation) is c.Cache and operation.begins:
-                self.floor.caches.check_memory(self.session, operation.path)
-        except Refused as refusal:
+                self.shared.caches.check_memory(self.session, operation.path)
+        except KeeperError as refusal:
             return self._counted(refusal)
         self._written += 1
-        who = logins.for_log(self.who, operation, self.floor.machine.tree)
-        self.floor.courier.deliver(self, c.Write(self.attachment, self._written, who, operation))
+        identities = logins.for_log(self.identities, operation, self.shared.machine.tree)
+        self.shared.forwarder.forward(
+            self, c.Write(self.attachment, self._written, identities, operation)
+        )
         return Code.OK
 
     def _on_synced(self, round: int) -> None:
         self._synced = max(self._synced, round)
         self.wake()
 
-    def on_write(self, code: int, body: bytes, hold: Hold | None) -> None:
+    def on_write(self, code: int, body: bytes, hold: ReplyHold | None) -> None:
         """This connection's oldest write has run."""
         if self._applied == self._written:
             self.close("write of another connection")  # only a faulty peer proposes that
             return
-        self.floor.courier.delivered(self)
+        self.shared.forwarder.on_applied(self)
         self._applied += 1
         self._reply(code, body, hold)
         if self._started:
@@ -452,65 +461,67 @@ class Speaker:
             if op == Op.AUTH:
                 if not self._authenticate(Reader(frame, jute.REQUEST.size)):
                     code, self.state = Code.AUTH_FAILED, ENDING
-                    self.floor.closed["failed authentication"] += 1
-                elif self._prove():
+                    self.shared.closed["failed authentication"] += 1
+                elif self._record_login():
                     return  # the write's reply answers it
             elif not code:
                 if op in requests.WRITES:
                     return
                 try:
-                    body = self.floor.reads.answer(op, Reader(frame, jute.REQUEST.size), self)
-                except Refused as refusal:
+                    body = self.shared.reads.answer(op, Reader(frame, jute.REQUEST.size), self)
+                except KeeperError as refusal:
                     code = self._counted(refusal)
             elif op == Op.CLOSE:
                 code = Code.OK  # of a read-only session
             self._reply(code, body, None)
 
-    def _counted(self, refusal: Refused) -> int:
-        if refusal.bound:
-            self.floor.refused[refusal.bound] += 1
+    def _counted(self, refusal: KeeperError) -> int:
+        if refusal.limit:
+            self.shared.refused[refusal.limit] += 1
         return refusal.code
 
     # --- output ---------------------------------------------------------------------------------
 
-    def _reply(self, code: int, body: bytes, hold: Hold | None) -> None:
-        floor, request = self.floor, self._started.popleft()
+    def _reply(self, code: int, body: bytes, hold: ReplyHold | None) -> None:
+        shared, request = self.shared, self._started.popleft()
         self._request_bytes -= len(request.frame)
-        floor.traffic.add_reply(floor.group.now_s() - request.arrived_s)
-        self.tell(jute.reply(request.xid, floor.machine.tree.zxid, code, body), hold)
+        shared.stats.add_reply(shared.group.now_s() - request.arrived_s)
+        self.send(jute.reply(request.xid, shared.machine.tree.zxid, code, body), hold)
         if self.pings.answered < self.pings.confirmed:
             self.answer_pings()
 
     def invalidate(self, changes: list[Change]) -> None:
         """Tell the client's caches what to drop.  An empty path stands for all."""
         stale = {
-            path if self._is_admitted and rights.allows(acl, self.who, rights.READ) else b"": None
-            for _, path, acl in changes
+            path
+            if self._is_authenticated and acl.allows(node_acl, self.identities, acl.READ)
+            else b"": None
+            for _, path, node_acl in changes
         }
         body = jute.strings(stale if len(stale) <= limits.CELL_INVALIDATED_MAX else [b""])
-        self.tell(jute.reply(Xid.CACHE, self.floor.machine.tree.zxid, body=body), overtakes=True)
+        self.send(jute.reply(Xid.CACHE, self.shared.machine.tree.zxid, body=body), overtakes=True)
 
-    def tell(self, frame: bytes, hold: Hold | None = None, *, overtakes: bool = False) -> None:
+    def send(self, frame: bytes, hold: ReplyHold | None = None, *, overtakes: bool = False) -> None:
         self.stream.put(frame, hold, overtakes=overtakes)
-        self.floor.dirty[self] = None
-        self.floor.traffic.sent += 1
+        self.shared.dirty[self] = None
+        self.shared.stats.sent += 1
         self.sent += 1
 
     def _end(self, last: bytes) -> None:
         self.state = ENDING
-        self.tell(last)
+        self.send(last)
 
     def flush(self) -> None:
-        floor, stream = self.floor, self.stream
+        shared, stream = self.shared, self.stream
         if self.state == CLOSED:
             return
-        if floor.group.now_s() > self.pings.until_s:
+        if shared.group.now_s() > self.pings.until_s:
             self.close("no confirmed news")
         elif stream.backlog > limits.CELL_OUTPUT_BYTES_MAX:
             self.close("too slow to read")
         else:
-            if hold := stream.write(floor.caches):
-                floor.caches.waiting[self.flush] = hold
+            if hold := stream.write(shared.caches):
+                shared.caches.waiting[self.flush] = hold
             if self.state == ENDING and not (hold or self._started):
                 # It stays among the speakers until the socket has drained, or its time is over.
                 stream.transport.close()
@@ -521,18 +532,18 @@ class Speaker:
         """End the connection at once; its session lives on.  No reason: the socket is gone."""
         if self.state == CLOSED:
             return
-        floor, self.state = self.floor, CLOSED
-        del floor.speakers[self]
-        floor.strangers.pop(self, None)
-        floor.attached.pop(self.attachment, None)
-        floor.overtaking.pop(self, None)
-        floor.traffic.outstanding -= self.outstanding
-        floor.caches.waiting.pop(self.flush, None)
-        floor.courier.disconnect(self)
-        floor.reads.watches.forget(self)
+        shared, self.state = self.shared, CLOSED
+        del shared.connections[self]
+        shared.unauthenticated.pop(self, None)
+        shared.attached.pop(self.attachment, None)
+        shared.overtaking.pop(self, None)
+        shared.stats.outstanding -= self.outstanding
+        shared.caches.waiting.pop(self.flush, None)
+        shared.forwarder.disconnect(self)
+        shared.reads.watches.forget(self)
         self._watching = None
-        if not self._is_admitted:
-            self._abandon(self.attachment)
+        if not self._is_authenticated:
+            self._close_unused_session(self.attachment)
         if reason:
-            floor.closed[reason] += 1
+            shared.closed[reason] += 1
             self.stream.transport.abort()

@@ -29,7 +29,7 @@ from itertools import islice
 
 from ringleader.limits import CELL_CHECKPOINT_ITEMS, CELL_CHECKPOINT_S, CELL_HEARTBEAT_S
 from ringleader.services.locks import commands as c
-from ringleader.services.locks.machine import Machine, Session
+from ringleader.services.locks.machine import CellSession, CellStateMachine
 
 #: A share of the timeout.  Most clients ping after a third.
 _OVERDUE = 0.4
@@ -47,7 +47,7 @@ class Deadlines:
     pending     the checkpoint that has been proposed and not applied yet.
     """
 
-    def __init__(self, machine: Machine, stall_s: float, now_s: float) -> None:
+    def __init__(self, machine: CellStateMachine, stall_s: float, now_s: float) -> None:
         self.machine = machine
         self.uptime_s = machine.recorded.uptime_ms / 1000
         self.expired: set[int] = set()
@@ -117,7 +117,7 @@ class Deadlines:
         if len(until_s) > len(self._overdue_s):
             self.expired.update([each for each, end_s in until_s.items() if end_s < uptime_s])
 
-    def _start(self, session: Session, from_s: float) -> None:
+    def _start(self, session: CellSession, from_s: float) -> None:
         timeout_s = session.timeout_ms / 1000
         self._until_s[session.attachment] = from_s + timeout_s
         self._overdue_s[session.attachment] = from_s + timeout_s * _OVERDUE

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple, Protocol
 
 from ringleader.services.locks import commands as c
-from ringleader.services.locks.group import Group, Settings
-from ringleader.services.locks.machine import Machine
+from ringleader.services.locks.group import CellSettings, ConsensusGroup
+from ringleader.services.locks.machine import CellStateMachine
 from ringleader.services.locks.pings import Pings
 
 #: Waits, in election timeouts: before a command is sent again, before this node counts as cut off,
@@ -20,7 +20,7 @@ from ringleader.services.locks.pings import Pings
 _RETRY, _CUT_OFF, _GIVE_UP = 2, 8, 32
 
 
-class Client(Protocol):
+class ForwardingClient(Protocol):
     """A connection, as the courier sees it."""
 
     attachment: int
@@ -35,10 +35,10 @@ class Client(Protocol):
 
 class _Round(NamedTuple):
     sent_s: float
-    pings: dict[Client, int]
+    pings: dict[ForwardingClient, int]
 
 
-class _Parcel:
+class _PendingCommands:
     """One connection's commands that have not run yet, and how long they have made no progress."""
 
     __slots__ = ("commands", "patience_s", "since_s")
@@ -49,81 +49,85 @@ class _Parcel:
         self.patience_s = 0.0
 
 
-class Courier:
+class Forwarder:
     """See the module docstring."""
 
-    def __init__(self, settings: Settings, machine: Machine, group: Group) -> None:
+    def __init__(
+        self, settings: CellSettings, machine: CellStateMachine, group: ConsensusGroup
+    ) -> None:
         self.settings = settings
         self.machine = machine
         self.group = group
         self._outbox: list[c.Open | c.Attach | c.Write] = []
-        self._parcels: dict[Client, _Parcel] = {}
+        self._pending: dict[ForwardingClient, _PendingCommands] = {}
         #: The first round that begins after now.  Random, so that no answer from before a restart
         #: matches.
         self.next_round = int.from_bytes(settings.random(7))
         self._rounds: dict[int, _Round] = {}
         #: Confirmed rounds that wait for this replica.
-        self._confirmed: list[c.Confirmed] = []
+        self._confirmed: list[c.HeartbeatAck] = []
         #: Who waits for which round, or a later one.
-        self._heard: dict[Client, int] = {}
-        self._syncs: dict[Client, tuple[int, Callable[[int], None]]] = {}
-        #: Those of `_heard` that cannot wait for the regular news.
-        self._urgent: dict[Client, None] = {}
+        self._touched: dict[ForwardingClient, int] = {}
+        self._syncs: dict[ForwardingClient, tuple[int, Callable[[int], None]]] = {}
+        #: Those of `_touched` that cannot wait for the regular news.
+        self._urgent: dict[ForwardingClient, None] = {}
         #: Attachments that have lost their connections since the last round.
         self._closed: list[int] = []
         self._wants_round = False
         self._has_clients = True
-        self._in_touch_s = group.now_s()
+        self._completed_s = group.now_s()
 
     @property
     def is_cut_off(self) -> bool:
         """Whether no round was completed for much longer than an election takes."""
-        return self.group.now_s() - self._in_touch_s > max(1, _CUT_OFF * self.settings.election_s)
+        return self.group.now_s() - self._completed_s > max(1, _CUT_OFF * self.settings.election_s)
 
     # --- for connections ------------------------------------------------------------------------
 
-    def deliver(self, client: Client | None, command: c.Open | c.Attach | c.Write) -> None:
-        """Send a command, again and again until it is `delivered`.  Without a client, only once."""
+    def forward(
+        self, client: ForwardingClient | None, command: c.Open | c.Attach | c.Write
+    ) -> None:
+        """Send a command, again and again until it is `on_applied`.  Without a client, only once."""
         self._outbox.append(command)
         self._has_clients = True
         if client is not None:
-            if client not in self._parcels:
-                self._parcels[client] = _Parcel()
-            self._parcels[client].commands.append(command)
+            if client not in self._pending:
+                self._pending[client] = _PendingCommands()
+            self._pending[client].commands.append(command)
 
-    def delivered(self, client: Client) -> None:
+    def on_applied(self, client: ForwardingClient) -> None:
         """The client's oldest command has run."""
-        parcel = self._parcels[client]
-        parcel.commands.popleft()
-        parcel.since_s = None
-        if not parcel.commands:
-            del self._parcels[client]
+        pending = self._pending[client]
+        pending.commands.popleft()
+        pending.since_s = None
+        if not pending.commands:
+            del self._pending[client]
 
-    def hear(self, client: Client) -> None:
-        self._heard[client] = self.next_round
+    def touch(self, client: ForwardingClient) -> None:
+        self._touched[client] = self.next_round
 
-    def hurry(self, client: Client) -> None:
+    def expedite(self, client: ForwardingClient) -> None:
         """Send the client's news in this turn."""
-        if client in self._heard:
+        if client in self._touched:
             self._urgent[client] = None
             self._wants_round = True
 
-    def has_news(self, client: Client) -> bool:
+    def has_unconfirmed(self, client: ForwardingClient) -> bool:
         """Whether the client has sent something that is not confirmed yet."""
-        return client in self._heard
+        return client in self._touched
 
-    def sync(self, client: Client, number: int, done: Callable[[int], None]) -> None:
+    def sync(self, client: ForwardingClient, number: int, done: Callable[[int], None]) -> None:
         """Call `done` with the number of a complete round, which is at least `number`."""
         self._syncs[client] = number, done
         self._wants_round = True
 
-    def forget(self, client: Client) -> None:
-        self._parcels.pop(client, None)
-        self._heard.pop(client, None)
+    def forget(self, client: ForwardingClient) -> None:
+        self._pending.pop(client, None)
+        self._touched.pop(client, None)
         self._urgent.pop(client, None)
         self._syncs.pop(client, None)
 
-    def disconnect(self, client: Client) -> None:
+    def disconnect(self, client: ForwardingClient) -> None:
         """The connection has ended."""
         self.forget(client)
         if client.attachment in self.machine.attached:
@@ -131,15 +135,15 @@ class Courier:
 
     # --- for the cell ---------------------------------------------------------------------------
 
-    def start_again(self) -> None:
+    def resend_all(self) -> None:
         """There is a new leader: it gets all that is unanswered."""
-        self._outbox = [each for parcel in self._parcels.values() for each in parcel.commands]
+        self._outbox = [each for pending in self._pending.values() for each in pending.commands]
         self._wants_round = True
 
     def send(self) -> None:
         if self._outbox:
             commands, self._outbox = self._outbox, []
-            self._tell_leader(c.Do(commands))
+            self._send_to_leader(c.Forward(commands))
         if self._wants_round:
             self._begin_round(self._urgent)
 
@@ -147,37 +151,37 @@ class Courier:
         """Send the news, and commands that may have been lost.  Called every `CELL_HEARTBEAT_S`."""
         now_s, election_s = self.group.now_s(), self.settings.election_s
         self._has_clients = has_clients
-        for client, parcel in list(self._parcels.items()):
-            if parcel.since_s is None:
-                parcel.since_s, parcel.patience_s = now_s, _RETRY * election_s
-            elif now_s - parcel.since_s > self.settings.patience_s:
+        for client, pending in list(self._pending.items()):
+            if pending.since_s is None:
+                pending.since_s, pending.patience_s = now_s, _RETRY * election_s
+            elif now_s - pending.since_s > self.settings.patience_s:
                 # S5 is not enough: a sole replica confirms news even while its disk hangs.
                 client.close("limits.patience_ms")
-            elif now_s - parcel.since_s >= parcel.patience_s:
-                parcel.patience_s *= 2  # an overloaded leader must not get ever more copies
-                self._outbox += parcel.commands
+            elif now_s - pending.since_s >= pending.patience_s:
+                pending.patience_s *= 2  # an overloaded leader must not get ever more copies
+                self._outbox += pending.commands
         oldest_s = now_s - _GIVE_UP * election_s
         self._rounds = {n: each for n, each in self._rounds.items() if each.sent_s > oldest_s}
-        self._begin_round(self._heard)
+        self._begin_round(self._touched)
 
-    def _begin_round(self, clients: Iterable[Client]) -> None:
+    def _begin_round(self, clients: Iterable[ForwardingClient]) -> None:
         number, pings = self.next_round, {each: each.pings.received for each in clients}
         self._urgent = {}
         self.next_round += 1
         self._wants_round = False
         self._rounds[number] = _Round(self.group.now_s(), pings)
-        heard, closed, self._closed = [each.attachment for each in pings], self._closed, []
-        self._tell_leader(c.News(number, heard, self._has_clients, closed))
+        attachments, closed, self._closed = [each.attachment for each in pings], self._closed, []
+        self._send_to_leader(c.SessionHeartbeat(number, attachments, self._has_clients, closed))
 
-    def _tell_leader(self, message: c.Message) -> None:
+    def _send_to_leader(self, message: c.Message) -> None:
         leader, _ = self.group.leadership()
         if leader is not None:
             self.group.send(leader, message)
 
-    def on_confirmed(self, answer: c.Confirmed) -> None:
+    def on_confirmed(self, answer: c.HeartbeatAck) -> None:
         self._confirmed.append(answer)
 
-    def settle(self) -> None:
+    def complete_rounds(self) -> None:
         """Complete the rounds that this replica has caught up with."""
         if not self._confirmed:
             return
@@ -190,13 +194,13 @@ class Courier:
             else:
                 self._complete(answer, self._rounds.pop(answer.round))
 
-    def _complete(self, answer: c.Confirmed, sent: _Round) -> None:
-        self._in_touch_s = self.group.now_s()
+    def _complete(self, answer: c.HeartbeatAck, sent: _Round) -> None:
+        self._completed_s = self.group.now_s()
         refused = set(answer.refused)
         for client, pings in sent.pings.items():
-            if client in self._heard and client.attachment not in refused:
-                if self._heard[client] <= answer.round:
-                    del self._heard[client]
+            if client in self._touched and client.attachment not in refused:
+                if self._touched[client] <= answer.round:
+                    del self._touched[client]
                 client.on_confirmed(sent.sent_s, pings)
         for client, (number, done) in list(self._syncs.items()):
             if number <= answer.round:

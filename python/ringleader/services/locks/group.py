@@ -12,7 +12,7 @@ from ringleader.services.locks.commands import Bounds, Command, Message
 
 
 @dataclass(frozen=True, kw_only=True)
-class Settings:
+class CellSettings:
     """The settings of one replica.
 
     Attributes:
@@ -49,7 +49,7 @@ class Settings:
     random: Callable[[int], bytes] = os.urandom
 
 
-class Group(Protocol):
+class ConsensusGroup(Protocol):
     """The consensus group, as one replica sees it."""
 
     def leadership(self) -> tuple[str | None, int]:

@@ -11,15 +11,15 @@ from ringleader.locks import claims
 from ringleader.locks.claims import Claim, Sequencer
 from ringleader.locks.jute import Code
 from ringleader.services.locks import paths
-from ringleader.services.locks.commands import PLACEHOLDER, Refused
-from ringleader.services.locks.tree import Tree, Znode
+from ringleader.services.locks.commands import PLACEHOLDER, KeeperError
+from ringleader.services.locks.tree import DataTree, Znode
 
 #: Where a claim's name has its marker, be it the longest.
 _MARKER = slice(-19, -10)
 
 
 def holders(
-    tree: Tree, lock: bytes, names: Iterable[bytes] | None = None
+    tree: DataTree, lock: bytes, names: Iterable[bytes] | None = None
 ) -> list[tuple[Claim, Znode]]:
     """The claims that hold a lock.  A placeholder excludes others, but never holds."""
     queue = claims.among(tree.children.get(lock, ()) if names is None else names)
@@ -29,16 +29,16 @@ def holders(
     return [(claim, node) for claim, node in first if node.kind != PLACEHOLDER]
 
 
-def held(tree: Tree, path: bytes) -> Znode:
+def find_holder(tree: DataTree, path: bytes) -> Znode:
     """The claim that a path below `claims.HELD` names, if it holds its lock."""
     if wanted := Sequencer.parse(path.removeprefix(claims.HELD)):
         for claim, node in holders(tree, wanted.lock, _deciding(tree, wanted)):
             if node.czxid == wanted.generation and claim.is_shared == wanted.is_shared:
                 return node
-    raise Refused(Code.NO_NODE)
+    raise KeeperError(Code.NO_NODE)
 
 
-def _deciding(tree: Tree, wanted: Sequencer) -> list[bytes]:
+def _deciding(tree: DataTree, wanted: Sequencer) -> list[bytes]:
     """The names that decide on a sequencer: its own, and one older name for each marker.
 
     To parse and sort thousands of claims for each check would stall the node.
@@ -53,7 +53,7 @@ def _deciding(tree: Tree, wanted: Sequencer) -> list[bytes]:
     return [*older.values(), *own]
 
 
-def delay_locks(tree: Tree, session: int) -> None:
+def delay_locks(tree: DataTree, session: int) -> None:
     """Add a placeholder wherever an expiring session holds a lock that has a lock-delay.
 
     The claim itself cannot stay: its client would find it again, and believe that it holds.
@@ -67,4 +67,4 @@ def delay_locks(tree: Tree, session: int) -> None:
             begin, end = paths.join(lock, claims.DELAYED), b"%b%010d" % (claim.marker, claim.number)
             while begin + end in tree.nodes:  # numbers can be made up
                 begin = paths.join(lock, b"%b-%d" % (claims.DELAYED, next(tries)))
-            tree.add(begin + end, replace(node, kind=PLACEHOLDER, owner=0, life_ms=delay_ms))
+            tree.add(begin + end, replace(node, kind=PLACEHOLDER, owner=0, ttl_ms=delay_ms))

@@ -14,9 +14,9 @@ from msgspec import Struct
 from ringleader.locks import claims
 from ringleader.services.locks import acl, paths
 from ringleader.services.locks.commands import PLACEHOLDER
-from ringleader.services.locks.machine import Machine, Session
-from ringleader.services.locks.tracker import Tracker
-from ringleader.services.locks.tree import Tree, Znode
+from ringleader.services.locks.machine import CellSession, CellStateMachine
+from ringleader.services.locks.tracker import SessionTracker
+from ringleader.services.locks.tree import DataTree, Znode
 
 T = TypeVar("T")
 Steps = Generator[None, None, T]
@@ -30,7 +30,7 @@ DATA_BYTES_SHOWN: Final = 128
 _SLICE: Final = 128
 
 
-class Claim(Struct, frozen=True):
+class Contender(Struct, frozen=True):
     """One place in a lock's queue.
 
     Attributes:
@@ -50,15 +50,15 @@ class Claim(Struct, frozen=True):
     is_in_doubt: bool
 
 
-class Lock(Struct, frozen=True):
+class ListedLock(Struct, frozen=True):
     """`count` is of all its claims."""
 
     path: str
     count: int
-    claims: list[Claim]
+    claims: list[Contender]
 
 
-class Doubt(Struct, frozen=True):
+class SessionInDoubt(Struct, frozen=True):
     """A session that was silent for two thirds of its timeout (S5).  It expires in `left_s`."""
 
     session: str
@@ -68,7 +68,7 @@ class Doubt(Struct, frozen=True):
     ephemerals: int
 
 
-class Survey(Struct, frozen=True):
+class LockListing(Struct, frozen=True):
     """The locks with the longest queues, and the sessions that expire first.
 
     Attributes:
@@ -78,21 +78,23 @@ class Survey(Struct, frozen=True):
         at_ms: the cell's time when it began.
     """
 
-    locks: list[Lock]
+    locks: list[ListedLock]
     count: int
     hidden: int
-    doubts: list[Doubt]
+    doubts: list[SessionInDoubt]
     doubt_count: int
     knows_doubts: bool
     at_ms: int
 
 
-def text(data: bytes, bytes_max: int) -> str:
+def preview(data: bytes, bytes_max: int) -> str:
     """The beginning of some bytes, for people."""
     return data[:bytes_max].decode(errors="backslashreplace") + "…" * (len(data) > bytes_max)
 
 
-def survey(machine: Machine, tracker: Tracker, part: bytes) -> Steps[Survey]:
+def list_locks(
+    machine: CellStateMachine, tracker: SessionTracker, part: bytes
+) -> Steps[LockListing]:
     """The locks whose paths contain `part`.  The tree may change between two steps."""
     tree, at_ms = machine.tree, tracker.group.time_ms()
     counts: dict[bytes, int] = {}
@@ -116,12 +118,12 @@ def survey(machine: Machine, tracker: Tracker, part: bytes) -> Steps[Survey]:
     for _, lock in sorted(longest)[:LOCKS_SHOWN]:
         if (found := (yield from _lock(machine, tracker, lock))).claims:
             locks.append(found)
-    doubts, doubt_count = yield from _doubts(machine, tracker)
+    doubts, doubt_count = yield from _sessions_in_doubt(machine, tracker)
     knows_doubts = tracker.group.leadership()[0] == tracker.settings.name
-    return Survey(locks, count, hidden, doubts, doubt_count, knows_doubts, at_ms)
+    return LockListing(locks, count, hidden, doubts, doubt_count, knows_doubts, at_ms)
 
 
-def _owned(tree: Tree) -> Iterator[bytes]:
+def _owned(tree: DataTree) -> Iterator[bytes]:
     yield from list(tree.placeholders)
     for session in list(tree.ephemerals):
         yield from list(tree.ephemerals.get(session, ()))
@@ -131,8 +133,8 @@ def _is_readable(node: Znode) -> bool:
     return acl.allows(node.acl, (acl.DEFAULT,), acl.READ)
 
 
-def _is_visible(tree: Tree, lock: bytes) -> Steps[bool]:
-    for path in paths.upwards(lock):
+def _is_visible(tree: DataTree, lock: bytes) -> Steps[bool]:
+    for path in paths.path_and_ancestors(lock):
         yield
         node = tree.nodes.get(path)
         if node is None or not _is_readable(node):
@@ -140,16 +142,18 @@ def _is_visible(tree: Tree, lock: bytes) -> Steps[bool]:
     return True
 
 
-def _lock(machine: Machine, tracker: Tracker, lock: bytes) -> Steps[Lock]:
+def _lock(machine: CellStateMachine, tracker: SessionTracker, lock: bytes) -> Steps[ListedLock]:
     tree = machine.tree
     names = list(tree.children.get(lock, ()))
     oldest: list[tuple[int, claims.Claim]] = []
     count = 0
     for at in range(0, len(names), _SLICE):
         yield
-        born = tree.children.get(lock, {})
+        czxids = tree.children.get(lock, {})
         more = [
-            (born[it.name], it) for it in claims.among(names[at : at + _SLICE]) if it.name in born
+            (czxids[it.name], it)
+            for it in claims.among(names[at : at + _SLICE])
+            if it.name in czxids
         ]
         count += len(more)
         oldest = sorted(oldest + more)[:CLAIMS_SHOWN]
@@ -161,37 +165,41 @@ def _lock(machine: Machine, tracker: Tracker, lock: bytes) -> Steps[Lock]:
         session = machine.sessions.get(node.owner)
         data = node.data if _is_readable(node) else None
         shown.append(
-            Claim(
+            Contender(
                 "delays" if node.kind == PLACEHOLDER else "holds" if claim in holding else "waits",
                 claim.is_shared,
                 node.czxid,
-                text(data or b"", DATA_BYTES_SHOWN),
+                preview(data or b"", DATA_BYTES_SHOWN),
                 f"{session.id:#x}" if session else "",
                 session.node if session else "",
                 max(0, now_ms - node.ctime) / 1000,
-                session is not None and _doubted(tracker, session) is not None,
+                session is not None and _left_in_doubt_s(tracker, session) is not None,
             )
         )
-    return Lock(text(lock, PATH_BYTES_SHOWN), count, shown)
+    return ListedLock(preview(lock, PATH_BYTES_SHOWN), count, shown)
 
 
-def _doubted(tracker: Tracker, session: Session) -> float | None:
+def _left_in_doubt_s(tracker: SessionTracker, session: CellSession) -> float | None:
     """The time that a session in doubt has left."""
     left_s = tracker.left_s(session.attachment)
     return left_s if left_s is not None and 3000 * left_s < session.timeout_ms else None
 
 
-def _doubts(machine: Machine, tracker: Tracker) -> Steps[tuple[list[Doubt], int]]:
-    first: list[Doubt] = []
+def _sessions_in_doubt(
+    machine: CellStateMachine, tracker: SessionTracker
+) -> Steps[tuple[list[SessionInDoubt], int]]:
+    first: list[SessionInDoubt] = []
     count = 0
     if not _is_readable(machine.tree.nodes[b"/"]):  # as `claims.SESSIONS`
         return first, count
     for it in list(machine.sessions.values()):
         yield
-        if (left_s := _doubted(tracker, it)) is not None:
+        if (left_s := _left_in_doubt_s(tracker, it)) is not None:
             count += 1
             owned = len(machine.tree.ephemerals.get(it.id, ()))
-            first.append(Doubt(f"{it.id:#x}", it.node, it.timeout_ms / 1000, left_s, owned))
+            first.append(
+                SessionInDoubt(f"{it.id:#x}", it.node, it.timeout_ms / 1000, left_s, owned)
+            )
             first.sort(key=lambda each: each.left_s)
             del first[SESSIONS_SHOWN:]
     return first, count

@@ -18,8 +18,15 @@ from ringleader.limits import CELL_CACHES_MAX, CLOCK_MS_MAX
 from ringleader.locks.jute import INT, Code
 from ringleader.services.locks import acl, holders, paths, pieces
 from ringleader.services.locks import commands as c
-from ringleader.services.locks.commands import Bounds, Int32, Natural, Record, Refused, Time
-from ringleader.services.locks.tree import Change, Tree, Znode
+from ringleader.services.locks.commands import (
+    ArrayStruct,
+    Bounds,
+    Int32,
+    KeeperError,
+    Natural,
+    Time,
+)
+from ringleader.services.locks.tree import Change, DataTree, Znode
 from ringleader.services.locks.writes import Writes
 
 #: A session's id is this plus the zxid that opened it.
@@ -28,7 +35,7 @@ SESSION_BASE: Final = 2**56
 _CACHE_BYTES = 320
 
 
-class Session(Record):
+class CellSession(ArrayStruct):
     """A session, as the snapshot stores it.
 
     secret       the hash of its password.
@@ -51,7 +58,7 @@ class Session(Record):
 
 
 @dataclass
-class Recorded:
+class RecordedDeadlines:
     """What the checkpoints have recorded for later leaders.  `services.locks.deadlines` has the
     rules.
 
@@ -66,20 +73,20 @@ class Recorded:
 
 
 #: A snapshot is one array: version, zxid, time, term and bounds; the sessions; the znodes.  After
-#: the first checkpoint it has version 2, with the fields of `Recorded` before the sessions.
+#: the first checkpoint it has version 2, with the fields of `RecordedDeadlines` before the sessions.
 _HEAD_FIELDS = 5
 _FIELDS = {1: 7, 2: 10}
 _HEAD = msgspec.msgpack.Decoder(tuple[Literal[1, 2], Natural, Time, int, Bounds])
 _CHECKPOINT = msgspec.msgpack.Decoder(tuple[Natural, Natural])
 _DEADLINES = msgspec.msgpack.Decoder(dict[Natural, Natural])
-_SESSIONS = msgspec.msgpack.Decoder(list[Session])
+_SESSIONS = msgspec.msgpack.Decoder(list[CellSession])
 _NODES = msgspec.msgpack.Decoder(dict[bytes, Znode])
 
 
-class Observer:
+class CellObserver:
     """Hears of each command right after it, before the next one runs.  This one ignores all."""
 
-    def on_connect(self, token: bytes, session: Session | None) -> None:
+    def on_connect(self, token: bytes, session: CellSession | None) -> None:
         """An `Open` or `Attach` ran.  It succeeded if the session has this token now."""
 
     def on_detach(self, attachment: int) -> None:
@@ -92,7 +99,7 @@ class Observer:
         """A snapshot replaced the state: commands were skipped."""
 
 
-class Machine:
+class CellStateMachine:
     """A `consensus.driver.StateMachine`.
 
     term        of the newest leader whose `Lead` has run.
@@ -102,15 +109,15 @@ class Machine:
     """
 
     def __init__(self) -> None:
-        self.observer = Observer()
-        self.tree = Tree()
+        self.observer = CellObserver()
+        self.tree = DataTree()
         self.term = 0
-        self.recorded = Recorded()
+        self.recorded = RecordedDeadlines()
         self.writes = Writes(self.tree, Bounds())
-        self.sessions: dict[int, Session] = {}
-        self.attached: dict[int, Session] = {}
-        self._by_secret: dict[bytes, Session] = {}
-        self.cached: dict[bytes, dict[int, Session]] = {}
+        self.sessions: dict[int, CellSession] = {}
+        self.attached: dict[int, CellSession] = {}
+        self._by_secret: dict[bytes, CellSession] = {}
+        self.cached: dict[bytes, dict[int, CellSession]] = {}
         self.cached_bytes = 0
 
     # --- the log --------------------------------------------------------------------------------
@@ -137,9 +144,9 @@ class Machine:
     def snapshot(self) -> bytes:
         return self._head() + c.encode(self.tree.nodes)
 
-    def cut(self) -> pieces.Cut:
+    def cut(self) -> pieces.CellCut:
         """The `snapshot` as of now, to be read while the machine goes on."""
-        return pieces.Cut(self._head(), self.tree.nodes.copy())
+        return pieces.CellCut(self._head(), self.tree.nodes.copy())
 
     def _head(self) -> bytes:
         tree, recorded = self.tree, self.recorded
@@ -161,14 +168,14 @@ class Machine:
 
     def restoring(self, source: SnapshotSource) -> Iterator[None]:
         """`restore` in slices.  Clients read the old state until the new one is whole."""
-        scanner, new, tree = pieces.Scanner(source), Machine(), Tree(is_bare=True)
+        scanner, new, tree = pieces.Scanner(source), CellStateMachine(), DataTree(is_bare=True)
         if (count := scanner.count(pieces.ARRAY)) not in _FIELDS.values():
             raise FormatError("this is no snapshot of the lock service")
         version, tree.zxid, tree.now, saved_term, bounds = scanner.values(_HEAD_FIELDS, _HEAD)
         if count != _FIELDS[version]:
             raise FormatError(f"a snapshot of version {version} cannot have {count} fields")
         if version == 2:
-            new.recorded = Recorded(*scanner.values(2, _CHECKPOINT))
+            new.recorded = RecordedDeadlines(*scanner.values(2, _CHECKPOINT))
             for deadlines in scanner.parts(pieces.MAP, _DEADLINES):
                 new.recorded.deadlines |= deadlines
                 yield
@@ -189,9 +196,9 @@ class Machine:
         self.cached_bytes = new.cached_bytes
         self.observer.on_restore()
         tables = old.children, old.listing_bytes, old.ephemerals, old.timed, old.nodes
-        yield from pieces.emptying(sessions_before, *tables)
+        yield from pieces.free_in_steps(sessions_before, *tables)
 
-    def _load(self, session: Session, zxid: int) -> None:
+    def _load(self, session: CellSession, zxid: int) -> None:
         id, attachment, secret = session.id, session.attachment, session.secret
         if id in self.sessions or attachment in self.attached or secret in self._by_secret:
             raise FormatError("two sessions have the same id, attachment or secret")
@@ -233,10 +240,10 @@ class Machine:
             if type(op) is c.Close:
                 self._end(session)
             elif type(op) is c.Cache:
-                body = self._cache(session, op, write.who)
+                body = self._cache(session, op, write.identities)
             else:
-                body = self.writes.run(op, session.id, write.who)
-        except Refused as refusal:
+                body = self.writes.run(op, session.id, write.identities)
+        except KeeperError as refusal:
             code = refusal.code
         self._report(write.attachment, code, body)
 
@@ -248,7 +255,7 @@ class Machine:
         session, bounds = self._by_secret.get(command.secret), self.writes.bounds
         if session is None and len(self.sessions) < bounds.sessions_max:
             id = SESSION_BASE + self.tree.zxid + 1
-            session = Session(id, command.secret, command.timeout_ms, bounds.cache_ms)
+            session = CellSession(id, command.secret, command.timeout_ms, bounds.cache_ms)
             self.sessions[id] = self._by_secret[command.secret] = session
             self._connect(session, command)
         self.observer.on_connect(command.token, session)
@@ -263,7 +270,7 @@ class Machine:
             self._connect(session, command)
         self.observer.on_connect(command.token, session)
 
-    def _connect(self, session: Session, command: c.Open | c.Attach) -> None:
+    def _connect(self, session: CellSession, command: c.Open | c.Attach) -> None:
         self.tree.zxid += 1
         session.attachment, session.written = self.tree.zxid, 0
         session.token, session.node = command.token, command.node
@@ -278,7 +285,7 @@ class Machine:
             self._end(session)
             self._report()
 
-    def _end(self, session: Session) -> None:
+    def _end(self, session: CellSession) -> None:
         for path in list(self.tree.ephemerals.get(session.id, ())):
             self.tree.remove(path)
         for path in session.caches:
@@ -313,13 +320,15 @@ class Machine:
                 recorded.deadlines.pop(key, None)
             recorded.deadlines |= command.added
 
-    def _cache(self, session: Session, op: c.Cache, who: c.Identities) -> bytes:
+    def _cache(self, session: CellSession, op: c.Cache, identities: c.Identities) -> bytes:
         if op.begins and op.path not in session.caches:
             nodes = self.tree.nodes
-            nearest = next(nodes[path] for path in paths.upwards(op.path) if path in nodes)
-            acl.require(nearest.acl, who, acl.READ)
+            nearest = next(
+                nodes[path] for path in paths.path_and_ancestors(op.path) if path in nodes
+            )
+            acl.require(nearest.acl, identities, acl.READ)
             if len(session.caches) >= CELL_CACHES_MAX:
-                raise self.writes.beyond("caches of a session")
+                raise self.writes.limit_error("caches of a session")
             session.caches += (op.path,)
             self._index_cache(session, op.path)
         elif not op.begins and op.path in session.caches:
@@ -327,11 +336,11 @@ class Machine:
             self._uncache(session, op.path)
         return INT.pack(session.cache_ms)
 
-    def _index_cache(self, session: Session, path: bytes) -> None:
+    def _index_cache(self, session: CellSession, path: bytes) -> None:
         self.cached_bytes += len(path) + _CACHE_BYTES
         self.cached.setdefault(path, {})[session.id] = session
 
-    def _uncache(self, session: Session, path: bytes) -> None:
+    def _uncache(self, session: CellSession, path: bytes) -> None:
         self.cached_bytes -= len(path) + _CACHE_BYTES
         del self.cached[path][session.id]
         if not self.cached[path]:

@@ -15,7 +15,7 @@ def join(parent: bytes, name: bytes) -> bytes:
     return parent.rstrip(b"/") + b"/" + name
 
 
-def upwards(path: bytes) -> Iterator[bytes]:
+def path_and_ancestors(path: bytes) -> Iterator[bytes]:
     """The path and all its ancestors."""
     while len(path) > 1:
         yield path
@@ -27,7 +27,7 @@ def covering(path: bytes, subtrees: Collection[bytes]) -> list[bytes]:
     """Those of the subtrees that hold the path."""
     # Going up copies and hashes a long path at each step.  A comparison is far cheaper.
     if len(subtrees) > path.count(b"/") * (2 + len(path) // 256):
-        return [each for each in upwards(path) if each in subtrees]
+        return [each for each in path_and_ancestors(path) if each in subtrees]
     return [
         each
         for each in filter(path.startswith, subtrees)

@@ -36,7 +36,7 @@ def header(kind: tuple[int, int], count: int) -> bytes:
     return bytes([kind[1] + is_long]) + count.to_bytes(4 if is_long else 2)
 
 
-class Cut:
+class CellCut:
     """A snapshot: `head`, and a map of znodes that nobody changes.  Another thread may read it."""
 
     def __init__(self, head: bytes, nodes: Mapping[bytes, Znode]) -> None:
@@ -137,7 +137,7 @@ class Scanner:
         return at
 
 
-def emptying(*tables: dict[Any, Any]) -> Iterator[None]:
+def free_in_steps(*tables: dict[Any, Any]) -> Iterator[None]:
     """Free tables in slices, and the tables in them."""
     ahead, count = list(tables), 0
     while ahead:

@@ -9,7 +9,7 @@ import re
 from typing import Final
 
 from ringleader.locks.jute import Code
-from ringleader.services.locks.commands import Refused
+from ringleader.services.locks.commands import KeeperError
 
 ROOT: Final = b"/zookeeper/quota"
 LIMITS: Final = b"/zookeeper_limits"
@@ -19,7 +19,7 @@ _HARD = re.compile(rb"(count|byte)HardLimit=([0-9]{1,18})")
 _TEXT_BYTES_MAX = 256
 
 
-def subject(path: bytes, ending: bytes) -> bytes:
+def subtree_of(path: bytes, ending: bytes) -> bytes:
     """The subtree whose `LIMITS` or `STATS` this path is; else b""."""
     if path.endswith(ending) and path.startswith(ROOT + b"/"):
         return path[len(ROOT) : -len(ending)]
@@ -31,4 +31,4 @@ def check(limits: bytes, used: tuple[int, int], more: tuple[int, int]) -> None:
     for unit, most in _HARD.findall(limits, 0, _TEXT_BYTES_MAX):
         at = 0 if unit == b"count" else 1
         if more[at] > 0 and used[at] + more[at] > int(most):
-            raise Refused(Code.QUOTA_EXCEEDED)
+            raise KeeperError(Code.QUOTA_EXCEEDED)

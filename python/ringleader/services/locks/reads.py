@@ -14,10 +14,10 @@ from ringleader.limits import CELL_PATH_BYTES_MAX, CELL_REPLY_BYTES_MAX
 from ringleader.locks import claims, jute
 from ringleader.locks.jute import CONFIG, INT, Code, Event, Op, Reader
 from ringleader.services.locks import acl, holders, quotas, requests, watches
-from ringleader.services.locks.commands import Refused
-from ringleader.services.locks.machine import Machine
+from ringleader.services.locks.commands import KeeperError
+from ringleader.services.locks.machine import CellStateMachine
 from ringleader.services.locks.tree import Znode
-from ringleader.services.locks.watches import Watcher, Watches
+from ringleader.services.locks.watches import Watcher, WatchManager
 
 #: The types of `removeWatches`, and the modes of `addWatch`.
 _TYPES = {
@@ -38,7 +38,7 @@ SET_WATCHES = (Op.SET_WATCHES, Op.SET_WATCHES2)
 _SLICE = 1_000
 
 
-class WatchesFired(Refused):
+class WatchesFired(KeeperError):
     """A `setWatches` is refused, and its client has an event for each of the watches."""
 
 
@@ -50,7 +50,7 @@ def needs_sync(op: int, frame: bytes) -> bool:
 class Reads:
     """Answers from one replica."""
 
-    def __init__(self, machine: Machine, table: Watches) -> None:
+    def __init__(self, machine: CellStateMachine, table: WatchManager) -> None:
         self.machine = machine
         self.watches = table
         #: Stands in for `CONFIG` once the cell has moved.  It comes from the node, not the log.
@@ -65,7 +65,7 @@ class Reads:
             Op.MULTI_READ: self._multi,
             Op.GET_EPHEMERALS: self._ephemerals,
             Op.COUNT_DESCENDANTS: self._descendants,
-            Op.WHO_AM_I: self._who,
+            Op.WHO_AM_I: self._who_am_i,
             Op.ADD_WATCH: self._add_watch,
             Op.CHECK_WATCHES: self._find_watches,
             Op.REMOVE_WATCHES: self._find_watches,
@@ -81,7 +81,7 @@ class Reads:
         """
         handler = self._handlers.get(op)
         if handler is None:
-            raise Refused(Code.RECONFIG_DISABLED if op == Op.RECONFIG else Code.UNIMPLEMENTED)
+            raise KeeperError(Code.RECONFIG_DISABLED if op == Op.RECONFIG else Code.UNIMPLEMENTED)
         return handler(op, reader, client)
 
     def is_long(self, op: int, frame: bytes) -> bool:
@@ -96,28 +96,28 @@ class Reads:
         tree = self.machine.tree
         node = tree.nodes.get(path)
         if node is not None:
-            if tree.used and (used := tree.used.get(quotas.subject(path, quotas.STATS))):
+            if tree.used and (used := tree.used.get(quotas.subtree_of(path, quotas.STATS))):
                 return replace(node, data=b"count=%d,bytes=%d" % used)
             return self.config if self.config and path == CONFIG else node
         if path.startswith(claims.HELD):
-            return holders.held(tree, path)
+            return holders.find_holder(tree, path)
         if path.startswith(claims.DELAY + b"/"):
             lock = tree.get(path.removeprefix(claims.DELAY))
             if lock.delay_ms:
                 return Znode(b"%d" % lock.delay_ms, lock.acl)
         if path == claims.SESSIONS:
             return Znode(b"", tree.nodes[b"/"].acl)
-        raise Refused(Code.NO_NODE if len(path) <= CELL_PATH_BYTES_MAX else Code.BAD_ARGUMENTS)
+        raise KeeperError(Code.NO_NODE if len(path) <= CELL_PATH_BYTES_MAX else Code.BAD_ARGUMENTS)
 
     def _readable(self, path: bytes, client: Watcher, wanted: int = acl.READ) -> Znode:
         node = self._find(path)
-        acl.require(node.acl, client.who, wanted)
+        acl.require(node.acl, client.identities, wanted)
         return node
 
     def _watch(self, client: Watcher, path: bytes, kind: int) -> None:
         if path.startswith(_BELOW_OWN):
-            raise Refused(Code.BAD_ARGUMENTS)  # it would never fire
-        self.watches.check_room(client, {requests.checked(path)})
+            raise KeeperError(Code.BAD_ARGUMENTS)  # it would never fire
+        self.watches.check_room(client, {requests.validate_path(path)})
         self.watches.check_memory(client, path)
         self.watches.add(client, [path], kind)
 
@@ -151,7 +151,7 @@ class Reads:
     def _acl(self, op: int, reader: Reader, client: Watcher) -> bytes:
         path = reader.string()
         node = self._readable(path, client, acl.READ | acl.ADMIN)
-        return acl.shown(node.acl, client.who) + self.machine.tree.stat(path, node)
+        return acl.for_reply(node.acl, client.identities) + self.machine.tree.stat(path, node)
 
     def _multi(self, op: int, reader: Reader, client: Watcher) -> bytes:
         asked = []
@@ -166,17 +166,17 @@ class Reads:
         for part, path, watch in asked:
             try:
                 body += jute.PART.pack(part, False, Code.OK) + self._read(part, path, watch, client)
-            except Refused as refusal:
+            except KeeperError as refusal:
                 body += jute.failed_part(refusal.code)
             if len(body) > CELL_REPLY_BYTES_MAX:
-                raise Refused(Code.BAD_ARGUMENTS, "reply of a multiRead")
+                raise KeeperError(Code.BAD_ARGUMENTS, "reply of a multiRead")
         return bytes(body) + jute.END
 
     def _ephemerals(self, op: int, reader: Reader, client: Watcher) -> bytes:
         prefix, own = reader.string(), self.machine.tree.ephemerals.get(client.session, ())
         found = [path for path in own if path.startswith(prefix)]
         if sum(map(len, found)) > CELL_REPLY_BYTES_MAX:
-            raise Refused(Code.BAD_ARGUMENTS, "reply of getEphemerals")
+            raise KeeperError(Code.BAD_ARGUMENTS, "reply of getEphemerals")
         return jute.strings(found)
 
     def _descendants(self, op: int, reader: Reader, client: Watcher) -> bytes:
@@ -184,10 +184,10 @@ class Reads:
         self._readable(path, client)
         return INT.pack(self.machine.tree.descendants(path))
 
-    def _who(self, op: int, reader: Reader, client: Watcher) -> bytes:
-        _, who = acl.split(client.who)
-        body = INT.pack(len(who))
-        for identity in who:
+    def _who_am_i(self, op: int, reader: Reader, client: Watcher) -> bytes:
+        _, identities = acl.split_identities(client.identities)
+        body = INT.pack(len(identities))
+        for identity in identities:
             scheme, _, id = identity.partition(b":")
             user = id.partition(b":")[0] if scheme == b"digest" else id
             body += jute.buffer(scheme) + jute.buffer(user)
@@ -198,14 +198,14 @@ class Reads:
     def _add_watch(self, op: int, reader: Reader, client: Watcher) -> bytes:
         path, kind = reader.string(), _MODES.get(reader.int32())
         if kind is None:
-            raise Refused(Code.BAD_ARGUMENTS)
+            raise KeeperError(Code.BAD_ARGUMENTS)
         self._watch(client, path, kind)
         return INT.pack(Code.OK)
 
     def _find_watches(self, op: int, reader: Reader, client: Watcher) -> bytes:
         path, kinds = reader.string(), _TYPES.get(reader.int32(), 0)
         if not self.watches.kinds(client, path) & kinds:
-            raise Refused(Code.NO_WATCHER)
+            raise KeeperError(Code.NO_WATCHER)
         if op == Op.REMOVE_WATCHES:
             self.watches.remove(client, path, kinds)
         return b""
@@ -235,7 +235,7 @@ class Reads:
         for place, listed in unread:
             wanted.update(listed)
             if len(wanted) > self.watches.watches_max:
-                raise Refused(Code.BAD_ARGUMENTS, "locks.watches_max")
+                raise KeeperError(Code.BAD_ARGUMENTS, "locks.watches_max")
             slices.append((place, listed))
             if not self.watches.reserve(client, listed):
                 self.watches.release(client)
@@ -254,12 +254,12 @@ class Reads:
         """The paths of a `setWatches`, some at a time, each with the place of their list."""
         for place in range(3 if op == Op.SET_WATCHES else len(_LISTS)):
             if (count := reader.int32()) > self.watches.watches_max:
-                raise Refused(Code.BAD_ARGUMENTS, "locks.watches_max")
+                raise KeeperError(Code.BAD_ARGUMENTS, "locks.watches_max")
             for left in range(count, 0, -_SLICE):
                 # As in ZooKeeper, an invalid path is no error.  Its watch never fires.
                 listed = [reader.string() for _ in range(min(left, _SLICE))]
                 if max(map(len, listed)) > CELL_PATH_BYTES_MAX:
-                    raise Refused(Code.BAD_ARGUMENTS, "length of a path")
+                    raise KeeperError(Code.BAD_ARGUMENTS, "length of a path")
                 yield place, listed
 
     def _fire_missed(
@@ -270,7 +270,7 @@ class Reads:
         for path in listed:
             since = -1 if self.config and path == CONFIG else seen  # it changes without a zxid
             if missed := _missed(nodes.get(path), kind, since, existed=place != 1):
-                client.tell(jute.event(missed, path))
+                client.send(jute.event(missed, path))
             else:
                 unchanged.append(path)
         return unchanged
@@ -280,9 +280,9 @@ class Reads:
     ) -> Iterator[bool]:
         for place, listed in slices:
             if (event := _WAKES.get(_LISTS[place])) is None:
-                raise Refused(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
+                raise KeeperError(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
             unchanged = self._fire_missed(place, listed, seen, client)
-            client.tell(b"".join([jute.event(event, path) for path in unchanged]))
+            client.send(b"".join([jute.event(event, path) for path in unchanged]))
             yield True
 
 

@@ -1,6 +1,6 @@
 """The border for writes: a client's bytes become an operation here, before they reach the log.
 
-Bytes that are no request raise `FormatError`.  A request that cannot succeed is `Refused`.
+Bytes that are no request raise `FormatError`.  A request that cannot succeed is `KeeperError`.
 """
 
 from __future__ import annotations
@@ -20,10 +20,9 @@ from ringleader.limits import (
 )
 from ringleader.locks import claims, jute
 from ringleader.locks.jute import Code, Op, Reader
-from ringleader.services.locks import acl as rights
+from ringleader.services.locks import acl, quotas
 from ringleader.services.locks import commands as c
-from ringleader.services.locks import quotas
-from ringleader.services.locks.commands import Identities, Refused
+from ringleader.services.locks.commands import Identities, KeeperError
 
 _CREATES = frozenset((Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL))
 WRITES: Final = _CREATES | {
@@ -42,11 +41,11 @@ _MODES = {
 _TTL_MS_MAX = 2**40 - 1
 
 
-def checked(path: bytes) -> bytes:
+def validate_path(path: bytes) -> bytes:
     if len(path) > CELL_PATH_BYTES_MAX:
-        raise Refused(Code.BAD_ARGUMENTS, "length of a path")
+        raise KeeperError(Code.BAD_ARGUMENTS, "length of a path")
     if not jute.is_path(path):
-        raise Refused(Code.BAD_ARGUMENTS)
+        raise KeeperError(Code.BAD_ARGUMENTS)
     return path
 
 
@@ -57,24 +56,24 @@ def parts(reader: Reader) -> Iterator[int]:
         if is_end:
             return
         yield op
-    raise Refused(Code.BAD_ARGUMENTS, "operations of a multi")
+    raise KeeperError(Code.BAD_ARGUMENTS, "operations of a multi")
 
 
-def operation(op: int, reader: Reader, who: Identities) -> c.Operation:
+def operation(op: int, reader: Reader, identities: Identities) -> c.Operation:
     """The operation in a request of `WRITES`."""
     if op == Op.MULTI:
-        return _multi(reader, who)
+        return _multi(reader, identities)
     if op == Op.CLOSE:
         return c.Close()
     if op in (Op.CACHE, Op.UNCACHE):
-        return c.Cache(checked(reader.string()), op == Op.CACHE)
+        return c.Cache(validate_path(reader.string()), op == Op.CACHE)
     if op == Op.SET_ACL:
-        path, acl, version = reader.string(), rights.take(reader), reader.int32()
-        return c.SetAcl(checked(path), _valid(acl, who), version)
-    return _finished(_part(op, reader), who)
+        path, node_acl, version = reader.string(), acl.read_from(reader), reader.int32()
+        return c.SetAcl(validate_path(path), _valid(node_acl, identities), version)
+    return _validated(_part(op, reader), identities)
 
 
-def _multi(reader: Reader, who: Identities) -> c.Multi:
+def _multi(reader: Reader, identities: Identities) -> c.Multi:
     found = []
     for op in parts(reader):
         found.append(part := _part(op, reader))
@@ -82,34 +81,34 @@ def _multi(reader: Reader, who: Identities) -> c.Multi:
             part.wants_stat = False  # as in ZooKeeper 3.8
     creates = [part for part in found if type(part) is c.Create]
     check_acls({part.acl for part in creates})
-    if sum(bool(quotas.subject(part.path, quotas.LIMITS)) for part in creates) > 1:
-        raise Refused(Code.BAD_ARGUMENTS, "quotas of a multi")  # each counts its whole subtree
+    if sum(bool(quotas.subtree_of(part.path, quotas.LIMITS)) for part in creates) > 1:
+        raise KeeperError(Code.BAD_ARGUMENTS, "quotas of a multi")  # each counts its whole subtree
     check_sequencers(part.path for part in found if type(part) is c.Check)
     acl_bytes = 0
     for place, part in enumerate(found):
         try:
-            _finished(part, who)
-        except Refused as refusal:
+            _validated(part, identities)
+        except KeeperError as refusal:
             found[place:] = [c.Fail(refusal.code)] * (len(found) - place)
             break
         # The scheme "auth" makes an ACL longer than it was sent.
         acl_bytes += len(part.acl) if type(part) is c.Create else 0
         if acl_bytes > CELL_REQUEST_BYTES_MAX:
-            raise Refused(Code.BAD_ARGUMENTS, "ACLs of a multi")
+            raise KeeperError(Code.BAD_ARGUMENTS, "ACLs of a multi")
     return c.Multi(found)
 
 
 def check_acls(acls: set[bytes]) -> None:
     if sum(map(len, acls)) > CELL_MULTI_ACL_BYTES_MAX:
-        raise Refused(Code.BAD_ARGUMENTS, "ACLs of a multi")
+        raise KeeperError(Code.BAD_ARGUMENTS, "ACLs of a multi")
 
 
 def check_sequencers(paths: Iterable[bytes]) -> None:
     if sum(path.startswith(claims.HELD) for path in paths) > CELL_SEQUENCERS_MAX:
-        raise Refused(Code.BAD_ARGUMENTS, "sequencers of a multi")
+        raise KeeperError(Code.BAD_ARGUMENTS, "sequencers of a multi")
 
 
-def _part(op: int, reader: Reader) -> c.Part:
+def _part(op: int, reader: Reader) -> c.MultiOp:
     """The fields as they were sent."""
     path = reader.string()
     if op == Op.SET_DATA:
@@ -118,27 +117,27 @@ def _part(op: int, reader: Reader) -> c.Part:
         return (c.Delete if op == Op.DELETE else c.Check)(path, reader.int32())
     if op not in _CREATES:
         raise FormatError(f"operation {op} cannot be part of a multi")
-    data, acl, mode = _data(reader), rights.take(reader), reader.int32()
+    data, node_acl, mode = _data(reader), acl.read_from(reader), reader.int32()
     ttl_ms = reader.int64() if op == Op.CREATE_TTL else 0
     if mode not in _MODES:
         return c.Fail(Code.BAD_ARGUMENTS)
     kind, is_sequential = _MODES[mode]
     if not (0 < ttl_ms <= _TTL_MS_MAX if kind == c.TTL else ttl_ms <= 0):
         return c.Fail(Code.BAD_ARGUMENTS)
-    return c.Create(path, data, acl, kind, is_sequential, max(0, ttl_ms), op != Op.CREATE)
+    return c.Create(path, data, node_acl, kind, is_sequential, max(0, ttl_ms), op != Op.CREATE)
 
 
-def _finished(part: c.Part, who: Identities) -> c.Part:
+def _validated(part: c.MultiOp, identities: Identities) -> c.MultiOp:
     """The same part, with its path checked, and its ACL as it is kept."""
     if isinstance(part, c.Fail):
-        raise Refused(part.code)
+        raise KeeperError(part.code)
     if type(part) is c.Create:
-        checked(part.path + b"0000000000" if part.is_sequential else part.path)
-        if quotas.subject(part.path, quotas.LIMITS).count(b"/") > CELL_QUOTA_DEPTH_MAX:
-            raise Refused(Code.BAD_ARGUMENTS, "depth of a quota")
-        part.acl = _valid(part.acl, who)
+        validate_path(part.path + b"0000000000" if part.is_sequential else part.path)
+        if quotas.subtree_of(part.path, quotas.LIMITS).count(b"/") > CELL_QUOTA_DEPTH_MAX:
+            raise KeeperError(Code.BAD_ARGUMENTS, "depth of a quota")
+        part.acl = _valid(part.acl, identities)
     else:
-        checked(part.path)
+        validate_path(part.path)
     return part
 
 
@@ -149,8 +148,8 @@ def _data(reader: Reader) -> bytes | None:
     return data
 
 
-def _valid(given: bytes, who: Identities) -> bytes:
-    acl = given and rights.kept(given, who)
-    if acl is None:
-        raise Refused(Code.INVALID_ACL)
-    return acl
+def _valid(given: bytes, identities: Identities) -> bytes:
+    node_acl = given and acl.normalize(given, identities)
+    if node_acl is None:
+        raise KeeperError(Code.INVALID_ACL)
+    return node_acl

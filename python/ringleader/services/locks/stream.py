@@ -13,13 +13,13 @@ from ringleader.limits import (
     CELL_WATCH_BYTES_MAX,
 )
 from ringleader.locks.jute import INT, Op
-from ringleader.services.locks.caches import Caches, Hold
+from ringleader.services.locks.caches import Caches, ReplyHold
 
 _LONG_OPS = (INT.pack(Op.SET_WATCHES), INT.pack(Op.SET_WATCHES2))
 
 
-class Transport(Protocol):
-    """A socket.  When its buffer has drained, its owner calls `Speaker.wake`."""
+class ClientTransport(Protocol):
+    """A socket.  When its buffer has drained, its owner calls `ClientConnection.wake`."""
 
     def write(self, data: bytes, /) -> None: ...
     def get_write_buffer_size(self) -> int: ...
@@ -29,7 +29,7 @@ class Transport(Protocol):
     def abort(self) -> None: ...
 
 
-class Stream:
+class FrameStream:
     """Buffers both directions.
 
     received    bytes that no frame has taken yet.
@@ -38,13 +38,13 @@ class Stream:
 
     __slots__ = ("_held", "_is_paused", "_ready", "received", "transport", "unsent")
 
-    def __init__(self, transport: Transport) -> None:
+    def __init__(self, transport: ClientTransport) -> None:
         self.transport = transport
         self.received = bytearray()
         self.unsent = 0
         self._ready: list[bytes] = []
         #: A reply that waits for caches, and all frames behind it.
-        self._held: deque[tuple[bytes, Hold | None]] = deque()
+        self._held: deque[tuple[bytes, ReplyHold | None]] = deque()
         self._is_paused = False
 
     def take(self, *, is_trusted: bool) -> bytes | None:
@@ -80,7 +80,7 @@ class Stream:
         close the connection, and write nothing more."""
         return self.unsent + self.transport.get_write_buffer_size()
 
-    def put(self, frame: bytes, hold: Hold | None = None, *, overtakes: bool = False) -> None:
+    def put(self, frame: bytes, hold: ReplyHold | None = None, *, overtakes: bool = False) -> None:
         self.unsent += len(frame)
         if self.unsent > CELL_OUTPUT_BYTES_MAX:
             return
@@ -89,7 +89,7 @@ class Stream:
         else:
             self._held.append((frame, hold))
 
-    def write(self, caches: Caches) -> Hold | None:
+    def write(self, caches: Caches) -> ReplyHold | None:
         """Write all that may leave.  Returns what the rest waits for."""
         held = self._held
         while held and ((hold := held[0][1]) is None or caches.is_over(hold)):

@@ -14,58 +14,58 @@ from collections.abc import Callable, Iterable
 
 from ringleader.limits import CELL_INFLIGHT_OPERATIONS, SHARD_QUEUE_COMMANDS_MAX
 from ringleader.services.locks import commands as c
-from ringleader.services.locks.machine import Machine
+from ringleader.services.locks.machine import CellStateMachine
 
 
-class Gate:
+class RequestThrottler:
     """`enqueue` queues a command for the log, and returns its number there, or 0 if it is full."""
 
-    def __init__(self, machine: Machine, enqueue: Callable[[c.Command], int]) -> None:
+    def __init__(self, machine: CellStateMachine, enqueue: Callable[[c.Command], int]) -> None:
         self._machine = machine
         self._enqueue = enqueue
         #: The number and the operations of each command in flight, and its item of `_connects`.
-        self._flight: deque[tuple[int, int, bytes]] = deque()
+        self._in_flight: deque[tuple[int, int, bytes]] = deque()
         self._operations = 0
         #: Each `Open` and `Attach` in flight, encoded.
         self._connects: set[bytes] = set()
         #: The writes of each attachment, and each other kind of command, wait in a line.
-        self._lines: dict[object, deque[c.Command]] = {}
+        self._queues: dict[object, deque[c.Command]] = {}
         self._order: deque[object] = deque()
         self.waiting = 0
 
     def add(self, commands: Iterable[c.Command]) -> None:
         for command in commands:
             if self.waiting or not self._admit(command):
-                self._keep(command)
+                self._defer(command)
 
-    def settle(self, settled: int) -> None:
+    def release(self, settled: int) -> None:
         """All commands up to this number have their outcome: let others in."""
-        flight, order = self._flight, self._order
-        while flight and flight[0][0] <= settled:
-            _, operations, connect = flight.popleft()
+        in_flight, order = self._in_flight, self._order
+        while in_flight and in_flight[0][0] <= settled:
+            _, operations, connect = in_flight.popleft()
             self._operations -= operations
             self._connects.discard(connect)
-        while order and self._admit((line := self._lines[order[0]])[0]):
-            line.popleft()
+        while order and self._admit((queue := self._queues[order[0]])[0]):
+            queue.popleft()
             self.waiting -= 1
-            if line:
+            if queue:
                 order.rotate(-1)
             else:
-                del self._lines[order.popleft()]
+                del self._queues[order.popleft()]
 
     def clear(self) -> None:
         """Drop what waits.  Its senders repeat it for the next leader."""
-        self._lines.clear()
+        self._queues.clear()
         self._order.clear()
         self.waiting = 0
 
-    def _keep(self, command: c.Command) -> None:
+    def _defer(self, command: c.Command) -> None:
         if self.waiting < SHARD_QUEUE_COMMANDS_MAX:
             key = command.attachment if type(command) is c.Write else type(command)
-            if key not in self._lines:
-                self._lines[key] = deque()
+            if key not in self._queues:
+                self._queues[key] = deque()
                 self._order.append(key)
-            self._lines[key].append(command)
+            self._queues[key].append(command)
             self.waiting += 1
 
     def _admit(self, command: c.Command) -> bool:
@@ -73,11 +73,11 @@ class Gate:
         if connect in self._connects:
             return True
         operations = self._weigh(command)
-        if self._flight and self._operations + operations > CELL_INFLIGHT_OPERATIONS:
+        if self._in_flight and self._operations + operations > CELL_INFLIGHT_OPERATIONS:
             return False
         self._operations += operations
         number = self._enqueue(command)
-        self._flight.append((number, operations, connect))
+        self._in_flight.append((number, operations, connect))
         if connect and number:
             self._connects.add(connect)
         return True

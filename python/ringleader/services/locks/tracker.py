@@ -18,14 +18,16 @@ from ringleader.limits import (
 from ringleader.services.locks import commands as c
 from ringleader.services.locks import paths
 from ringleader.services.locks.deadlines import Deadlines
-from ringleader.services.locks.group import Group, Settings
-from ringleader.services.locks.machine import Machine
+from ringleader.services.locks.group import CellSettings, ConsensusGroup
+from ringleader.services.locks.machine import CellStateMachine
 
 
-class Tracker:
+class SessionTracker:
     """Runs on every replica, and acts while that one leads."""
 
-    def __init__(self, settings: Settings, machine: Machine, group: Group) -> None:
+    def __init__(
+        self, settings: CellSettings, machine: CellStateMachine, group: ConsensusGroup
+    ) -> None:
         self.settings = settings
         self.machine = machine
         self.group = group
@@ -41,13 +43,13 @@ class Tracker:
         #: Containers and TTL znodes that this sweep has not seen yet.
         self._unswept: list[bytes] = []
 
-    def announce(self) -> None:
+    def propose_lead(self) -> None:
         """As a new leader, propose `Lead`."""
         leader, term = self.group.leadership()
         if leader == self.settings.name and term > self.machine.term:
             self._propose([c.Lead(term, self.settings.bounds)], self.group.now_s())
 
-    def _is_in_office(self) -> bool:
+    def _is_active_leader(self) -> bool:
         """Whether this replica leads, and no earlier leader can expire a session any more."""
         if self.group.leadership() != (self.settings.name, self.machine.term):
             return False
@@ -67,18 +69,18 @@ class Tracker:
             return None
         return self._deadlines.left_s(attachment)
 
-    def hear(self, node: str, news: c.News) -> None:
-        if self._is_in_office():
-            self.group.when_current(partial(self._confirm, node, news))
+    def on_heartbeat(self, node: str, heartbeat: c.SessionHeartbeat) -> None:
+        if self._is_active_leader():
+            self.group.when_current(partial(self._confirm, node, heartbeat))
 
-    def _confirm(self, node: str, news: c.News) -> None:
-        if not self._is_in_office():
+    def _confirm(self, node: str, heartbeat: c.SessionHeartbeat) -> None:
+        if not self._is_active_leader():
             return
         now_s, deadlines = self.group.now_s(), self._deadlines
         deadlines.advance(now_s)
-        refused = [each for each in news.attachments if not deadlines.renew(each)]
-        deadlines.disconnect(news.closed)
-        self.group.send(node, c.Confirmed(news.round, self.machine.tree.zxid, refused))
+        refused = [each for each in heartbeat.attachments if not deadlines.renew(each)]
+        deadlines.disconnect(heartbeat.closed)
+        self.group.send(node, c.HeartbeatAck(heartbeat.round, self.machine.tree.zxid, refused))
         # The node repeats refused news in its next round.  By then, the deadlines should be gone.
         if refused and not deadlines.pending:
             self._find_delays(now_s)
@@ -89,18 +91,18 @@ class Tracker:
     def poll(self) -> None:
         """Propose what is due.  Called every `CELL_HEARTBEAT_S`."""
         self._find_delays(now_s := self.group.now_s())
-        if self._is_in_office():
+        if self._is_active_leader():
             self._deadlines.review(now_s)
             self._propose([*self._checkpoint(now_s), *self._expiries(), *self._reaps(now_s)], now_s)
         else:
-            self.announce()
+            self.propose_lead()
 
     def _find_delays(self, now_s: float) -> None:
         tree, known, self._delays = self.machine.tree, self._delays, {}
         for path in tree.placeholders:
             node = tree.nodes[path]
             key = path, node.czxid
-            self._delays[key] = known.get(key, now_s + node.life_ms / 1000)
+            self._delays[key] = known.get(key, now_s + node.ttl_ms / 1000)
 
     def _propose(self, due: list[c.Command], now_s: float) -> None:
         """Repeat a command ever more rarely.  Copies would clog a slow log, so that clients could

@@ -13,18 +13,17 @@ from ringleader.errors import FormatError
 from ringleader.limits import CELL_CONTAINER_MS, CELL_PIECE_ITEMS
 from ringleader.locks import jute
 from ringleader.locks.jute import STAT, Code, Event
-from ringleader.services.locks import acl as rights
-from ringleader.services.locks import paths, quotas
+from ringleader.services.locks import acl, paths, quotas
 from ringleader.services.locks.commands import (
     CONTAINER,
     EPHEMERAL,
     PERSISTENT,
     PLACEHOLDER,
     TTL,
+    ArrayStruct,
     Int32,
+    KeeperError,
     Natural,
-    Record,
-    Refused,
     Time,
 )
 
@@ -40,7 +39,7 @@ _SEQUENCE_RESTART = 2**30
 Change: TypeAlias = tuple[int, bytes, bytes]
 
 
-class Znode(Record):
+class Znode(ArrayStruct):
     """A znode, as the snapshot stores it.  Fields not listed here are those of `jute.Stat`.
 
     life_ms     how long a TTL znode or a placeholder stays.
@@ -58,7 +57,7 @@ class Znode(Record):
     mtime: Time = 0
     kind: Natural = PERSISTENT
     owner: Natural = 0
-    life_ms: Natural = 0
+    ttl_ms: Natural = 0
     version: Int32 = 0
     cversion: Int32 = 0
     aversion: Int32 = 0
@@ -72,7 +71,7 @@ def _next(version: int) -> int:
     return version + 1 if version < 2**31 - 1 else -(2**31)
 
 
-class Tree:
+class DataTree:
     """All znodes.  Only `nodes` is stored; the indexes follow from it, in the same order.
 
     zxid, now       of the write that is being applied; the machine advances them.
@@ -100,8 +99,8 @@ class Tree:
         self.size = 0
         self._undo: list[Callable[[], object]] | None = None
         if not is_bare:
-            nodes = {path: Znode(b"", rights.OPEN) for path in BUILT_IN}
-            nodes[CONFIG].acl = rights.encode([(rights.READ, b"world", b"anyone")])
+            nodes = {path: Znode(b"", acl.OPEN) for path in BUILT_IN}
+            nodes[CONFIG].acl = acl.encode([(acl.READ, b"world", b"anyone")])
             list(self.loading([nodes]))
 
     # --- reading --------------------------------------------------------------------------------
@@ -109,7 +108,7 @@ class Tree:
     def get(self, path: bytes) -> Znode:
         node = self.nodes.get(path)
         if node is None:
-            raise Refused(Code.NO_NODE)
+            raise KeeperError(Code.NO_NODE)
         return node
 
     def stat(self, path: bytes, node: Znode) -> bytes:
@@ -140,7 +139,7 @@ class Tree:
         if node.kind == CONTAINER:  # one with a lock-delay stays, or the delay would be lost
             was_used = node.cversion != 0
             return was_used and not node.delay_ms and now_ms >= node.ptime + CELL_CONTAINER_MS
-        return node.kind == TTL and now_ms >= node.mtime + node.life_ms
+        return node.kind == TTL and now_ms >= node.mtime + node.ttl_ms
 
     # --- changing -------------------------------------------------------------------------------
 
@@ -148,19 +147,19 @@ class Tree:
         above = self._link(path, node)
         if self._undo is not None:
             self._undo.append(partial(self._unlink, path))
-        if subject := quotas.subject(path, quotas.LIMITS):
-            self.used[subject] = self._usage(subject)
+        if subtree := quotas.subtree_of(path, quotas.LIMITS):
+            self.used[subtree] = self._usage(subtree)
             if self._undo is not None:
-                self._undo.append(partial(self.used.pop, subject))
+                self._undo.append(partial(self.used.pop, subtree))
         self.changes.append((Event.CREATED, path, node.acl))
         self._note_children(above).sequence += 1
 
     def remove(self, path: bytes) -> None:
         node = self.nodes[path]
-        if self.used and (subject := quotas.subject(path, quotas.LIMITS)):
-            used = self.used.pop(subject)
+        if self.used and (subtree := quotas.subtree_of(path, quotas.LIMITS)):
+            used = self.used.pop(subtree)
             if self._undo is not None:
-                self._undo.append(partial(self.used.__setitem__, subject, used))
+                self._undo.append(partial(self.used.__setitem__, subtree, used))
         above = self._unlink(path)
         if self._undo is not None:
             self._undo.append(partial(self._link, path, node))
@@ -180,10 +179,10 @@ class Tree:
         node.mtime = self.now
         self.changes.append((Event.CHANGED, path, node.acl))
 
-    def set_acl(self, path: bytes, acl: bytes) -> None:
+    def set_acl(self, path: bytes, node_acl: bytes) -> None:
         node = self.edit(path)
-        self.size += len(acl) - len(node.acl)
-        node.acl = acl
+        self.size += len(node_acl) - len(node.acl)
+        node.acl = node_acl
         node.aversion = _next(node.aversion)
 
     def edit(self, path: bytes) -> Znode:
@@ -196,11 +195,11 @@ class Tree:
 
     @contextmanager
     def atomically(self) -> Iterator[None]:
-        """Undo all changes of the block if it is `Refused`."""
+        """Undo all changes of the block if it is `KeeperError`."""
         self._undo = []
         try:
             yield
-        except Refused:
+        except KeeperError:
             for step in reversed(self._undo):
                 step()
             self.changes.clear()
@@ -240,8 +239,8 @@ class Tree:
                 else:
                     nodes[path] = node
                     self._count(path, 1, len(node.data or b""), len(path) + len(node.acl))
-                if subject := quotas.subject(path, quotas.LIMITS):
-                    used[subject] = 0, 0
+                if subtree := quotas.subtree_of(path, quotas.LIMITS):
+                    used[subtree] = 0, 0
             yield
         if not all(path in nodes and nodes[path].kind == PERSISTENT for path in BUILT_IN):
             raise FormatError("a built-in znode is missing")

@@ -10,9 +10,8 @@ from typing import Final, Protocol, TypeAlias
 from ringleader.limits import CELL_SWEEP_WATCHES, CELL_WATCH_BYTES_MAX
 from ringleader.locks import jute
 from ringleader.locks.jute import Code, Event
-from ringleader.services.locks import acl as rights
-from ringleader.services.locks import paths
-from ringleader.services.locks.commands import Identities, Refused
+from ringleader.services.locks import acl, paths
+from ringleader.services.locks.commands import Identities, KeeperError
 from ringleader.services.locks.tree import NAME_OVERHEAD, Change
 
 #: Kinds of watches, as bits.  The first two fire once.
@@ -43,10 +42,10 @@ _FIRED_BY = {
 class Watcher(Protocol):
     """A connection."""
 
-    who: Identities
+    identities: Identities
     session: int
 
-    def tell(self, frame: bytes) -> None: ...
+    def send(self, frame: bytes) -> None: ...
 
 
 #: The watchers of a path itself, the watched subtrees that hold it, and its ACL.
@@ -57,7 +56,7 @@ def _cost(wanted: list[bytes]) -> int:
     return sum(map(len, wanted)) + len(wanted) * (_WATCH_BYTES + _PATH_BYTES)
 
 
-class Watches:
+class WatchManager:
     """All watches of a node.
 
     by_path      path -> watcher -> its kinds of watches there.
@@ -72,7 +71,7 @@ class Watches:
         self.count = 0
         self.by_path: dict[bytes, dict[Watcher, int]] = {}
         self.by_watcher: dict[Watcher, dict[bytes, None]] = {}
-        self.leaving: list[Watcher] = []
+        self.closed_watchers: list[Watcher] = []
         #: The lengths of each watcher's paths, and of all.
         self._bytes: dict[Watcher, int] = {}
         self._all_bytes = 0
@@ -99,7 +98,7 @@ class Watches:
         own = self.by_watcher.get(watcher, ())
         is_limited = len(own) >= _GUARANTEED and path not in own
         if is_limited and self.memory_bytes > self.memory_bytes_max * _NEW_SHARE:
-            raise Refused(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
+            raise KeeperError(Code.BAD_ARGUMENTS, "limits.clients_bytes_max")
 
     def reserve(self, watcher: Watcher, wanted: list[bytes]) -> bool:
         """Count the memory for watches that a later turn adds.  Returns whether they fit."""
@@ -123,7 +122,7 @@ class Watches:
         count = len(own) + len(new)
         size = self._bytes.get(watcher, 0) + sum(map(len, new)) + count * NAME_OVERHEAD
         if count > self.watches_max or size > CELL_WATCH_BYTES_MAX:
-            raise Refused(Code.BAD_ARGUMENTS, "locks.watches_max")
+            raise KeeperError(Code.BAD_ARGUMENTS, "locks.watches_max")
 
     def kinds(self, watcher: Watcher, path: bytes) -> int:
         return self.by_path.get(path, {}).get(watcher, 0)
@@ -174,7 +173,7 @@ class Watches:
         """Its connection has ended.  Until `sweep` is done with it, it may be told in vain."""
         own = self.by_watcher.get(watcher, ())
         if len(own) > _FEW:
-            self.leaving.append(watcher)
+            self.closed_watchers.append(watcher)
         else:
             for path in list(own):
                 self.remove(watcher, path, ANY)
@@ -182,31 +181,31 @@ class Watches:
     def sweep(self) -> None:
         """Remove some watches of closed connections."""
         room = CELL_SWEEP_WATCHES
-        while self.leaving and room > 0:
-            watcher = self.leaving[-1]
+        while self.closed_watchers and room > 0:
+            watcher = self.closed_watchers[-1]
             some = list(islice(self.by_watcher.get(watcher, ()), room))
             for path in some:
                 self.remove(watcher, path, ANY)
             room -= 1 + len(some)
             if watcher not in self.by_watcher:
-                self.leaving.pop()
+                self.closed_watchers.pop()
 
     def fire(self, changes: list[Change]) -> None:
         """Send the events: one for each change and watcher that may read the znode.  A run of
         events for the same watchers costs each of them as much as one."""
-        for (direct, subtrees, acl), run in groupby(self._events(changes), itemgetter(0)):
+        for (direct, subtrees, node_acl), run in groupby(self._events(changes), itemgetter(0)):
             frames, told = b"".join([frame for _, frame in run]), dict.fromkeys(direct)
             for above in subtrees:
                 told.update(self._recursive[above])
             for watcher in told:
-                if rights.allows(acl, watcher.who, rights.READ):
-                    watcher.tell(frames)
+                if acl.allows(node_acl, watcher.identities, acl.READ):
+                    watcher.send(frames)
 
     def _events(self, changes: list[Change]) -> Iterator[tuple[_Audience, bytes]]:
         """Who gets which frame.  Removes the watches that fire once."""
         # One write can change a directory many times.  Its watchers are searched once.
         left: dict[tuple[int, bytes], list[Watcher]] = {}
-        for event, path, acl in changes:
+        for event, path, node_acl in changes:
             fired = _FIRED_BY[event]
             direct = left.get((event, path))
             if direct is None and (here := self.by_path.get(path)):
@@ -217,4 +216,4 @@ class Watches:
             is_recursive = self._recursive and fired & RECURSIVE
             subtrees = paths.covering(path, self._recursive) if is_recursive else []
             if direct or subtrees:
-                yield (direct or [], subtrees, acl), jute.event(event, path)
+                yield (direct or [], subtrees, node_acl), jute.event(event, path)

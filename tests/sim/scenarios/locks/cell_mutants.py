@@ -27,20 +27,20 @@ from ringleader.services.locks import holders, reads
 from ringleader.services.locks.caches import Caches
 from ringleader.services.locks.cell import Cell
 from ringleader.services.locks.commands import Checkpoint
-from ringleader.services.locks.connection import Speaker
+from ringleader.services.locks.connection import ClientConnection
 from ringleader.services.locks.deadlines import Deadlines
-from ringleader.services.locks.forwarder import Courier
-from ringleader.services.locks.machine import Machine
+from ringleader.services.locks.forwarder import Forwarder
+from ringleader.services.locks.machine import CellStateMachine
 from ringleader.services.locks.pings import Pings
-from ringleader.services.locks.stream import Stream
-from ringleader.services.locks.tracker import Tracker
+from ringleader.services.locks.stream import FrameStream
+from ringleader.services.locks.tracker import SessionTracker
 from ringleader.sim.cluster import Cluster, draw_config
 from ringleader.sim.profiles import FAULTS, PROFILES
 from ringleader.sim.runner import SECOND, Settings, run
-from ringleader.sim.scenarios.locks.scenario import Cells
-from ringleader.sim.scenarios.locks.session import Session
+from ringleader.sim.scenarios.locks.scenario import CellScenario
+from ringleader.sim.scenarios.locks.session import ModelSession
 
-#: Invariants that find a mistake without a rule of `sim.scenarios.locks.truth.RULES`.
+#: Invariants that find a mistake without a rule of `sim.scenarios.locks.oracle.RULES`.
 MIRROR, LIVENESS, HISTORY = "5", "12", "13"
 
 
@@ -51,7 +51,7 @@ def settings(seed: int, **more: Any) -> Settings:
 
 def running(seed: int, nodes: int) -> Cluster:
     lan, faults, consensus = PROFILES["lan-3"], FAULTS["none"], settings(seed).consensus
-    cluster = Cluster(lan, faults, seed, consensus=consensus, scenario=Cells(), nodes=nodes)
+    cluster = Cluster(lan, faults, seed, consensus=consensus, scenario=CellScenario(), nodes=nodes)
     cluster.clock.run(SECOND)
     return cluster
 
@@ -72,7 +72,7 @@ def interrupted(seed: int, every_s: int, nodes: int = 3) -> Cluster:
         faults,
         seed,
         consensus=consensus,
-        scenario=Cells(),
+        scenario=CellScenario(),
         clients=2,
         nodes=nodes,
         duration_us=60 * SECOND,
@@ -92,7 +92,7 @@ def kill_a_holder(seed: int, every_s: int = 3, nodes: int = 3) -> float:
         clock.run(clock.now_us + 1000)
     holder, (_, session) = next(iter(workload.service.believed.items()))
     holder.hangs_until_us, began_us = 100 * SECOND, clock.now_us
-    while session not in workload.truth.expired and clock.now_us < 50 * SECOND:
+    while session not in workload.oracle.expired and clock.now_us < 50 * SECOND:
         clock.run(clock.now_us + SECOND // 10)
     return (clock.now_us - began_us) / SECOND
 
@@ -107,7 +107,7 @@ def cut_off_the_leader(seed: int) -> None:
     lan, faults, consensus = PROFILES["lan-3"], FAULTS["none"], settings(seed).consensus
     config = draw_config(lan, faults, Random(seed), consensus)
     config = replace(config, check_quorum=False, lease=False)
-    scenario = Cells(["S7"])
+    scenario = CellScenario(["S7"])
     cluster = Cluster(lan, faults, seed, consensus=consensus, scenario=scenario, config=config)
     cluster.clock.run(SECOND)
     cluster.network.isolate(cluster.leader().id)
@@ -117,7 +117,9 @@ def cut_off_the_leader(seed: int) -> None:
 def slow_down_a_follower(seed: int) -> None:
     """It falls behind by more than `cache_ms`, and keeps its clients."""
     lan, faults, consensus = PROFILES["lan-3"], FAULTS["none"], settings(seed).consensus
-    cluster = Cluster(lan, faults, seed, consensus=consensus, scenario=Cells(["cache"]), clients=4)
+    cluster = Cluster(
+        lan, faults, seed, consensus=consensus, scenario=CellScenario(["cache"]), clients=4
+    )
     cluster.clock.run(SECOND)
     follower = next(each for each in cluster.nodes if each != cluster.leader().id)
     cluster.workload.world.replicas[follower].lag_us = SECOND, 4 * SECOND
@@ -151,7 +153,13 @@ def with_the_library(seed: int) -> Cluster:
     """A sound cell.  Two of its six clients run the real client library, and often misbehave."""
     lan, faults, consensus = PROFILES["lan-3"], FAULTS["none"], settings(seed).consensus
     cluster = Cluster(
-        lan, faults, seed, consensus=consensus, scenario=Cells(), clients=6, duration_us=4 * SECOND
+        lan,
+        faults,
+        seed,
+        consensus=consensus,
+        scenario=CellScenario(),
+        clients=6,
+        duration_us=4 * SECOND,
     )
     for client in cluster.workload.clients[4:]:
         client.fault_rate = 0.5
@@ -169,7 +177,7 @@ def _run(changes: Changes, setting: Story, seed: int) -> Outcome:
                 return _failed(seed, violation.number, str(violation))
             return Outcome(seed)
         chosen = settings(seed, faults=setting.faults)
-        failure = run(chosen, scenario=Cells(setting.rules)).failure
+        failure = run(chosen, scenario=CellScenario(setting.rules)).failure
     return _failed(seed, failure.number, failure.text) if failure else Outcome(seed)
 
 
@@ -178,40 +186,40 @@ def _failed(seed: int, invariant: int, text: str) -> Outcome:
 
 
 _UNCERTAIN = (
-    Tracker.hear,
-    "self.group.when_current(partial(self._confirm, node, news))",
-    "self._confirm(node, news)",
+    SessionTracker.on_heartbeat,
+    "self.group.when_current(partial(self._confirm, node, heartbeat))",
+    "self._confirm(node, heartbeat)",
 )
-_BEHIND = Courier.settle, "answer.zxid > self.machine.tree.zxid", "False"
+_BEHIND = Forwarder.complete_rounds, "answer.zxid > self.machine.tree.zxid", "False"
 
 # fmt: off
 MUTANTS = {
     "older-by-name": Mutant("holders", holders.holders, "nodes[claim].czxid", "claim.name"),
     "check-on-own-replica": Mutant("sequencer", reads.needs_sync, " or claims.HELD in frame", ""),
     "claim-stays": Mutant(
-        "remains", Machine._end, "self.tree.remove(path)",
+        "remains", CellStateMachine._end, "self.tree.remove(path)",
         "self.tree.nodes[paths.split(path)[0]].delay_ms or self.tree.remove(path)"),
     "no-placeholder": Mutant(
-        "delay", Machine._expire, "holders.delay_locks(self.tree, session.id)", "pass"),
-    "half-the-delay": Mutant("delay", Tracker._find_delays, "life_ms / 1000", "life_ms / 2000"),
+        "delay", CellStateMachine._expire, "holders.delay_locks(self.tree, session.id)", "pass"),
+    "half-the-delay": Mutant("delay", SessionTracker._find_delays, "ttl_ms / 1000", "ttl_ms / 2000"),
     "ephemeral-after-the-end": Mutant(
-        "remains", Machine._write, "self.attached.get(write.attachment)",
+        "remains", CellStateMachine._write, "self.attached.get(write.attachment)",
         "self.attached.get(write.attachment)\n"
         "        old = vars(self).setdefault('old', {}).setdefault(write.attachment, session)\n"
         "        if old and old.id not in self.sessions: session = old"),
     "attach-compares-nothing": Mutant(
-        "S1", Machine._attach, "session.attachment == command.replaces", "True"),
+        "S1", CellStateMachine._attach, "session.attachment == command.replaces", "True"),
     "expired-says-a-late-replica": Mutant(
-        "S1", Speaker._greet, "0 < self.session < 2 * SESSION_BASE", "known"),
+        "S1", ClientConnection._read_connect_request, "0 < self.session < 2 * SESSION_BASE", "known"),
     "write-skips-a-gap": Mutant(
-        "S2", Machine._write, "!= session.written + 1", "<= session.written"),
+        "S2", CellStateMachine._write, "!= session.written + 1", "<= session.written"),
     "write-runs-twice": Mutant(
-        "S2", Machine._write, "!= session.written + 1", "> session.written + 1"),
+        "S2", CellStateMachine._write, "!= session.written + 1", "> session.written + 1"),
     "pong-from-behind": Mutant("S3", *_BEHIND),
     "confirm-without-lease": Mutant("S4", *_UNCERTAIN, "network"),
-    "expire-ignores-term": Mutant(MIRROR, Machine._expire, " and command.term == self.term", ""),
+    "expire-ignores-term": Mutant(MIRROR, CellStateMachine._expire, " and command.term == self.term", ""),
     "expire-ignores-attachment": Mutant(
-        "S4", Machine._expire, "self.attached.get(command.attachment)",
+        "S4", CellStateMachine._expire, "self.attached.get(command.attachment)",
         "self.attached.get(at := command.attachment) or self.sessions.get(SESSION_BASE + at)"),
     "expire-at-a-third": Mutant("belief", Deadlines._start, "/ 1000", "/ 3000"),
     "confirm-a-recorded-deadline": Mutant(
@@ -227,7 +235,7 @@ MUTANTS = {
     "uptime-is-not-recorded": Mutant(
         "expiry", Deadlines.checkpoint, " or (known and is_old)", "", "none", kill_a_holder),
     "restore-forgets-deadlines": Mutant(
-        MIRROR, Machine.restoring, "new.recorded.deadlines |= deadlines", "pass"),
+        MIRROR, CellStateMachine.restoring, "new.recorded.deadlines |= deadlines", "pass"),
     "let-go-at-whole-timeout": Mutant(
         "S5", Pings.confirm, " * _SILENT - 2 * CELL_HEARTBEAT_S", ""),
     "silent-clients-stay": Mutant(
@@ -236,26 +244,26 @@ MUTANTS = {
         "S6", Cell.on_write, "if self.watches.by_path:",
         "writer = writer and writer.on_write(code, body, hold)\n        if self.watches.by_path:"),
     "reply-overtakes-ping": Mutant(
-        "S6", Speaker._start, "request.pings > self.pings.confirmed", "False"),
+        "S6", ClientConnection._start, "request.pings > self.pings.confirmed", "False"),
     "restore-keeps-clients": Mutant(
         "S6", Cell.on_restore, 'self.close_all("replica was behind")', "pass"),
     "sync-without-lease": Mutant("S7", *_UNCERTAIN, "none", cut_off_the_leader),
     "sync-by-old-round": Mutant(
-        "S7", Speaker._start, "request.round > self._synced", "self._synced < 0"),
+        "S7", ClientConnection._start, "request.round > self._synced", "self._synced < 0"),
     "sync-does-nothing": Mutant(HISTORY, reads.needs_sync, "op == Op.SYNC or ", "", "network"),
     "write-waits-for-ever": Mutant(
-        "S8", Courier.poll, "> self.settings.patience_s", "> 1e9", "none", hang_the_disk),
-    "C1-restore-forgets-caches": Mutant("cache", Machine._load, "in session.caches", "in ()"),
-    "C2-one-path-only": Mutant("cache", Speaker.invalidate, "in changes", "in changes[:1]"),
+        "S8", Forwarder.poll, "> self.settings.patience_s", "> 1e9", "none", hang_the_disk),
+    "C1-restore-forgets-caches": Mutant("cache", CellStateMachine._load, "in session.caches", "in ()"),
+    "C2-one-path-only": Mutant("cache", ClientConnection.invalidate, "in changes", "in changes[:1]"),
     "C2-old-confirmation-counts": Mutant("cache", Caches.is_over, ">= hold.zxid", "> 0"),
-    "C3-no-hold": Mutant("cache", Stream.write, "caches.is_over(hold)", "True"),
+    "C3-no-hold": Mutant("cache", FrameStream.write, "caches.is_over(hold)", "True"),
     "C3-half-the-hold": Mutant("cache", Caches.hold, "/ 1000", "/ 2000"),
     "C4-pong-from-behind": Mutant("cache", *_BEHIND, "none", slow_down_a_follower),
-    "C4-client-trusts-too-long": Mutant("cache", Session.read_cache, "* 900", "* 1800"),
+    "C4-client-trusts-too-long": Mutant("cache", ModelSession.read_cache, "* 900", "* 1800"),
     "C5-invalidation-with-old-zxid": Mutant(
-        "cache", Speaker.invalidate, "tree.zxid", "tree.zxid - 1"),
+        "cache", ClientConnection.invalidate, "tree.zxid", "tree.zxid - 1"),
     "C5-client-caches-overtaken": Mutant(
-        "cache", Session._on_read, "zxid < it.invalidated", "False"),
+        "cache", ModelSession._on_read, "zxid < it.invalidated", "False"),
     "lost-waits-for-a-server": Mutant(
         "lost", library.Session.check_clock, "self.now() >= self.lost_at", "False",
         story=with_the_library),
@@ -270,12 +278,12 @@ MUTANTS = {
     "claim-under-way-stays": Mutant(
         "cancel", Claim.withdraw, "session.send(calls.sync(), listing)", "pass",
         story=with_the_library),
-    "restore-forgets-term": Mutant(MIRROR, Machine.restoring, "= saved_term", "= 0"),
+    "restore-forgets-term": Mutant(MIRROR, CellStateMachine.restoring, "= saved_term", "= 0"),
     "open-before-the-bounds": Mutant(MIRROR, Cell.receive, "if self.machine.term:", "if True:"),
     # With all faults, a run ends with a new leader, which gets everything again.
     "never-sent-again": Mutant(
-        LIVENESS, Courier.poll, "self._outbox += parcel.commands", "pass", "network"),
-    "due-znodes-stay": Mutant(LIVENESS, Tracker._reaps, "list(tree.timed)", "[]"),
+        LIVENESS, Forwarder.poll, "self._outbox += pending.commands", "pass", "network"),
+    "due-znodes-stay": Mutant(LIVENESS, SessionTracker._reaps, "list(tree.timed)", "[]"),
 }
 # fmt: on
 TABLE = Table(MUTANTS, _run, 200, Path(__file__).with_suffix(".json"))

@@ -23,8 +23,8 @@ from ringleader.services.locks.commands import Expire, Lead
 from ringleader.sim.cluster import Cluster, draw_config
 from ringleader.sim.profiles import FAULTS, MS, PROFILES, SECOND
 from ringleader.sim.runner import Report, Settings, Total, run
-from ringleader.sim.scenarios.locks.scenario import Cells
-from ringleader.sim.scenarios.locks.truth import RULES
+from ringleader.sim.scenarios.locks.oracle import RULES
+from ringleader.sim.scenarios.locks.scenario import CellScenario
 
 MUST_HAPPEN = (
     *(
@@ -49,7 +49,7 @@ MUST_HAPPEN = (
 
 
 def sound(chosen: Settings) -> Report:
-    report = run(chosen, scenario=Cells())
+    report = run(chosen, scenario=CellScenario())
     assert report.failure is None, f"{chosen.command} --machine cell\n{report.failure.text}"
     return report
 
@@ -108,7 +108,9 @@ def test_without_faults_nobody_is_disturbed(seed: int) -> None:
 def test_steady_clocks_that_jump_break_only_promises_about_time(consensus: str) -> None:
     clock = replace(FAULTS["all"].clock, jump_every_us=500 * MS, jump_us=(MS, 2 * SECOND))
     faults, lan = replace(FAULTS["all"], clock=clock), PROFILES["lan-3"]
-    Cluster(lan, faults, 1, consensus=consensus, scenario=Cells(), duration_us=4 * SECOND).run()
+    Cluster(
+        lan, faults, 1, consensus=consensus, scenario=CellScenario(), duration_us=4 * SECOND
+    ).run()
 
 
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
@@ -117,7 +119,13 @@ def test_a_leader_without_a_quorum_expires_nobody(consensus: str) -> None:
     config = draw_config(lan, faults, Random(1), consensus)
     config = replace(config, pre_vote=True, check_quorum=False, lease=False)  # it stays leader
     cluster = Cluster(
-        lan, faults, 1, consensus=consensus, scenario=Cells(), config=config, duration_us=4 * SECOND
+        lan,
+        faults,
+        1,
+        consensus=consensus,
+        scenario=CellScenario(),
+        config=config,
+        duration_us=4 * SECOND,
     )
     cluster.clock.at(SECOND, lambda _: cluster.network.partition([1], [2], [3]))
     cluster.run()
@@ -140,11 +148,11 @@ def test_the_rules_hold_when_containers_go_early(monkeypatch: pytest.MonkeyPatch
 
 @pytest.mark.parametrize("seed", [1, 4])
 def test_waits_end_though_a_fault_stays(seed: int) -> None:
-    assert hang_the_disk(seed).workload.world.replicas[1].cell.floor.closed["limits.patience_ms"]
+    assert hang_the_disk(seed).workload.world.replicas[1].cell.shared.closed["limits.patience_ms"]
     cluster = running(seed, 3)
     cluster.network.partition([1], [2], [3])
     cluster.clock.run(15 * SECOND)
-    assert cluster.workload.world.replicas[1].cell.floor.closed["no leader"]
+    assert cluster.workload.world.replicas[1].cell.shared.closed["no leader"]
 
 
 @pytest.mark.parametrize("seed", range(1, 5))
@@ -178,7 +186,9 @@ def test_a_crash_between_two_slices_does_not_double_the_ticks() -> None:
 
 @pytest.mark.parametrize("kind", [Lead, Expire])
 def test_a_leader_repeats_a_command_ever_more_rarely(kind: type) -> None:
-    cluster = Cluster(PROFILES["lan-3"], FAULTS["none"], 1, scenario=Cells(), clients=1, nodes=1)
+    cluster = Cluster(
+        PROFILES["lan-3"], FAULTS["none"], 1, scenario=CellScenario(), clients=1, nodes=1
+    )
     world, lost = cluster.workload.world, []
     world.replicas[1].group.passes = lambda it: type(it) is not kind or lost.append(it)
     cluster.clock.run(SECOND)

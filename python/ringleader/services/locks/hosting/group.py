@@ -10,12 +10,12 @@ from ringleader.limits import BATCH_BYTES
 from ringleader.runtime.groups.replica import Replica
 from ringleader.services.locks import commands as c
 from ringleader.services.locks.cell import Cell
-from ringleader.services.locks.group import Settings
-from ringleader.services.locks.machine import Machine
-from ringleader.services.locks.throttler import Gate
+from ringleader.services.locks.group import CellSettings
+from ringleader.services.locks.machine import CellStateMachine
+from ringleader.services.locks.throttler import RequestThrottler
 
 
-class CellMachine(Machine):
+class CellMachine(CellStateMachine):
     """The cell's machine as a `shards.machine.Machine`.  The shard only carries its writes: the
     cell reads by itself, and nothing in it expires without a command."""
 
@@ -48,7 +48,7 @@ def ignore(*_: object) -> None:
 
 
 class CellGroup:
-    """A `services.locks.group.Group`, and the `Cell` on it.
+    """A `services.locks.group.ConsensusGroup`, and the `Cell` on it.
 
     Args:
         shard: its machine is a `CellMachine`.
@@ -60,7 +60,7 @@ class CellGroup:
 
     def __init__(
         self,
-        settings: Settings,
+        settings: CellSettings,
         replica: Replica,
         send: Callable[[str, bytes], object],
         wake: Callable[[], None],
@@ -73,7 +73,7 @@ class CellGroup:
         self.time_ms = replica.time_ms
         self.when_current = replica.when_current
         self._send = send
-        self._gate = Gate(replica.machine, self._enqueue)
+        self._throttler = RequestThrottler(replica.machine, self._enqueue)
         self.cell = Cell(settings, replica.machine, self)
 
     def leadership(self) -> tuple[str | None, int]:
@@ -82,15 +82,15 @@ class CellGroup:
 
     def propose(self, commands: Sequence[Any]) -> None:
         if self.replica.leads:
-            self._gate.settle(self.replica.settled)
-            self._gate.add(commands)
+            self._throttler.release(self.replica.settled)
+            self._throttler.add(commands)
 
     def admit(self) -> None:
-        if self._gate.waiting:
+        if self._throttler.waiting:
             if self.replica.leads:
-                self._gate.settle(self.replica.settled)
+                self._throttler.release(self.replica.settled)
             else:
-                self._gate.clear()
+                self._throttler.clear()
 
     def _enqueue(self, command: Any) -> int:
         return self.replica.enqueue(command, self)
@@ -100,9 +100,9 @@ class CellGroup:
             self.cell.receive(node, message)
             return
         data = c.encode(message)
-        if len(data) > BATCH_BYTES and isinstance(message, c.Do):
+        if len(data) > BATCH_BYTES and isinstance(message, c.Forward):
             for command in message.commands:
-                self._send(node, c.encode(c.Do([command])))
+                self._send(node, c.encode(c.Forward([command])))
         else:
             self._send(node, data)
 

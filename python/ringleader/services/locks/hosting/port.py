@@ -12,7 +12,7 @@ from ringleader.limits import CELL_UNAUTHENTICATED_MAX, CLIENT_BACKLOG_MAX, CLIE
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.net.listener import TlsListener, host_of, is_local_connection
 from ringleader.services.locks.cell import Cell
-from ringleader.services.locks.connection import Speaker
+from ringleader.services.locks.connection import ClientConnection
 
 _SHORT_NAMES = {
     "commonName": "CN",
@@ -83,7 +83,7 @@ class LockListener:
             self.cell.close_all(reason)
         self.cell = self._listener = None
 
-    def accept(self, transport: asyncio.Transport) -> Speaker | None:
+    def accept(self, transport: asyncio.Transport) -> ClientConnection | None:
         config, cell, about = self.config, self.cell, transport.get_extra_info
         is_protected = config.protected_mode and not config.password
         if cell is None:
@@ -107,12 +107,14 @@ class LockListener:
         """Above `limits.clients_bytes_max`, close the connections that hold most."""
         if self.cell is None:
             return
-        speakers, watches = self.cell.floor.speakers, self.cell.watches
-        held_bytes = watches.memory_bytes + sum(each.buffered_bytes for each in speakers)
-        held_bytes -= sum(map(watches.held_bytes, watches.leaving))  # is about to be freed
+        connections, watches = self.cell.shared.connections, self.cell.watches
+        held_bytes = watches.memory_bytes + sum(each.buffered_bytes for each in connections)
+        held_bytes -= sum(map(watches.held_bytes, watches.closed_watchers))  # is about to be freed
         excess = held_bytes - self.config.limits.clients_bytes_max
         sizes = {
-            each: each.buffered_bytes + watches.held_bytes(each) for each in speakers if excess > 0
+            each: each.buffered_bytes + watches.held_bytes(each)
+            for each in connections
+            if excess > 0
         }
         by_size = sorted(sizes, key=sizes.__getitem__)
         while excess > 0 and by_size:
@@ -122,29 +124,29 @@ class LockListener:
 
 
 class _Connection(asyncio.Protocol):
-    __slots__ = ("port", "speaker")
+    __slots__ = ("connection", "port")
 
     def __init__(self, port: LockListener) -> None:
         self.port = port
-        self.speaker: Speaker | None = None
+        self.connection: ClientConnection | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self.speaker = self.port.accept(cast("asyncio.Transport", transport))
+        self.connection = self.port.accept(cast("asyncio.Transport", transport))
 
     def data_received(self, data: bytes) -> None:
-        if self.speaker is not None:
-            self.speaker.feed(data)
+        if self.connection is not None:
+            self.connection.feed(data)
 
     def eof_received(self) -> None:
         # `echo ruok | nc` closes its side at once, and still wants the answer.
-        if self.speaker is not None:
-            self.speaker.turn(0.0)
-            self.speaker.flush()
+        if self.connection is not None:
+            self.connection.turn(0.0)
+            self.connection.flush()
 
     def resume_writing(self) -> None:
-        if self.speaker is not None:
-            self.speaker.wake()
+        if self.connection is not None:
+            self.connection.wake()
 
     def connection_lost(self, error: Exception | None) -> None:
-        if self.speaker is not None:
-            self.speaker.close()
+        if self.connection is not None:
+            self.connection.close()

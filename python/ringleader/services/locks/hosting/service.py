@@ -28,11 +28,11 @@ from ringleader.runtime.datadir.replica_ids import node_of
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.monitor.health import LocksStatus
 from ringleader.runtime.monitor.logs import Logger
-from ringleader.runtime.monitor.state import cause
+from ringleader.runtime.monitor.state import describe_error
 from ringleader.runtime.peers.peers import Peers
 from ringleader.services.locks.cell import Cell
 from ringleader.services.locks.commands import Bounds
-from ringleader.services.locks.group import Settings
+from ringleader.services.locks.group import CellSettings
 from ringleader.services.locks.hosting.group import CellGroup
 from ringleader.services.locks.hosting.membership import LockMembership
 from ringleader.services.locks.hosting.port import LockListener
@@ -121,7 +121,7 @@ class LockService:
             return
         names = tuple(sorted({*self.lock_membership.replicas, self._coming} - {""}))
         nodes = [self.config.node(name) for name in names if self._has_moved]
-        self.cell.move(names, _listed(nodes), self.config.epoch)
+        self.cell.reconfigure(names, _listed(nodes), self.config.epoch)
         # The cell's own log comes first: the map may stand still in the middle of a move.
         is_whole = self._coming != self.peers.name or self.replica.is_voter
         self.port.cell = self.cell if is_whole else self.port.cell
@@ -166,7 +166,7 @@ class LockService:
 
     def begin(self, replica: Replica) -> None:
         locks = self.locks
-        settings = Settings(
+        settings = CellSettings(
             name=self.peers.name,
             replicas=tuple(self.lock_membership.replicas),
             bounds=Bounds(*(getattr(locks, name) for name in Bounds.__struct_fields__)),
@@ -213,8 +213,8 @@ class LockService:
         """Accept those of `config` from now on, or once the replica has begun."""
         self._secrets = config
         if self.cell is not None:
-            self.cell.floor.settings = replace(
-                self.cell.floor.settings,
+            self.cell.shared.settings = replace(
+                self.cell.shared.settings,
                 password=config.password.encode(errors="surrogateescape"),
                 second_password=config.second_password.encode(errors="surrogateescape"),
                 super_password=config.super_password.encode(),
@@ -234,7 +234,7 @@ class LockService:
     def send(self, messages: Sequence[Message]) -> None:
         """The cell's `Transport`.  A node without clients learns of a commit from the next batch or
         heartbeat, so it gets no message that says nothing else."""
-        if self.cell is not None and (unused := self.cell.unused):
+        if self.cell is not None and (unused := self.cell.nodes_without_clients):
             messages = [it for it in messages if not (_is_notice(it) and node_of(it.to) in unused)]
         self.peers.send(CELL_GROUP, messages)
 
@@ -248,7 +248,7 @@ class LockService:
             try:
                 self._group.receive(peer, memoryview(data)[len(MARK) :])
             except FormatError:
-                self._group.cell.floor.refused["invalid message of a peer"] += 1
+                self._group.cell.shared.refused["invalid message of a peer"] += 1
 
     def poll(self) -> None:
         if (waiting := self.waiting) and waiting != self._said:
@@ -262,7 +262,7 @@ class LockService:
         self._commits = self._commits[1], self.replica.status().commit
         self.replica.bound_log()
         self.port.bound_memory()
-        refused = self.cell.floor.refused + self.port.refused
+        refused = self.cell.shared.refused + self.port.refused
         for why, count in (refused - self._logged).items():
             self.logger.warning("the lock service refused clients", why=why, count=count)
         self._logged = refused
@@ -273,20 +273,20 @@ class LockService:
         port = self._own.locks_port
         if self.replica is None or self.cell is None:
             return LocksStatus(port=port, waiting=self.waiting or "its replica has not begun")
-        replica, machine, floor = self.replica, self.cell.machine, self.cell.floor
+        replica, machine, shared = self.replica, self.cell.machine, self.cell.shared
         return LocksStatus(
             port=port,
             waiting=self._deaf,
-            failed=None if replica.failed is None else cause(replica.failed),
+            failed=None if replica.failed is None else describe_error(replica.failed),
             leader=self.cell.group.leadership()[0],
             term=replica.term,
             zxid=machine.tree.zxid,
             znodes=len(machine.tree.nodes),
             bytes=machine.tree.size,
             sessions=len(machine.sessions),
-            connections=len(floor.speakers),
+            connections=len(shared.connections),
             watches=self.cell.watches.count,
-            requests=floor.requests,
-            closed=dict(floor.closed),
-            refused=dict(floor.refused + self.port.refused),
+            requests=shared.requests,
+            closed=dict(shared.closed),
+            refused=dict(shared.refused + self.port.refused),
         )

@@ -17,19 +17,19 @@ from ringleader.locks.claims import DELAY
 from ringleader.locks.jute import Op, Reader
 from ringleader.services.locks import commands as c
 from ringleader.sim.scenarios.locks.mirror import EXCLUSIVE, SHARED, ahead, parent, sequencer
-from ringleader.sim.scenarios.locks.session import CACHED, Session, World
-from ringleader.sim.scenarios.locks.truth import LOCKS
-from ringleader.sim.scenarios.locks.wire import Request, create, read, sync, watch_below, write
+from ringleader.sim.scenarios.locks.oracle import LOCKS
+from ringleader.sim.scenarios.locks.session import CACHED, ClientWorld, ModelSession
+from ringleader.sim.scenarios.locks.wire import ModelRequest, create, read, sync, watch_below, write
 
 #: The znodes whose history is checked.  They are persistent, and written without a version.
 KEYS: Final = (CACHED + b"/a", CACHED + b"/b", b"/key")
 _BOX, _ITEM, _TTL, _MEMBER = b"/box", b"/box/item", CACHED + b"/ttl", CACHED + b"/member"
 
-Job: TypeAlias = Generator[list[Request] | int | None, None, None]
+Job: TypeAlias = Generator[list[ModelRequest] | int | None, None, None]
 
 
 @dataclass
-class Service:
+class ProtectedService:
     """What the locks protect.  Each client is also one of its servers.
 
     writes      the claim and generation of each write that was sent to it.
@@ -39,13 +39,15 @@ class Service:
 
     writes: list[tuple[bytes, int]] = field(default_factory=list)
     highest: dict[bytes, int] = field(default_factory=dict)
-    believed: dict[Session, tuple[bytes, int]] = field(default_factory=dict)
+    believed: dict[ModelSession, tuple[bytes, int]] = field(default_factory=dict)
 
 
-class Client(Session):
+class ModelClient(ModelSession):
     """`answered`, `stopped`, `waiting` and `operation` are as in `sim.workload.Client`."""
 
-    def __init__(self, world: World, service: Service, number: int, seed: int) -> None:
+    def __init__(
+        self, world: ClientWorld, service: ProtectedService, number: int, seed: int
+    ) -> None:
         super().__init__(world, number, Random(seed))
         self.service = service
         self.answered = 0
@@ -56,7 +58,7 @@ class Client(Session):
     @property
     def waiting(self) -> str | None:
         if self.has_left:
-            return self.truth.leftover()
+            return self.oracle.leftover()
         it = self.connection
         return f"{[*it.pending] or 'a lock'}" if it and it.attachment else "a connection"
 
@@ -73,31 +75,31 @@ class Client(Session):
 
     def _step(self, job: Job) -> None:
         try:
-            wish = next(job)
+            awaited = next(job)
         except StopIteration:
             return
         then = partial(self._step, job)
-        if wish is None:
+        if awaited is None:
             self.sleepers.append(then)
-        elif isinstance(wish, int):
-            self.later(wish, then)
+        elif isinstance(awaited, int):
+            self.later(awaited, then)
         else:
-            wish[-1].then = then
-            self.send(wish)
+            awaited[-1].then = then
+            self.send(awaited)
 
-    def _ask(self, *requests: Request) -> Job:
+    def _request_and_wait(self, *requests: ModelRequest) -> Job:
         while not self.is_attached:
             yield None
         yield [*requests]
 
-    def _insist(self, operation: c.Operation) -> Job:
+    def _write_until_answered(self, operation: c.Operation) -> Job:
         while True:
-            yield from self._ask(request := write(operation))
+            yield from self._request_and_wait(request := write(operation))
             if request.code is not None:
                 return
 
     def _pause_us(self, units: int) -> int:
-        return self.random.randrange(units * self.truth.unit_us)
+        return self.random.randrange(units * self.oracle.unit_us)
 
     def _value(self) -> bytes:
         self._values += 1
@@ -105,14 +107,14 @@ class Client(Session):
 
     def misbehave(self) -> None:
         """Hang, die, reconnect, or lose the network for a while."""
-        random, truth = self.random, self.truth
+        random, oracle = self.random, self.oracle
         kind = random.choice(("hang", "hang", "die", "reconnect", "reconnect", "stall"))
         # Often just so long that the client's return races with the expiry.
         lasts_us = self.timeout_ms * random.choice((random.randrange(2000), 1000))
-        truth.coverage[f"cell: clients that {kind}"] += 1
-        truth.cluster.note("client", 0, f"{self.number}: {kind}")
+        oracle.coverage[f"cell: clients that {kind}"] += 1
+        oracle.cluster.note("client", 0, f"{self.number}: {kind}")
         if kind == "hang":
-            self.hangs_until_us = truth.clock.now_us + lasts_us
+            self.hangs_until_us = oracle.clock.now_us + lasts_us
         elif kind != "stall":
             if kind == "die" and self.connection and self.is_attached:
                 self.world.dead.add(self.connection.attachment)
@@ -128,25 +130,27 @@ class Client(Session):
     # --- data -----------------------------------------------------------------------------------
 
     def _main(self) -> Job:
-        if CACHED not in self.truth.mirror.state:
-            delay = create(DELAY + LOCKS[0], b"%d" % (3 * self.truth.unit_us // 1000))
-            yield from self._insist(c.Multi([*map(create, (*LOCKS, CACHED, *KEYS)), delay]))
-        yield from self._ask(sync())
+        if CACHED not in self.oracle.mirror.state:
+            delay = create(DELAY + LOCKS[0], b"%d" % (3 * self.oracle.unit_us // 1000))
+            yield from self._write_until_answered(
+                c.Multi([*map(create, (*LOCKS, CACHED, *KEYS)), delay])
+            )
+        yield from self._request_and_wait(sync())
         self._start(locking := self._locking())
         while not self.stopped:
             if self.service.writes and self.random.random() < 0.3:
                 yield from self._serve()
             else:
-                yield from self._ask(*(requests := self._draw_packet()))
+                yield from self._request_and_wait(*(requests := self._draw_packet()))
                 self.answered += requests[-1].code is not None
             yield self._pause_us(6)
         while locking in self._jobs:
-            yield self.truth.unit_us // 2
-        yield from self._ask(write(c.Close()))
+            yield self.oracle.unit_us // 2
+        yield from self._request_and_wait(write(c.Close()))
         self.has_left = True
         self.forget()
 
-    def _draw_packet(self) -> list[Request]:
+    def _draw_packet(self) -> list[ModelRequest]:
         random, requests = self.random, []
         if self.number % 2 == 0 and not (self.caching and self.caching.code == 0):
             requests.append(write(c.Cache(CACHED, True)))
@@ -170,7 +174,7 @@ class Client(Session):
             requests += [read(Op.GET_DATA, key) for key in KEYS[:2]]
         return requests
 
-    def _draw_part(self) -> c.Part:
+    def _draw_part(self) -> c.MultiOp:
         key, value = self.random.choice(KEYS), self._value()
         if self.random.random() < 0.7:
             return c.SetData(key, value, -1)
@@ -205,7 +209,7 @@ class Client(Session):
         """As kazoo does it: a client finds its claim by the prefix, also after a lost reply."""
         lock, first = parent(prefix), [write(create(prefix, b"", c.EPHEMERAL))]
         while True:
-            yield from self._ask(*first, listing := read(Op.GET_CHILDREN, lock))
+            yield from self._request_and_wait(*first, listing := read(Op.GET_CHILDREN, lock))
             first = []
             if listing.code is None:
                 continue
@@ -215,25 +219,25 @@ class Client(Session):
             if not (others := ahead(own, claims)):
                 break
             other = max(others, key=lambda claim: claim[-10:])
-            yield from self._ask(watch := read(Op.EXISTS, other, watches=True))
+            yield from self._request_and_wait(watch := read(Op.EXISTS, other, watches=True))
             if watch.code == 0:
                 yield None
-        yield from self._hold(own, self.truth.mirror.steps[listing.zxid].state[own].czxid)
-        yield from self._insist(c.Delete(own, -1))
+        yield from self._hold(own, self.oracle.mirror.steps[listing.zxid].state[own].czxid)
+        yield from self._write_until_answered(c.Delete(own, -1))
 
     def _hold(self, own: bytes, generation: int) -> Job:
         believed = self.service.believed
-        self.truth.coverage["cell: locks taken"] += 1
+        self.oracle.coverage["cell: locks taken"] += 1
         for other, (claim, session) in () if self.is_in_doubt else believed.items():
             is_sure = other.id == session and other.is_attached and not other.is_in_doubt
             if is_sure and parent(claim) == parent(own) and EXCLUSIVE in claim + own:
-                self.truth.violate("belief", f"{own!r} and {claim!r} are both believed to hold")
+                self.oracle.violate("belief", f"{own!r} and {claim!r} are both believed to hold")
         believed[self] = own, self.id
         self.service.writes.append((own, generation))
         yield 0 if self.stopped else self._pause_us(3)
         if self.random.random() < 0.2:
             guard = c.Check(sequencer(own, generation), -1)
-            yield from self._ask(write(c.Multi([guard, self._draw_part()])))
+            yield from self._request_and_wait(write(c.Multi([guard, self._draw_part()])))
         del believed[self]
 
     def _serve(self) -> Job:
@@ -241,12 +245,12 @@ class Client(Session):
         claim, generation = self.random.choice(self.service.writes[-3:])
         highest, lock = self.service.highest, parent(claim)
         before = highest.get(lock, 0)
-        yield from self._ask(check := read(Op.EXISTS, sequencer(claim, generation)))
+        yield from self._request_and_wait(check := read(Op.EXISTS, sequencer(claim, generation)))
         if check.code:
-            self.truth.coverage["cell: sequencers refused"] += 1
+            self.oracle.coverage["cell: sequencers refused"] += 1
         elif check.code == 0:
-            self.truth.coverage["cell: sequencers accepted"] += 1
+            self.oracle.coverage["cell: sequencers accepted"] += 1
             if generation < before:
-                self.truth.violate("sequencer", f"generation {generation} passes after {before}")
+                self.oracle.violate("sequencer", f"generation {generation} passes after {before}")
             if EXCLUSIVE in claim:
                 highest[lock] = max(generation, highest.get(lock, 0))

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from ringleader.limits import CELL_CHECKPOINT_S, CELL_HEARTBEAT_S, CELL_STALL_S
 from ringleader.services.locks import commands as c
 from ringleader.sim.cluster import Cluster
-from ringleader.sim.scenarios.locks.mirror import Mirror
+from ringleader.sim.scenarios.locks.mirror import CellMirror
 
 #: How much faster or slower than true time a node's clock may run.
 _DRIFT = 1.1
@@ -28,11 +28,11 @@ class _Allowance:
     has_met_election: bool = False
 
 
-class Expiry:
+class ExpiryChecker:
     """`level_us` is when the cluster reaches the level that has checkpoints."""
 
     def __init__(
-        self, cluster: Cluster, mirror: Mirror, violate: Callable[[str, str], None]
+        self, cluster: Cluster, mirror: CellMirror, violate: Callable[[str, str], None]
     ) -> None:
         self.clock = cluster.clock
         self.mirror = mirror
@@ -40,7 +40,7 @@ class Expiry:
         self.level_us = 0
         self._stall_s = max(CELL_STALL_S, cluster.election_us / 1e6)
         self._sessions: dict[int, _Allowance] = {}
-        self._news: dict[int, list[int]] = {}
+        self._heartbeats: dict[int, list[int]] = {}
         #: Sessions whose `Expire` the leader has proposed.
         self._ending: set[int] = set()
         self._confirmed_us = self._led_us = self._applied = self._proposed = self._proposed_us = 0
@@ -52,11 +52,11 @@ class Expiry:
             allowance.least_s = allowance.timeout_s / _DRIFT
 
     def on_message(self, message: c.Message) -> None:
-        if isinstance(message, c.News):
-            self._news[message.round] = message.attachments
-        elif isinstance(message, c.Confirmed):
+        if isinstance(message, c.SessionHeartbeat):
+            self._heartbeats[message.round] = message.attachments
+        elif isinstance(message, c.HeartbeatAck):
             self._pass_time()
-            for each in self._news[message.round]:
+            for each in self._heartbeats[message.round]:
                 if each in self._sessions and each not in self._ending:
                     self._renew(self._sessions[each], is_confirmed=each not in message.refused)
 

@@ -24,10 +24,10 @@ from ringleader.locks.protocol.session import Session
 from ringleader.locks.protocol.steps import Signal, Steps
 from ringleader.services.locks import requests
 from ringleader.sim.clock import NodeClock, Timer
+from ringleader.sim.scenarios.locks.oracle import LOCKS
 from ringleader.sim.scenarios.locks.replica import Socket
-from ringleader.sim.scenarios.locks.session import World
-from ringleader.sim.scenarios.locks.truth import LOCKS
-from ringleader.sim.scenarios.locks.wire import Request
+from ringleader.sim.scenarios.locks.session import ClientWorld
+from ringleader.sim.scenarios.locks.wire import ModelRequest
 
 _T = TypeVar("_T")
 #: What `Cell.lock` promises: a server gets at least so long, and the withdrawal so much longer.
@@ -58,13 +58,13 @@ class _Link:
 
     def _register(self, socket: Socket, data: bytes) -> None:
         """Tell the truth which writes to expect in the log."""
-        assert socket.speaker is not None
-        unapplied = self.client.truth.unapplied.setdefault(socket.speaker.attachment, deque())
+        assert socket.connection is not None
+        unapplied = self.client.oracle.unapplied.setdefault(socket.connection.attachment, deque())
         frames = jute.Reader(data)
         while frames.has_more:
             frame = jute.Reader(frames.string())
             if (op := frame.record(jute.REQUEST)[1]) in requests.WRITES:
-                unapplied.append(Request(op, b"", operation=requests.operation(op, frame, ())))
+                unapplied.append(ModelRequest(op, b"", operation=requests.operation(op, frame, ())))
 
     def abort(self) -> None:
         socket, self.socket = self.socket, None
@@ -95,8 +95,8 @@ class _Link:
             return
         if self.socket is None and client.now_s() >= self._dials_s:
             self._dials_s = client.now_s() + client.unit_s
-            replica = client.world.replicas[client.random.choice(client.truth.cluster.members)]
-            if replica.lives and client.truth.clock.now_us >= client.cut_until_us:
+            replica = client.world.replicas[client.random.choice(client.oracle.cluster.members)]
+            if replica.is_running and client.oracle.clock.now_us >= client.cut_until_us:
                 self.socket = Socket(replica, self._on_data)
                 session.connection_made(str(replica.node.id), session.timeout_s / 3)
         left_s = session.tick()
@@ -108,15 +108,15 @@ class _Link:
 class LibraryClient:
     """`answered`, `stopped`, `waiting` and `operation` are as in `sim.workload.Client`."""
 
-    def __init__(self, world: World, number: int, seed: int) -> None:
-        self.world, self.truth, self.number = world, world.truth, number
+    def __init__(self, world: ClientWorld, number: int, seed: int) -> None:
+        self.world, self.oracle, self.number = world, world.oracle, number
         self.random = random = Random(seed)
         self.answered = self.cut_until_us = 0
         self.stopped = self._has_left = False
-        self.fault_rate = 0.2 if [*self.truth.cluster.faults.parts] else 0.0
-        self.unit_s = self.truth.unit_us / 1e6
-        drift = self.truth.cluster.faults.clock.drift_ppm_max
-        self._clock = NodeClock(self.truth.clock, random.choice((-drift, drift)))
+        self.fault_rate = 0.2 if [*self.oracle.cluster.faults.parts] else 0.0
+        self.unit_s = self.oracle.unit_us / 1e6
+        drift = self.oracle.cluster.faults.clock.drift_ppm_max
+        self._clock = NodeClock(self.oracle.clock, random.choice((-drift, drift)))
         self._hangs_until_us = 0
         self._deferred: deque[Callable[[], object]] = deque()
         self._link: _Link | None = None
@@ -124,27 +124,27 @@ class LibraryClient:
         options = Options([], b"", random.choice((9, 18)) * self.unit_s, 45, None, None)
         self._candidate = Candidate(options, self._request(LOCKS[1]), self._start, self._warn)
         self._job = self._main()
-        self.truth.on_expiry.append(self._check_told)
+        self.oracle.on_expiry.append(self._check_loss_reported)
 
     @property
     def waiting(self) -> str | None:
-        return self.truth.leftover() if self._has_left else "a lock"
+        return self.oracle.leftover() if self._has_left else "a lock"
 
     operation = waiting
 
     def misbehave(self) -> None:
         """Lose the network, hang, or lose the connection."""
-        random, truth, link = self.random, self.truth, self._link
+        random, oracle, link = self.random, self.oracle, self._link
         if link is None:
             return
         kind = random.choice(("are cut off", "are cut off", "hang", "reconnect"))
         lasts_us = round(link.session.timeout_s * random.uniform(0, 2) * 1e6)
-        truth.coverage[f"cell: library clients that {kind}"] += 1
-        truth.cluster.note("client", 0, f"{self.number}: {kind}")
+        oracle.coverage[f"cell: library clients that {kind}"] += 1
+        oracle.cluster.note("client", 0, f"{self.number}: {kind}")
         if kind == "hang":
-            self._hangs_until_us = max(self._hangs_until_us, truth.clock.now_us + lasts_us)
+            self._hangs_until_us = max(self._hangs_until_us, oracle.clock.now_us + lasts_us)
         elif kind == "are cut off":
-            self.cut_until_us = truth.clock.now_us + lasts_us
+            self.cut_until_us = oracle.clock.now_us + lasts_us
             if link.socket is not None:
                 link.socket.stall(0, lasts_us)
                 link.socket.stall(1, lasts_us)
@@ -153,8 +153,11 @@ class LibraryClient:
 
     def _may_misbehave(self) -> bool:
         """Calls and holds are short, so a fault at a random time would seldom meet one."""
-        truth = self.truth
-        if truth.clock.now_us >= truth.cluster.until_us or self.random.random() >= self.fault_rate:
+        oracle = self.oracle
+        if (
+            oracle.clock.now_us >= oracle.cluster.until_us
+            or self.random.random() >= self.fault_rate
+        ):
             return False
         self.misbehave()
         return True
@@ -170,11 +173,11 @@ class LibraryClient:
     def soon(self, call: Callable[[], object]) -> None:
         """Calls run in order, and not while the client hangs."""
         self._deferred.append(call)
-        self.truth.clock.after(0, self._run_deferred)
+        self.oracle.clock.after(0, self._run_deferred)
 
     def _run_deferred(self, _: None) -> None:
-        if self.truth.clock.now_us < self._hangs_until_us:
-            self.truth.clock.at(self._hangs_until_us, self._run_deferred)
+        if self.oracle.clock.now_us < self._hangs_until_us:
+            self.oracle.clock.at(self._hangs_until_us, self._run_deferred)
         else:
             self._deferred.popleft()()
 
@@ -199,12 +202,12 @@ class LibraryClient:
         yield signal or Signal(), self.random.uniform(0, units * self.unit_s)
 
     def _start(self, options: Options) -> Session:
-        self.truth.coverage["cell: library sessions replaced"] += self._link is not None
+        self.oracle.coverage["cell: library sessions replaced"] += self._link is not None
         self._link = _Link(self, options)
         return self._link.session
 
     def _warn(self, text: str) -> None:
-        self.truth.cluster.note("client", 0, f"{self.number}: {text}")
+        self.oracle.cluster.note("client", 0, f"{self.number}: {text}")
 
     # --- locks ----------------------------------------------------------------------------------
 
@@ -212,7 +215,7 @@ class LibraryClient:
         return lock.Request(path, b"", is_shared, None, "kazoo", self.random.randbytes)
 
     def _main(self) -> Steps[None]:
-        while LOCKS[0] not in self.truth.mirror.state:  # the other clients create the locks
+        while LOCKS[0] not in self.oracle.mirror.state:  # the other clients create the locks
             yield from self._pause(1)
         while not self.stopped:
             with suppress(CellError):
@@ -226,26 +229,26 @@ class LibraryClient:
         self._has_left = True
 
     def _take(self, session: Session) -> Steps[Claim | None]:
-        random, truth = self.random, self.truth
+        random, oracle = self.random, self.oracle
         timeout = random.choice((None, 0, random.uniform(0, 2)))
         if random.random() < 0.3:
             steps = self._candidate.campaign(timeout)
         else:
             path = random.choice((*LOCKS, b"/orders/%d" % random.randrange(2)))
             claim = Claim(session, self._request(path, random.random() < 0.3))
-            steps = _giving(claim, claim.acquire(session.deadline(timeout)))
+            steps = _returning(claim, claim.acquire(session.deadline(timeout)))
         self._may_misbehave()
-        began_s, began_us = self.now_s(), truth.clock.now_us
+        began_s, began_us = self.now_s(), oracle.clock.now_us
         try:
             return (yield from self._cancelled(steps, random.choice((None, None, *range(3)))))
         except LockTimeout:
-            truth.coverage["cell: library locks that time out"] += 1
+            oracle.coverage["cell: library locks that time out"] += 1
             return None
         finally:
             took_s = self.now_s() - began_s
             most_s = math.inf if timeout is None else max(timeout + _OVER_S, _LEAST_S)
             if took_s > most_s + _ROUNDING_S and self._hangs_until_us <= began_us:
-                truth.violate("timeout", f"a timeout of {timeout:.3f} s took {took_s:.3f} s")
+                oracle.violate("timeout", f"a timeout of {timeout:.3f} s took {took_s:.3f} s")
 
     def _cancelled(self, steps: Steps[_T], waits: int | None) -> Steps[_T | None]:
         """Run an operation, but cancel it some time into the wait after so many others."""
@@ -260,12 +263,12 @@ class LibraryClient:
             return result
         yield signal, min(left_s, self.random.choice((0, self.unit_s)))
         steps.close()
-        self.truth.coverage["cell: library waits cancelled"] += 1
+        self.oracle.coverage["cell: library waits cancelled"] += 1
         return None
 
     def _hold(self, claim: Claim) -> Steps[None]:
-        truth, session = self.truth, claim.session
-        truth.coverage["cell: library locks taken"] += 1
+        oracle, session = self.oracle, claim.session
+        oracle.coverage["cell: library locks taken"] += 1
         self._held = claim
         if self._may_misbehave():
             # Every other holder works on without a look at `lost`.
@@ -273,31 +276,31 @@ class LibraryClient:
             yield from self._pause(10)
         claim.check_lost()
         yield from self._pause(self.random.choice((2, 2, 20)), claim.lost)
-        truth.coverage["cell: library locks lost"] += claim.is_lost
+        oracle.coverage["cell: library locks lost"] += claim.is_lost
         self._held = None
         is_confirmed = yield from claim.release()
         has_worked = session.state == "safe" and session.is_attached
-        if (is_confirmed or has_worked) and claim.path in truth.mirror.state:
-            truth.violate("release", f"{claim.path!r} is still there after its release")
+        if (is_confirmed or has_worked) and claim.path in oracle.mirror.state:
+            oracle.violate("release", f"{claim.path!r} is still there after its release")
 
-    def _check_told(self, expired: int) -> None:
+    def _check_loss_reported(self, expired: int) -> None:
         """A holder that waits is woken.  Any other must see the loss as soon as it looks."""
         claim = self._held
         if claim is not None and claim.session.id == expired:
-            hangs = self.truth.clock.now_us <= self._hangs_until_us
+            hangs = self.oracle.clock.now_us <= self._hangs_until_us
             still_waits = claim.lost.waiters and not claim.lost.is_set
             if not claim.is_lost or (still_waits and not hangs):
-                self.truth.violate("lost", f"{claim.path!r} expires, and its holder was not told")
+                self.oracle.violate("lost", f"{claim.path!r} expires, and its holder was not told")
 
     def _check_gone(self, session: Session) -> Steps[None]:
         """A withdrawal takes at most two round trips: to find the claim, and to delete it."""
         for _ in range(2):
             yield from session.ask(calls.sync())
-        for path, node in self.truth.mirror.state.items():
+        for path, node in self.oracle.mirror.state.items():
             if node.owner == session.id:
-                self.truth.violate("cancel", f"nobody wants {path!r}, but it stays")
+                self.oracle.violate("cancel", f"nobody wants {path!r}, but it stays")
 
 
-def _giving(result: _T, steps: Steps[None]) -> Steps[_T]:
+def _returning(result: _T, steps: Steps[None]) -> Steps[_T]:
     yield from steps
     return result

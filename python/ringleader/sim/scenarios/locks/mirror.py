@@ -11,7 +11,7 @@ from ringleader.locks import jute
 from ringleader.locks.claims import DELAY, HELD
 from ringleader.locks.jute import Code, Event, Op
 from ringleader.services.locks import commands as c
-from ringleader.services.locks.commands import Refused
+from ringleader.services.locks.commands import KeeperError
 from ringleader.services.locks.machine import SESSION_BASE
 from ringleader.services.locks.tree import BUILT_IN
 from ringleader.sim.linearizability import Model
@@ -21,7 +21,7 @@ EXCLUSIVE, SHARED = b"__lock__", b"__rlock__"
 _VERSIONED = (c.Delete, c.SetData, c.Check)
 
 
-class Node(NamedTuple):
+class MirrorZnode(NamedTuple):
     """The fields of a `services.locks.tree.Znode` that are simulated."""
 
     data: bytes | None = b""
@@ -32,7 +32,7 @@ class Node(NamedTuple):
     mtime: int = 0
     kind: int = c.PERSISTENT
     owner: int = 0
-    life_ms: int = 0
+    ttl_ms: int = 0
     version: int = 0
     cversion: int = 0
     ptime: int = 0
@@ -54,15 +54,15 @@ def sequencer(claim: bytes, generation: int) -> bytes:
     return b"%b%b-%d%b" % (HELD, b"s" if SHARED in claim else b"x", generation, parent(claim))
 
 
-class State(dict[bytes, Node]):
+class MirrorTree(dict[bytes, MirrorZnode]):
     """All znodes at one zxid."""
 
-    def __missing__(self, path: bytes) -> Node:
+    def __missing__(self, path: bytes) -> MirrorZnode:
         if path.startswith(HELD):
             for claim in self.holders(path[path.index(b"/", len(HELD)) :]):
                 if sequencer(claim, self[claim].czxid) == path:
                     return self[claim]
-        raise Refused(Code.NO_NODE)
+        raise KeeperError(Code.NO_NODE)
 
     def children(self, path: bytes) -> list[bytes]:
         below = path + b"/"
@@ -83,38 +83,38 @@ class State(dict[bytes, Node]):
         """The code and body of a reply.  Children are sorted."""
         try:
             node = self[path]
-        except Refused as refusal:
+        except KeeperError as refusal:
             return refusal.code, b""
         if op == Op.GET_CHILDREN:
             return 0, jute.strings(sorted(each[len(path) + 1 :] for each in self.children(path)))
         return 0, (jute.buffer(node.data) if op == Op.GET_DATA else b"") + self.stat(path)
 
 
-class Step(NamedTuple):
+class Transaction(NamedTuple):
     """What one zxid did: the state after it, its events with their paths, and its reply."""
 
-    state: State
+    state: MirrorTree
     events: list[tuple[int, bytes]]
     reply: tuple[int, bytes]
 
 
 @dataclass
-class Session:
+class MirrorSession:
     id: int
     secret: bytes
     timeout_ms: int
     written: int = 0
 
 
-class Mirror:
+class CellMirror:
     """`steps` are by zxid, and `sessions` by attachment."""
 
     def __init__(self, cache_ms: int) -> None:
         self.cache_ms = cache_ms
         self.now = self.term = 0
-        self.state = State(dict.fromkeys(BUILT_IN, Node()))
-        self.steps = [Step(self.state, [], (0, b""))]
-        self.sessions: dict[int, Session] = {}
+        self.state = MirrorTree(dict.fromkeys(BUILT_IN, MirrorZnode()))
+        self.steps = [Transaction(self.state, [], (0, b""))]
+        self.sessions: dict[int, MirrorSession] = {}
         self._events: list[tuple[int, bytes]] = []
 
     @property
@@ -127,7 +127,7 @@ class Mirror:
             is_left = node.cversion > 0 and not self.state.children(path)
             return is_left and self.now >= node.ptime + CELL_CONTAINER_MS
         if node.kind == c.TTL:
-            return self.now >= node.mtime + node.life_ms
+            return self.now >= node.mtime + node.ttl_ms
         return node.kind == c.PLACEHOLDER
 
     def run(self, command: c.Command) -> None:
@@ -138,25 +138,25 @@ class Mirror:
                 sessions[at].written = number
                 try:
                     reply = 0, self._write(command.operation, at)
-                except Refused as refusal:
+                except KeeperError as refusal:
                     reply = refusal.code, b""
             case c.Open(secret=secret) if all(it.secret != secret for it in sessions.values()):
-                sessions[zxid] = Session(SESSION_BASE + zxid, secret, command.timeout_ms)
+                sessions[zxid] = MirrorSession(SESSION_BASE + zxid, secret, command.timeout_ms)
             case c.Attach(replaces=at) if at in sessions and sessions[at].secret == command.secret:
                 sessions[zxid] = sessions.pop(at)
                 sessions[zxid].written = 0
             case c.Expire(at, self.term) if at in sessions:
                 for claim, delay_ms in self.delayed(sessions[at].id):
                     name = b"/delayed" + claim[claim.index(b"__") :]
-                    node = self.state[claim]._replace(kind=c.PLACEHOLDER, owner=0, life_ms=delay_ms)
+                    node = self.state[claim]._replace(kind=c.PLACEHOLDER, owner=0, ttl_ms=delay_ms)
                     self._add(parent(claim) + name, node)
                 self._write(c.Close(), at)
-            case c.Reap(path, czxid) if self.state.get(path, Node()).czxid == czxid:
+            case c.Reap(path, czxid) if self.state.get(path, MirrorZnode()).czxid == czxid:
                 if not self.is_due(path):
                     return
                 self._remove(path)
             case c.Prune(path, changed, delay_ms):
-                node = self.state.get(path, Node())
+                node = self.state.get(path, MirrorZnode())
                 is_same = (max(node.pzxid, node.mzxid), node.delay_ms) == (changed, delay_ms)
                 if not is_same or self.state.children(path):
                     return
@@ -166,7 +166,7 @@ class Mirror:
                 return
             case _:
                 return
-        self.steps.append(Step(self.state, self._events, reply))
+        self.steps.append(Transaction(self.state, self._events, reply))
 
     def delayed(self, session: int) -> list[tuple[bytes, int]]:
         """The session's claims that hold a lock with a lock-delay, and that delay."""
@@ -179,12 +179,12 @@ class Mirror:
         ]
 
     def _start_over(self) -> None:
-        self.state, self._events = State(self.steps[-1].state), []
+        self.state, self._events = MirrorTree(self.steps[-1].state), []
 
     def _write(self, op: c.Operation, attachment: int) -> bytes:
         state, session = self.state, self.sessions[attachment].id
         if isinstance(op, _VERSIONED) and op.version not in (-1, state[op.path].version):
-            raise Refused(Code.BAD_VERSION)
+            raise KeeperError(Code.BAD_VERSION)
         match op:
             case c.Create():
                 path = self._create(op, session)
@@ -197,7 +197,7 @@ class Mirror:
                 return state.stat(path)
             case c.Delete(path):
                 if state.children(path):
-                    raise Refused(Code.NOT_EMPTY)
+                    raise KeeperError(Code.NOT_EMPTY)
                 self._remove(path)
             case c.Multi(parts):
                 return self._multi(parts, attachment) + jute.END
@@ -218,31 +218,31 @@ class Mirror:
         if op.is_sequential:
             path += b"%010d" % above.sequence
         if path in state:
-            raise Refused(Code.NODE_EXISTS)
+            raise KeeperError(Code.NODE_EXISTS)
         owner = session if op.kind == c.EPHEMERAL else 0
-        self._add(path, Node(op.data, zxid, zxid, zxid, now, now, op.kind, owner, op.ttl_ms))
+        self._add(path, MirrorZnode(op.data, zxid, zxid, zxid, now, now, op.kind, owner, op.ttl_ms))
         return path
 
-    def _multi(self, parts: list[c.Part], attachment: int) -> bytes:
+    def _multi(self, parts: list[c.MultiOp], attachment: int) -> bytes:
         body = b""
         for place, part in enumerate(parts):
             try:
                 body += jute.PART.pack(encoded(part)[0], False, 0) + self._write(part, attachment)
-            except Refused as refusal:
+            except KeeperError as refusal:
                 self._start_over()
                 codes = [0] * place + [refusal.code] + [Code.NOT_TRIED] * len(parts[place + 1 :])
                 return b"".join(map(jute.failed_part, codes))
         return body
 
-    def _add(self, path: bytes, node: Node) -> None:
+    def _add(self, path: bytes, node: MirrorZnode) -> None:
         self.state[path] = node
-        self._tell_parent(Event.CREATED, path, sequence=self.state[parent(path)].sequence + 1)
+        self._update_parent(Event.CREATED, path, sequence=self.state[parent(path)].sequence + 1)
 
     def _remove(self, path: bytes) -> None:
         del self.state[path]
-        self._tell_parent(Event.DELETED, path, ptime=self.now)
+        self._update_parent(Event.DELETED, path, ptime=self.now)
 
-    def _tell_parent(self, event: int, path: bytes, **more: Any) -> None:
+    def _update_parent(self, event: int, path: bytes, **more: Any) -> None:
         node = self.state[above := parent(path)]
         self.state[above] = node._replace(cversion=node.cversion + 1, pzxid=self.zxid + 1, **more)
         self._events += [(event, path), (Event.CHILDREN, above)]

@@ -20,14 +20,14 @@ from ringleader.limits import (
 from ringleader.locks.jute import Xid
 from ringleader.runtime.groups.replica import Replica, ReplicaClock
 from ringleader.services.locks import commands as c
-from ringleader.services.locks.caches import Hold
-from ringleader.services.locks.connection import Speaker
-from ringleader.services.locks.group import Settings
+from ringleader.services.locks.caches import ReplyHold
+from ringleader.services.locks.connection import ClientConnection
+from ringleader.services.locks.group import CellSettings
 from ringleader.services.locks.hosting.group import CellGroup, CellMachine, ignore
 from ringleader.sim.clock import PPM
 from ringleader.sim.cluster import Cluster, SimNode
-from ringleader.sim.scenarios.locks.expiry import Expiry
-from ringleader.sim.scenarios.locks.truth import Truth
+from ringleader.sim.scenarios.locks.expiry import ExpiryChecker
+from ringleader.sim.scenarios.locks.oracle import CellOracle
 from ringleader.sim.scenarios.locks.wire import xids
 from ringleader.sim.workload import USER_COMMAND
 
@@ -37,7 +37,7 @@ TURN_US: Final = 36_000
 _SNAPSHOT: Final = struct.Struct("<QIQ")
 
 
-class WatchedMachine(CellMachine):
+class CheckedCellMachine(CellMachine):
     """The real machine, as a `ScenarioMachine`.  `batch` is the index of its last batch."""
 
     def __init__(self, cluster: Cluster) -> None:
@@ -48,23 +48,23 @@ class WatchedMachine(CellMachine):
         self._is_first = False
 
     @property
-    def truth(self) -> Truth:
-        truth: Truth = self.cluster.workload.truth  # type: ignore[attr-defined]
-        return truth
+    def oracle(self) -> CellOracle:
+        oracle: CellOracle = self.cluster.workload.oracle  # type: ignore[attr-defined]
+        return oracle
 
     def encode(self, time_ms: int, commands: Sequence[Any], /) -> bytes:
         """With a number in front: the simulator takes equal entries for one that ran twice."""
-        proposed = self.truth.proposed
+        proposed = self.oracle.proposed
         proposed += commands
         return USER_COMMAND.pack(0, 0, len(proposed)) + super().encode(time_ms, commands)
 
     def run_all(self, entries: Entries, items: Sequence[tuple[int, bytes]]) -> Sequence[Any]:
         results = []
         for index, entry in items:
-            truth, payload = self.truth, entry[USER_COMMAND.size :]
-            self.batch, self._is_first = index, index not in truth.snapshots
+            oracle, payload = self.oracle, entry[USER_COMMAND.size :]
+            self.batch, self._is_first = index, index not in oracle.snapshots
             if self._is_first:
-                truth.mirror.now = max(truth.mirror.now, c.BATCH.decode(payload)[0])
+                oracle.mirror.now = max(oracle.mirror.now, c.BATCH.decode(payload)[0])
             one: Any = SimpleNamespace(commands=[payload].copy)
             results += self.apply(one)
             self._compare()
@@ -73,11 +73,11 @@ class WatchedMachine(CellMachine):
     def run(self, command: c.Command) -> None:
         super().run(command)
         if self._is_first:
-            self.truth.learn(command, self)
+            self.oracle.learn(command, self)
 
     def _compare(self) -> None:
-        truth, state = self.truth, self.state()
-        truth.compare("a snapshot", state, truth.snapshots.setdefault(self.batch, state))
+        oracle, state = self.oracle, self.state()
+        oracle.compare("a snapshot", state, oracle.snapshots.setdefault(self.batch, state))
         self.on_change()
 
     def state(self) -> bytes:
@@ -90,11 +90,11 @@ class WatchedMachine(CellMachine):
         whole = source.read(0, source.total_bytes)
         self.index, self.chain, self.batch = _SNAPSHOT.unpack_from(whole)
         super().restore(BytesSource(whole[_SNAPSHOT.size :]))
-        self.truth.coverage["cell: snapshots restored"] += 1
+        self.oracle.coverage["cell: snapshots restored"] += 1
         self._compare()
 
 
-class Letter(NamedTuple):
+class CellPacket(NamedTuple):
     """One of the cell's own messages, on the simulated network."""
 
     sender: str
@@ -105,11 +105,11 @@ class Letter(NamedTuple):
         return f"from {self.sender}: {c.MESSAGE.decode(self.data)}"
 
 
-class LateGroup(CellGroup):
+class DelayingGroup(CellGroup):
     """Proposes only the commands that `passes` does not keep for later."""
 
     passes: Callable[[c.Command], bool]
-    expiry: Expiry
+    expiry: ExpiryChecker
 
     def send(self, node: str, message: c.Message) -> None:
         self.expiry.on_message(message)
@@ -124,10 +124,10 @@ class LateGroup(CellGroup):
 class CellReplica:
     """One life of a node's process.  It takes turns as `node.node.Node` does."""
 
-    def __init__(self, truth: Truth, node: SimNode, time: ReplicaClock) -> None:
-        cluster, machine = truth.cluster, node.machine.inner
-        assert isinstance(machine, WatchedMachine)
-        self.truth = truth
+    def __init__(self, oracle: CellOracle, node: SimNode, time: ReplicaClock) -> None:
+        cluster, machine = oracle.cluster, node.machine.inner
+        assert isinstance(machine, CheckedCellMachine)
+        self.oracle = oracle
         self.node = node
         self.boot = node.boot
         self.random = Random(f"{cluster.seed}:cell:{node.id}:{node.boot}")
@@ -139,52 +139,52 @@ class CellReplica:
         #: From when, and until when, the group's messages come at a third of their speed.
         self.lag_us = (0, 0)
         #: Until when they are lost.  Neither concerns the cell's own messages.
-        self.deaf_us = 0
-        self._holds: dict[int, Hold] = {}
+        self.drop_until_us = 0
+        self._holds: dict[int, ReplyHold] = {}
         node.driver.forward = False
         self.shard = Replica(
             0, node.driver, machine, time, on_dirty=self.wake, on_refused=ignore, on_unknown=ignore
         )
-        settings = Settings(
+        settings = CellSettings(
             name=str(node.id),
             replicas=tuple(map(str, cluster.nodes)),
-            bounds=c.Bounds(cache_ms=truth.mirror.cache_ms),
+            bounds=c.Bounds(cache_ms=oracle.mirror.cache_ms),
             election_s=cluster.election_us / 1e6,
             # Half of the runs wait long: a new connection would hide a command that was lost.
-            patience_s=(20 if cluster.seed % 4 < 2 else 2000) * truth.unit_us / 1e6,
+            patience_s=(20 if cluster.seed % 4 < 2 else 2000) * oracle.unit_us / 1e6,
             timeout_ms_min=1,
-            level=lambda: CELL_CHECKPOINT_LEVEL - (truth.clock.now_us < truth.expiry.level_us),
+            level=lambda: CELL_CHECKPOINT_LEVEL - (oracle.clock.now_us < oracle.expiry.level_us),
             random=self.random.randbytes,
         )
-        self.group = LateGroup(settings, self.shard, self._send, self.wake)
-        self.group.expiry = truth.expiry
+        self.group = DelayingGroup(settings, self.shard, self._send, self.wake)
+        self.group.expiry = oracle.expiry
         self.cell = self.group.cell
         machine.on_change = self._on_change
-        truth.on_expiry.append(self._check_let_go)
+        oracle.on_expiry.append(self._check_disconnected)
         cluster.network.attach(node.id, self._arrive)
-        truth.clock.after(self.random.randrange(TURN_US), self._tick)
+        oracle.clock.after(self.random.randrange(TURN_US), self._tick)
 
     @property
-    def lives(self) -> bool:
+    def is_running(self) -> bool:
         return self.node.up and self.node.boot == self.boot
 
     def do(self, call: Callable[[], object]) -> None:
         """Run a call in the process, as soon as it is not paused."""
         if self._missed is not None:
             self._missed[0].append(call)
-        elif self.lives:
+        elif self.is_running:
             self.node.run(lambda _: call(), None)
 
     def pause(self, lasts_us: int) -> None:
         """Stop the process while its clocks run.  Afterwards its clients come before its peers."""
-        if self._missed is None and self.lives and self.node.ticker is not None:
+        if self._missed is None and self.is_running and self.node.ticker is not None:
             self._missed = [], []
             self.node.ticker.late_us = lasts_us
-            self.truth.coverage["processes stopped"] += 1
+            self.oracle.coverage["processes stopped"] += 1
             self.node.note("stops", self.node.id, f"for {lasts_us} us")
-            self.truth.clock.after(lasts_us, self._go_on, self._missed)
+            self.oracle.clock.after(lasts_us, self._resume, self._missed)
 
-    def _go_on(self, missed: tuple[list[Callable[[], object]], list[Any]]) -> None:
+    def _resume(self, missed: tuple[list[Callable[[], object]], list[Any]]) -> None:
         self._missed = None
         for call in (*missed[0], self._turn):
             self.do(call)
@@ -194,11 +194,11 @@ class CellReplica:
     def _send(self, to: str, data: bytes) -> None:
         if self.node.crash_countdown >= 0:
             self.node.crash_point()
-        self.node.port.send((Letter(self.group.name, int(to), data),))
+        self.node.port.send((CellPacket(self.group.name, int(to), data),))
 
     def _arrive(self, message: Any) -> None:
-        clock, (from_us, until_us) = self.truth.clock, self.lag_us
-        if clock.now_us >= max(until_us, self.deaf_us) or type(message) is Letter:
+        clock, (from_us, until_us) = self.oracle.clock, self.lag_us
+        if clock.now_us >= max(until_us, self.drop_until_us) or type(message) is CellPacket:
             self._receive(message)
         elif clock.now_us < until_us:
             clock.at(min(until_us, from_us + 3 * (clock.now_us - from_us)), self._receive, message)
@@ -206,10 +206,10 @@ class CellReplica:
     def _receive(self, message: Any) -> None:
         if self._missed is not None:
             self._missed[1].append(message)
-        elif type(message) is Letter:
+        elif type(message) is CellPacket:
             self.node.note("hears", self.node.id, message)
             self.do(partial(self.group.receive, message.sender, message.data))
-        elif self.lives:
+        elif self.is_running:
             self.node.receive(message)
 
     # --- turns ----------------------------------------------------------------------------------
@@ -221,11 +221,11 @@ class CellReplica:
     def wake(self, _: object = None) -> None:
         if not self._is_due:
             self._is_due = True
-            self.truth.clock.after(self.random.getrandbits(9), self.do, self._turn)
+            self.oracle.clock.after(self.random.getrandbits(9), self.do, self._turn)
 
     def _tick(self, _: None) -> None:
-        if self.lives:
-            self.truth.clock.after(TURN_US, self._tick)
+        if self.is_running:
+            self.oracle.clock.after(TURN_US, self._tick)
             if self._missed is None:
                 self.do(self._turn)
                 for socket in self.sockets:
@@ -235,13 +235,13 @@ class CellReplica:
                 socket.close()
 
     def _turn(self) -> None:
-        self._turned_us = self.truth.clock.now_us
+        self._turned_us = self.oracle.clock.now_us
         self._is_due = True
         self.cell.turn()
         self._is_due = False
         if self.shard.queued and self.shard.flush() and not self._is_gathering:
             self._is_gathering = True
-            self.truth.clock.after(round(SHARD_GATHER_S * 1e6), self._gathered)
+            self.oracle.clock.after(round(SHARD_GATHER_S * 1e6), self._gathered)
         self.cell.flush()
         if self._holds or self.cell.caches.waiting:
             self._count_holds()
@@ -254,25 +254,25 @@ class CellReplica:
         before, self._holds = self._holds, {it.zxid: it for it in self.cell.caches.waiting.values()}
         for zxid in before.keys() - self._holds.keys():
             if not before[zxid].sessions:
-                self.truth.coverage["cell: replies held until caches confirmed"] += 1
+                self.oracle.coverage["cell: replies held until caches confirmed"] += 1
             elif before[zxid].until_s <= self.group.now_s():
-                self.truth.coverage["cell: replies held until caches lapsed"] += 1
+                self.oracle.coverage["cell: replies held until caches lapsed"] += 1
 
-    def _check_let_go(self, session: int) -> None:
-        is_running = self.lives and self.truth.clock.now_us - self._turned_us <= TURN_US
+    def _check_disconnected(self, session: int) -> None:
+        is_running = self.is_running and self.oracle.clock.now_us - self._turned_us <= TURN_US
         if is_running and any(socket.session == session for socket in self.sockets):
-            self.truth.violate("S5", f"{session:#x} expires, connected to node {self.node.id}")
+            self.oracle.violate("S5", f"{session:#x} expires, connected to node {self.node.id}")
 
 
 class Socket:
-    """A TCP connection, and the `services.locks.stream.Transport` of its server's end.
+    """A TCP connection, and the `services.locks.stream.ClientTransport` of its server's end.
 
     Bytes arrive in order, but late and in pieces.  b"" is the end.
     """
 
     def __init__(self, replica: CellReplica, on_data: Callable[[Socket, bytes], None]) -> None:
         self.replica = replica
-        self.speaker: Speaker | None = None
+        self.connection: ClientConnection | None = None
         self._ends = (self._to_server, partial(on_data, self))
         #: For each direction: nothing arrives before this time.
         self._free_us = [0, 0]
@@ -286,37 +286,39 @@ class Socket:
 
     def check_wait(self) -> None:
         """Rule S8.  Called every `TURN_US` while the process runs."""
-        if not self._owed or self.speaker is None:
+        if not self._owed or self.connection is None:
             return
-        truth, settings = self.replica.truth, self.replica.cell.settings
+        oracle, settings = self.replica.oracle, self.replica.cell.settings
         self._waited_us += TURN_US
-        write_s = settings.patience_s + truth.mirror.cache_ms / 1000
-        most_s = max(write_s, self.speaker.timeout_ms / 1000) if self._owed[0] else CELL_HANDSHAKE_S
-        waited_s = self._waited_us / 1e6 * (1 - truth.cluster.faults.clock.drift_ppm_max / PPM)
+        write_s = settings.patience_s + oracle.mirror.cache_ms / 1000
+        most_s = (
+            max(write_s, self.connection.timeout_ms / 1000) if self._owed[0] else CELL_HANDSHAKE_S
+        )
+        waited_s = self._waited_us / 1e6 * (1 - oracle.cluster.faults.clock.drift_ppm_max / PPM)
         if waited_s > most_s + 4 * CELL_HEARTBEAT_S:
-            truth.violate("S8", f"request {self._owed[0]} still waits after {waited_s:.3f} s")
+            oracle.violate("S8", f"request {self._owed[0]} still waits after {waited_s:.3f} s")
 
     @property
     def session(self) -> int:
-        return self.speaker.session if self.speaker and self.speaker.attachment else 0
+        return self.connection.session if self.connection and self.connection.attachment else 0
 
     def send(self, data: bytes, direction: int = 0) -> None:
-        clock, random = self.replica.truth.clock, self.replica.random
+        clock, random = self.replica.oracle.clock, self.replica.random
         cut = random.randrange(len(data)) if data and random.random() < 0.05 else 0
         for piece in (data[:cut], data[cut:]) if cut else (data,):
             self.stall(direction, 50 + random.getrandbits(9))
             clock.at(self._free_us[direction], self._ends[direction], piece)
 
     def stall(self, direction: int, lasts_us: int) -> None:
-        until_us = self.replica.truth.clock.now_us + lasts_us
+        until_us = self.replica.oracle.clock.now_us + lasts_us
         self._free_us[direction] = max(self._free_us[direction], until_us)
 
     def _to_server(self, data: bytes) -> None:
         self.replica.do(partial(self._feed, data))
 
     def _feed(self, data: bytes) -> None:
-        if self.speaker is None:
-            self.speaker = self.replica.cell.accept(self, ())
+        if self.connection is None:
+            self.connection = self.replica.cell.accept(self, ())
             self.replica.sockets.append(self)
         if data:
             self._received += data
@@ -325,19 +327,19 @@ class Socket:
                 if xid >= 0:
                     self._owed.append(xid)
                     self._pings_before[xid] = self._pings
-            self.speaker.feed(data)
+            self.connection.feed(data)
         else:
-            self.speaker.close()
+            self.connection.close()
             self.close()
 
     def write(self, data: bytes, /) -> None:
-        if self.session in self.replica.truth.expired:
-            self.replica.truth.violate("S5", f"the expired {self.session:#x} gets an answer")
+        if self.session in self.replica.oracle.expired:
+            self.replica.oracle.violate("S5", f"the expired {self.session:#x} gets an answer")
         for xid in xids(bytearray(data)):
             self._pongs += xid == Xid.PING
             if xid in self._owed:
                 if self._pings_before.pop(xid) > self._pongs:
-                    self.replica.truth.violate("S6", f"reply {xid} overtakes that to a ping")
+                    self.replica.oracle.violate("S6", f"reply {xid} overtakes that to a ping")
                 self._owed.remove(xid)
                 self._waited_us = 0
         self.send(data, 1)

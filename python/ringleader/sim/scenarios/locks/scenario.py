@@ -7,7 +7,7 @@ It adds these checks to the group's invariants, numbered as in `sim.checker`:
     12  after all faults are healed, every request is answered and every waiter gets its lock; then
         all sessions, placeholders and due znodes go
     13  writes, and reads behind a `sync`, are linearizable for each znode
-    16  `truth.RULES`
+    16  `oracle.RULES`
 
 And these faults: processes pause, leaders stall again and again, wall clocks jump, replicas lag,
 clients misbehave, and commands reach the log late or again.  Some runs begin below the level that
@@ -28,13 +28,13 @@ from ringleader.locks.jute import Reader
 from ringleader.services.locks import commands as c
 from ringleader.sim.cluster import Cluster, SimNode
 from ringleader.sim.linearizability import Operation, check
-from ringleader.sim.scenarios.locks.clients import KEYS, Client, Service
+from ringleader.sim.scenarios.locks.clients import KEYS, ModelClient, ProtectedService
 from ringleader.sim.scenarios.locks.library import LibraryClient
 from ringleader.sim.scenarios.locks.mirror import ZnodeModel
-from ringleader.sim.scenarios.locks.replica import CellReplica, WatchedMachine
-from ringleader.sim.scenarios.locks.session import World
-from ringleader.sim.scenarios.locks.truth import RULES, Truth
-from ringleader.sim.scenarios.locks.wire import Request
+from ringleader.sim.scenarios.locks.oracle import RULES, CellOracle
+from ringleader.sim.scenarios.locks.replica import CellReplica, CheckedCellMachine
+from ringleader.sim.scenarios.locks.session import ClientWorld
+from ringleader.sim.scenarios.locks.wire import ModelRequest
 from ringleader.sim.scenarios.store.watched import NodeTime
 from ringleader.sim.workload import Undecided, Workload
 
@@ -44,12 +44,12 @@ class CellWorkload(Workload):
 
     def __init__(self, cluster: Cluster, seed: int, rules: Collection[str], **sizes: int) -> None:
         self.random = Random(f"{seed}:cell")
-        self.truth = Truth(cluster, rules, cache_units=self.random.choice((3, 4, 8)))
-        self.world = World(self.truth)
-        self.service = Service()
+        self.oracle = CellOracle(cluster, rules, cache_units=self.random.choice((3, 4, 8)))
+        self.world = ClientWorld(self.oracle)
+        self.service = ProtectedService()
         self._times: dict[NodeId, NodeTime] = {}
         #: A kind of command and its attachment -> until when these are kept from the log.
-        self._kept_us: dict[tuple[type, int], int] = {}
+        self._delayed_until_us: dict[tuple[type, int], int] = {}
         super().__init__(cluster, seed, **sizes)
         cluster.on_start = self._start
         for node in cluster.nodes.values():
@@ -67,24 +67,26 @@ class CellWorkload(Workload):
             if seed % 3 == 0:
                 self._every(8, self.stall_leader)
             if seed % 7 == 0:
-                self.truth.expiry.level_us = self.random.randrange(40 * self.truth.unit_us)
+                self.oracle.expiry.level_us = self.random.randrange(40 * self.oracle.unit_us)
 
     def client(self, number: int, seed: int) -> Any:
         if number % 6 >= 4:  # two of the usual six
             return LibraryClient(self.world, number, seed)
-        return Client(self.world, self.service, number, seed)
+        return ModelClient(self.world, self.service, number, seed)
 
     def _start(self, node: SimNode) -> None:
         if node.id not in self._times:
             self._times[node.id] = NodeTime(node, Random(f"{self.cluster.seed}:wall:{node.id}"))
-        replica = self.world.replicas[node.id] = CellReplica(self.truth, node, self._times[node.id])
+        replica = self.world.replicas[node.id] = CellReplica(
+            self.oracle, node, self._times[node.id]
+        )
         replica.group.passes = self._passes
 
     # --- faults ---------------------------------------------------------------------------------
 
     def _every(self, units: int, fault: Callable[[Random], None]) -> None:
         """Each fault has its own generator, so that a run with an earlier end begins the same."""
-        random, most_us = Random(self.random.random()), 2 * units * self.truth.unit_us
+        random, most_us = Random(self.random.random()), 2 * units * self.oracle.unit_us
         at_us = 0
         while (at_us := at_us + random.randrange(most_us)) < self.cluster.until_us:
             self.cluster.clock.at(at_us, fault, Random(random.random()))
@@ -103,14 +105,14 @@ class CellWorkload(Workload):
         random.choice([each for each in clients if isinstance(each, LibraryClient)]).misbehave()
 
     def _pause(self, random: Random) -> None:
-        most_us = random.choice((4, 4, 16)) * self.truth.unit_us
+        most_us = random.choice((4, 4, 16)) * self.oracle.unit_us
         self.world.replicas[self._some_node(random)].pause(random.randrange(most_us))
 
     def stall_leader(self, random: Random) -> None:
         """Stop the leader just so long that it counts as an outage, or have it hand over."""
         if (leader := self.cluster.leader()) is None:
             return
-        self.truth.coverage["cell: short outages"] += 1
+        self.oracle.coverage["cell: short outages"] += 1
         replica, others = self.world.replicas[leader.id], {*self.cluster.members} - {leader.id}
         if others and random.random() < 0.4:
             replica.do(partial(leader.transfer, random.choice(sorted(others))))
@@ -122,7 +124,7 @@ class CellWorkload(Workload):
         node, by_ms = self._some_node(random), random.randint(-most_ms, most_ms)
         self._times[node].offset_ms += by_ms
         self.cluster.note("wall clock", node, f"jumps by {by_ms} ms")
-        self.truth.coverage["jumps of wall clocks"] += 1
+        self.oracle.coverage["jumps of wall clocks"] += 1
 
     def _lag(self, random: Random) -> None:
         """A replica falls behind, but keeps its clients.  It may need a snapshot afterwards."""
@@ -132,10 +134,10 @@ class CellWorkload(Workload):
             return
         self.cluster.note("lags", replica.node.id, "")
         if random.random() < 0.6:
-            replica.lag_us = clock.now_us, clock.now_us + random.randrange(16 * self.truth.unit_us)
+            replica.lag_us = clock.now_us, clock.now_us + random.randrange(16 * self.oracle.unit_us)
         else:
-            replica.deaf_us = clock.now_us + random.randrange(5 * self.truth.unit_us)
-            clock.at(replica.deaf_us, lambda _: leader.take_snapshot())
+            replica.drop_until_us = clock.now_us + random.randrange(5 * self.oracle.unit_us)
+            clock.at(replica.drop_until_us, lambda _: leader.take_snapshot())
 
     def _isolate(self, random: Random) -> None:
         """Cut off the leader for so long that the others can expire its clients."""
@@ -143,7 +145,7 @@ class CellWorkload(Workload):
         if (leader := cluster.leader()) is not None:
             cluster.note("is cut off", leader.id, "")
             network.isolate(leader.id)
-            lasts_us = 16 * self.truth.unit_us
+            lasts_us = 16 * self.oracle.unit_us
             cluster.clock.after(lasts_us, partial(network.reconnect, network.nodes), [leader.id])
             cluster.clock.after(lasts_us, partial(network.reconnect, [leader.id]), network.nodes)
 
@@ -157,10 +159,10 @@ class CellWorkload(Workload):
             units = self.random.choice((0, 16))
         else:
             return True
-        key, end_us = (type(command), command.attachment), now_us + units * self.truth.unit_us
-        if self._kept_us.setdefault(key, min(end_us, cluster.until_us)) <= now_us:
+        key, end_us = (type(command), command.attachment), now_us + units * self.oracle.unit_us
+        if self._delayed_until_us.setdefault(key, min(end_us, cluster.until_us)) <= now_us:
             return True
-        cluster.clock.at(self._kept_us[key], self._propose, [command])
+        cluster.clock.at(self._delayed_until_us[key], self._propose, [command])
         return False
 
     def _propose(self, commands: list[c.Command]) -> None:
@@ -170,7 +172,7 @@ class CellWorkload(Workload):
 
     def burst(self, node: SimNode, random: Random) -> None:
         """Propose old commands again."""
-        for old in (self.truth.proposed, self.truth.proposed[-20:]):
+        for old in (self.oracle.proposed, self.oracle.proposed[-20:]):
             self._propose(random.sample(old, min(len(old), 4)))
 
     # --- the history ----------------------------------------------------------------------------
@@ -184,8 +186,8 @@ class CellWorkload(Workload):
             if key in KEYS
         ]
 
-    def _calls(self, request: Request) -> Iterator[tuple[bytes, Any, Any]]:
-        op, step = request.operation, self.truth.mirror.steps[request.zxid]
+    def _calls(self, request: ModelRequest) -> Iterator[tuple[bytes, Any, Any]]:
+        op, step = request.operation, self.oracle.mirror.steps[request.zxid]
         if request.is_current:
             data = None if request.code else Reader(request.reply).buffer()
             yield request.path, ("Get", None), data
@@ -196,15 +198,15 @@ class CellWorkload(Workload):
 
 
 @dataclass(frozen=True)
-class Cells:
+class CellScenario:
     """The scenario of `ringleader simulate --machine cell`.  It checks these `rules`."""
 
     rules: Collection[str] = tuple(RULES)
     #: As in a real node, groups have no witnesses, and each driver has its own core.
     plain = True
 
-    def machine(self, cluster: Cluster, node: NodeId) -> WatchedMachine:
-        return WatchedMachine(cluster)
+    def machine(self, cluster: Cluster, node: NodeId) -> CheckedCellMachine:
+        return CheckedCellMachine(cluster)
 
     def workload(self, cluster: Cluster, seed: int, **sizes: int) -> Workload:
         return CellWorkload(cluster, seed, self.rules, **sizes)

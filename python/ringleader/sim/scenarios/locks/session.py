@@ -15,9 +15,9 @@ from ringleader.locks.jute import Event, Op, Reader, Xid
 from ringleader.services.locks import commands as c
 from ringleader.sim.clock import NodeClock
 from ringleader.sim.scenarios.locks import wire
+from ringleader.sim.scenarios.locks.oracle import CellOracle
 from ringleader.sim.scenarios.locks.replica import CellReplica, Socket
-from ringleader.sim.scenarios.locks.truth import Truth
-from ringleader.sim.scenarios.locks.wire import Request
+from ringleader.sim.scenarios.locks.wire import ModelRequest
 
 #: The subtree that clients cache.
 CACHED: Final = b"/cached"
@@ -30,22 +30,22 @@ _FIRES = {
 
 
 @dataclass
-class World:
+class ClientWorld:
     """What all clients share.
 
     requests    all that were sent, each with its client.
     dead        the attachments of clients that have died.
     """
 
-    truth: Truth
+    oracle: CellOracle
     replicas: dict[NodeId, CellReplica] = field(default_factory=dict)
-    sessions: list[Session] = field(default_factory=list)
-    requests: list[tuple[int, Request]] = field(default_factory=list)
+    sessions: list[ModelSession] = field(default_factory=list)
+    requests: list[tuple[int, ModelRequest]] = field(default_factory=list)
     dead: set[int] = field(default_factory=set)
 
 
 @dataclass
-class Connection:
+class ModelConnection:
     """All that a client forgets with its socket.
 
     pings       unanswered, the connect request first: own time, true time, and the cell's zxid.
@@ -60,7 +60,7 @@ class Connection:
     attachment: int = 0
     received: bytes = b""
     has_ended: bool = False
-    pending: deque[Request] = field(default_factory=deque)
+    pending: deque[ModelRequest] = field(default_factory=deque)
     pings: deque[tuple[int, int, int]] = field(default_factory=deque)
     events: list[tuple[int, bytes]] = field(default_factory=list)
     below: tuple[bytes, ...] = ()
@@ -68,7 +68,7 @@ class Connection:
     invalidated: int = 0
 
 
-class Session:
+class ModelSession:
     """Keeps a session, and opens another when it has ended.
 
     seen        the zxid of the last reply.  `watches` are those in force at that zxid.
@@ -76,34 +76,34 @@ class Session:
     sleepers    each is called once, at the next event, connection or loss of it.
     """
 
-    def __init__(self, world: World, number: int, random: Random) -> None:
+    def __init__(self, world: ClientWorld, number: int, random: Random) -> None:
         self.world = world
-        self.truth = truth = world.truth
+        self.oracle = oracle = world.oracle
         self.number = number
         self.random = random
-        drift = truth.cluster.faults.clock.drift_ppm_max
-        self.clock = NodeClock(truth.clock, random.choice((-drift, drift)))
-        self.timeout_ms = random.choice((9, 9, 12)) * truth.unit_us // 1000
+        drift = oracle.cluster.faults.clock.drift_ppm_max
+        self.clock = NodeClock(oracle.clock, random.choice((-drift, drift)))
+        self.timeout_ms = random.choice((9, 9, 12)) * oracle.unit_us // 1000
         self.id = self.seen = self.hangs_until_us = 0
         self.has_left = False
-        self.connection: Connection | None = None
+        self.connection: ModelConnection | None = None
         self.watches: set[tuple[str, bytes]] = set()
-        self.caching: Request | None = None
+        self.caching: ModelRequest | None = None
         self.sleepers: list[Callable[[], None]] = []
         self._password = b""
         world.sessions.append(self)
-        self.later(random.randrange(2 * truth.unit_us), self._beat)
+        self.later(random.randrange(2 * oracle.unit_us), self._keep_alive)
 
     def later(self, delay_us: int, call: Callable[[], None]) -> None:
-        self.truth.clock.after(delay_us, self._when_awake, call)
+        self.oracle.clock.after(delay_us, self._when_awake, call)
 
     def _when_awake(self, call: Callable[[], None]) -> None:
-        if (left_us := self.hangs_until_us - self.truth.clock.now_us) > 0:
+        if (left_us := self.hangs_until_us - self.oracle.clock.now_us) > 0:
             self.later(left_us, call)
         else:
             call()
 
-    def _rouse(self) -> None:
+    def _wake_sleepers(self) -> None:
         for call in self.sleepers:
             self.later(0, call)
         self.sleepers.clear()
@@ -119,10 +119,10 @@ class Session:
         it = self.connection
         return it is None or self.clock.now_us - it.heard_us > self.timeout_ms * 2000 // 3
 
-    def _beat(self) -> None:
+    def _keep_alive(self) -> None:
         if self.has_left:
             return
-        self.later(2 * self.truth.unit_us, self._beat)
+        self.later(2 * self.oracle.unit_us, self._keep_alive)
         if self.is_in_doubt:
             self.disconnect()
             self.connect()
@@ -130,15 +130,15 @@ class Session:
             self._ping(wire.frame(Xid.PING, Op.PING))
 
     def _ping(self, frame: bytes) -> None:
-        it, truth = self.connection, self.truth
+        it, oracle = self.connection, self.oracle
         assert it is not None
-        it.pings.append((self.clock.now_us, truth.clock.now_us, truth.mirror.zxid))
+        it.pings.append((self.clock.now_us, oracle.clock.now_us, oracle.mirror.zxid))
         it.socket.send(frame)
 
     def connect(self) -> None:
-        replica = self.world.replicas[self.random.choice(self.truth.cluster.members)]
-        if replica.lives and self.connection is None and not self.has_left:
-            self.connection = Connection(Socket(replica, self._on_data), self.clock.now_us)
+        replica = self.world.replicas[self.random.choice(self.oracle.cluster.members)]
+        if replica.is_running and self.connection is None and not self.has_left:
+            self.connection = ModelConnection(Socket(replica, self._on_data), self.clock.now_us)
             head = jute.CONNECT.pack(0, self.seen, self.timeout_ms, self.id)
             self._ping(jute.buffer(head + jute.buffer(self._password) + b"\0"))
 
@@ -149,28 +149,28 @@ class Session:
         if not is_silent:
             it.socket.send(b"")
         self.sleepers += [each.then for each in it.pending if each.then]
-        self._rouse()
+        self._wake_sleepers()
 
     def forget(self) -> None:
         """Give up the session."""
         self.disconnect()
         self.id, self.caching, self.watches = 0, None, set()
 
-    def send(self, requests: list[Request]) -> None:
+    def send(self, requests: list[ModelRequest]) -> None:
         """Send requests in one packet."""
-        it, truth = self.connection, self.truth
+        it, oracle = self.connection, self.oracle
         assert it is not None
         for each in requests:
             self.world.requests.append((self.number, each))
             each.xid = len(self.world.requests)
-            each.floor, each.sent_us = truth.mirror.zxid, truth.clock.now_us
+            each.min_zxid, each.sent_us = oracle.mirror.zxid, oracle.clock.now_us
             if each.operation is not None:
-                truth.unapplied[it.attachment].append(each)
+                oracle.unapplied[it.attachment].append(each)
             if isinstance(each.operation, (c.Cache, c.Close)):
                 self.caching = each if each.op == Op.CACHE else None
                 it.cache.clear()
         it.pending += requests
-        truth.cluster.note("is asked", it.socket.replica.node.id, requests)
+        oracle.cluster.note("is asked", it.socket.replica.node.id, requests)
         it.socket.send(b"".join([wire.frame(each.xid, each.op, each.body) for each in requests]))
 
     def _on_data(self, socket: Socket, data: bytes) -> None:
@@ -184,45 +184,45 @@ class Session:
             end = 4 + int.from_bytes(it.received[:4])
             if len(it.received) < end:
                 if it.has_ended:
-                    self.truth.coverage["cell: connections closed by nodes"] += 1
+                    self.oracle.coverage["cell: connections closed by nodes"] += 1
                     self.disconnect()
-                    self.later(self.random.randrange(2 * self.truth.unit_us), self.connect)
+                    self.later(self.random.randrange(2 * self.oracle.unit_us), self.connect)
                 return
             reader, it.received = Reader(it.received[4:end]), it.received[end:]
-            (self._on_frame if it.attachment else self._on_welcome)(it, reader)
+            (self._on_frame if it.attachment else self._on_connect_response)(it, reader)
 
-    def _on_welcome(self, it: Connection, reader: Reader) -> None:
-        truth = self.truth
+    def _on_connect_response(self, it: ModelConnection, reader: Reader) -> None:
+        oracle = self.oracle
         _, timeout_ms, id = reader.record(jute.CONNECTED)
         if not timeout_ms:
-            if not self.id or any(each.id == self.id for each in truth.mirror.sessions.values()):
-                truth.violate("S1", f"{self.id:#x} is said to have expired, but has not")
-            truth.coverage["cell: clients told of their session's end"] += 1
+            if not self.id or any(each.id == self.id for each in oracle.mirror.sessions.values()):
+                oracle.violate("S1", f"{self.id:#x} is said to have expired, but has not")
+            oracle.coverage["cell: clients told of their session's end"] += 1
             self.forget()
             self.connect()
             return
-        assert it.socket.speaker is not None
-        it.attachment = it.socket.speaker.attachment
+        assert it.socket.connection is not None
+        it.attachment = it.socket.connection.attachment
         if self.id not in (0, id) or it.attachment <= it.pings[0][2]:
-            truth.violate("S1", f"{self.id:#x} is welcomed as {id:#x} of zxid {it.attachment}")
+            oracle.violate("S1", f"{self.id:#x} is welcomed as {id:#x} of zxid {it.attachment}")
         self.id, self._password = id, reader.string()
-        truth.unapplied[it.attachment] = deque()
+        oracle.unapplied[it.attachment] = deque()
         self._on_pong(it, it.attachment)
         if self.watches:
             self.send([self._set_watches()])
-        self._rouse()
+        self._wake_sleepers()
 
     # --- frames ---------------------------------------------------------------------------------
 
-    def _on_frame(self, it: Connection, reader: Reader) -> None:
+    def _on_frame(self, it: ModelConnection, reader: Reader) -> None:
         xid, zxid, code = reader.record(jute.REPLY)
         if xid == Xid.PING:
             self._on_pong(it, zxid)
         elif xid == Xid.EVENT:
             event, _, path = reader.int32(), reader.int32(), reader.string()
             it.events.append((event, path))
-            self.truth.coverage["cell: events"] += 1
-            self._rouse()
+            self.oracle.coverage["cell: events"] += 1
+            self._wake_sleepers()
         elif xid == Xid.CACHE:
             stale = reader.strings()
             for path in [*it.cache] if b"" in stale else stale:
@@ -230,62 +230,66 @@ class Session:
             it.invalidated = zxid
             it.socket.send(wire.frame(Xid.CACHE, Op.CONFIRM, jute.LONG.pack(zxid)))
         else:
-            self.truth.compare("a reply's xid", xid, it.pending[0].xid if it.pending else None)
+            self.oracle.compare("a reply's xid", xid, it.pending[0].xid if it.pending else None)
             request = it.pending.popleft()
             request.code, request.reply = code, reader.data[reader.at :]
             self._on_reply(it, request, zxid)
 
-    def _on_pong(self, it: Connection, zxid: int) -> None:
-        it.heard_us, sent_us, floor = it.pings.popleft()
-        if zxid < floor:
-            self.truth.violate("S3", f"a ping at zxid {floor} is answered at {zxid}")
-        self.truth.promise(self.id, sent_us, self.timeout_ms)
+    def _on_pong(self, it: ModelConnection, zxid: int) -> None:
+        it.heard_us, sent_us, min_zxid = it.pings.popleft()
+        if zxid < min_zxid:
+            self.oracle.violate("S3", f"a ping at zxid {min_zxid} is answered at {zxid}")
+        self.oracle.promise(self.id, sent_us, self.timeout_ms)
         self.read_cache()
 
-    def _on_reply(self, it: Connection, request: Request, zxid: int) -> None:
-        truth = self.truth
-        request.done_us = truth.clock.now_us
+    def _on_reply(self, it: ModelConnection, request: ModelRequest, zxid: int) -> None:
+        oracle = self.oracle
+        request.done_us = oracle.clock.now_us
         if zxid < self.seen + (request.operation is not None):
-            truth.violate("S6", f"{request} is answered at zxid {zxid}, after one at {self.seen}")
+            oracle.violate("S6", f"{request} is answered at zxid {zxid}, after one at {self.seen}")
         due = self._missed(zxid) if request.op == Op.SET_WATCHES else self._fired(it, zxid)
         if sorted(due) != sorted(it.events):
-            truth.violate("S6", f"the events up to zxid {zxid} are {it.events}, not {due}")
+            oracle.violate("S6", f"the events up to zxid {zxid} are {it.events}, not {due}")
         self.seen, it.events = zxid, []
         if request.operation is None:
             request.zxid = zxid
             self._on_read(it, request)
         else:
-            step = truth.mirror.steps[request.zxid]
-            truth.compare(request, (zxid, request.code, request.reply), (request.zxid, *step.reply))
+            step = oracle.mirror.steps[request.zxid]
+            oracle.compare(
+                request, (zxid, request.code, request.reply), (request.zxid, *step.reply)
+            )
             for _, path in step.events:
-                truth.finished[path] = max(zxid, truth.finished.get(path, 0))
+                oracle.finished[path] = max(zxid, oracle.finished.get(path, 0))
             for session in self.world.sessions:
                 session.read_cache()
         if request.then is not None:
             request.then()
 
-    def _on_read(self, it: Connection, request: Request) -> None:
-        truth, op, path, zxid = self.truth, request.op, request.path, request.zxid
-        if zxid < request.floor:
-            truth.coverage["cell: reads of a replica that is behind"] += 1
+    def _on_read(self, it: ModelConnection, request: ModelRequest) -> None:
+        oracle, op, path, zxid = self.oracle, request.op, request.path, request.zxid
+        if zxid < request.min_zxid:
+            oracle.coverage["cell: reads of a replica that is behind"] += 1
             if request.is_current:
-                truth.violate("S7", f"{request} at zxid {request.floor} is answered at {zxid}")
+                oracle.violate("S7", f"{request} at zxid {request.min_zxid} is answered at {zxid}")
             passes = path.startswith(HELD) and not request.code
-            if passes and truth.mirror.steps[request.floor].state.read(op, path)[0]:
-                truth.violate("sequencer", f"{path!r} passes, but was stale before the check")
+            if passes and oracle.mirror.steps[request.min_zxid].state.read(op, path)[0]:
+                oracle.violate("sequencer", f"{path!r} passes, but was stale before the check")
         if op not in (Op.EXISTS, Op.GET_DATA, Op.GET_CHILDREN):
-            truth.compare(request, request.code, 0)
+            oracle.compare(request, request.code, 0)
             it.below += (path + b"/",) if op == Op.ADD_WATCH else ()
             return
         body = request.reply
         if op == Op.GET_CHILDREN and body:
             body = jute.strings(sorted(Reader(body).strings()))
-        truth.compare(request, (request.code, body), truth.mirror.steps[zxid].state.read(op, path))
+        oracle.compare(
+            request, (request.code, body), oracle.mirror.steps[zxid].state.read(op, path)
+        )
         if request.watches and (op == Op.EXISTS or not request.code):
             self.watches.add(("children" if op == Op.GET_CHILDREN else "data", path))
         if self.caching and self.caching.code == 0 and path.startswith(CACHED):
             if zxid < it.invalidated:
-                truth.coverage["cell: replies overtaken by an invalidation"] += 1
+                oracle.coverage["cell: replies overtaken by an invalidation"] += 1
             else:
                 it.cache[path] = zxid
                 self.read_cache()
@@ -293,21 +297,21 @@ class Session:
     def read_cache(self) -> None:
         """Read all that rule C4 allows.  Called whenever a value could have become too old, also
         while the client hangs: it may wake up at any moment."""
-        it, truth = self.connection, self.truth
+        it, oracle = self.connection, self.oracle
         if it is None or not it.cache or self.is_in_doubt:
             return
-        if self.clock.now_us - it.heard_us < truth.mirror.cache_ms * 900:
-            truth.coverage["cell: cached reads"] += len(it.cache)
+        if self.clock.now_us - it.heard_us < oracle.mirror.cache_ms * 900:
+            oracle.coverage["cell: cached reads"] += len(it.cache)
             for path, zxid in it.cache.items():
-                if zxid < (newest := truth.finished.get(path, 0)):
-                    truth.violate("cache", f"{path!r} of zxid {zxid} is read after write {newest}")
+                if zxid < (newest := oracle.finished.get(path, 0)):
+                    oracle.violate("cache", f"{path!r} of zxid {zxid} is read after write {newest}")
 
     # --- watches --------------------------------------------------------------------------------
 
-    def _fired(self, it: Connection, zxid: int) -> list[tuple[int, bytes]]:
+    def _fired(self, it: ModelConnection, zxid: int) -> list[tuple[int, bytes]]:
         """The events between the last reply and this zxid.  Their watches end."""
         due = []
-        for step in self.truth.mirror.steps[self.seen + 1 : zxid + 1]:
+        for step in self.oracle.mirror.steps[self.seen + 1 : zxid + 1]:
             for event, path in step.events if self.watches or it.below else ():
                 fired = self.watches & {(kind, path) for kind in _FIRES[event]}
                 if fired or (event != Event.CHILDREN and (path + b"/").startswith(it.below)):
@@ -315,17 +319,17 @@ class Session:
                     due.append((event, path))
         return due
 
-    def _set_watches(self) -> Request:
-        state = self.truth.mirror.steps[self.seen].state
+    def _set_watches(self) -> ModelRequest:
+        state = self.oracle.mirror.steps[self.seen].state
         lists: tuple[list[bytes], ...] = [], [], []
         for kind, path in sorted(self.watches):
             lists[2 if kind == "children" else path not in state].append(path)
         body = jute.LONG.pack(self.seen) + b"".join(map(jute.strings, lists))
-        return Request(Op.SET_WATCHES, body)
+        return ModelRequest(Op.SET_WATCHES, body)
 
     def _missed(self, zxid: int) -> list[tuple[int, bytes]]:
         """As `_fired`, for the time without a connection.  Only the difference counts."""
-        steps, due = self.truth.mirror.steps, []
+        steps, due = self.oracle.mirror.steps, []
         for kind, path in sorted(self.watches):
             old, new = steps[self.seen].state.get(path), steps[zxid].state.get(path)
             if old is None or new is None:

@@ -12,11 +12,11 @@ from ringleader.services.locks import commands as c
 
 
 @dataclass(slots=True, eq=False, repr=False)
-class Request:
+class ModelRequest:
     """A request, and what became of it.
 
     operation   what the log must have for a write.
-    is_current  it is a read that must see all up to `floor`: the cell's zxid when it was sent.
+    is_current  it is a read that must see all up to `min_zxid`: the cell's zxid when it was sent.
     zxid        where it took effect or was read; 0 until then.
     done_us     when it was answered, or else when it took effect.
     code        None without an answer.
@@ -30,7 +30,7 @@ class Request:
     watches: bool = False
     is_current: bool = False
     xid: int = 0
-    floor: int = 0
+    min_zxid: int = 0
     zxid: int = 0
     sent_us: int = 0
     done_us: int = 0
@@ -53,20 +53,20 @@ def xids(stream: bytearray) -> Iterator[int]:
         del stream[:end]
 
 
-def read(op: int, path: bytes, *, watches: bool = False, is_current: bool = False) -> Request:
-    return Request(op, buffer(path) + jute.BOOL.pack(watches), path, None, watches, is_current)
+def read(op: int, path: bytes, *, watches: bool = False, is_current: bool = False) -> ModelRequest:
+    return ModelRequest(op, buffer(path) + jute.BOOL.pack(watches), path, None, watches, is_current)
 
 
-def sync() -> Request:
-    return Request(Op.SYNC, buffer(b"/"), is_current=True)
+def sync() -> ModelRequest:
+    return ModelRequest(Op.SYNC, buffer(b"/"), is_current=True)
 
 
-def watch_below(path: bytes) -> Request:
-    return Request(Op.ADD_WATCH, buffer(path) + INT.pack(1), path)
+def watch_below(path: bytes) -> ModelRequest:
+    return ModelRequest(Op.ADD_WATCH, buffer(path) + INT.pack(1), path)
 
 
-def write(operation: c.Operation) -> Request:
-    return Request(*encoded(operation), operation=operation)
+def write(operation: c.Operation) -> ModelRequest:
+    return ModelRequest(*encoded(operation), operation=operation)
 
 
 def create(path: bytes, data: bytes = b"", kind: int = c.PERSISTENT, ttl_ms: int = 0) -> c.Create:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 
 @dataclass(slots=True)
-class Traffic:
+class ServerStats:
     """Since the replica began.  A latency lasts from taking a request until its reply is ready.
 
     sent          replies, answers to pings, and notifications.

@@ -37,12 +37,12 @@ def on_signals(names: Sequence[str], handler: Callable[[int], object]) -> None:
             signal.signal(number, lambda number, _: handler(number))
 
 
-class Keeper:
+class Supervisor:
     """Forks, so make it before the session has a thread."""
 
     def __init__(self, command: Sequence[str]) -> None:
         self._watchdog = Watchdog()  # before this process adopts orphans, so it is no descendant
-        self._strangers = _descendants()  # of a shell that this process has replaced
+        self._unrelated = _descendants()  # of a shell that this process has replaced
         self._pipe, other = Pipe()
         self._pid = os.fork()
         _adopt_orphans()
@@ -51,7 +51,7 @@ class Keeper:
             try:
                 self._pipe.close()
                 with suppress(EOFError):  # the lock was not acquired
-                    code = _keep(other, command, self._watchdog)
+                    code = _supervise(other, command, self._watchdog)
                 self._watchdog.cancel()
             except Exception:
                 traceback.print_exc()
@@ -74,12 +74,12 @@ class Keeper:
                     self._pipe.send((now_s + left_s, signals.pop(0) if signals else 0))
         status = os.waitpid(self._pid, 0)[1]
         if os.WIFSIGNALED(status):
-            _end_all(0.0, self._strangers)
+            _end_all(0.0, self._unrelated)
             self._watchdog.cancel()
         return _exit_code(status)
 
 
-def _keep(pipe: Connection, command: Sequence[str], watchdog: Watchdog) -> int:
+def _supervise(pipe: Connection, command: Sequence[str], watchdog: Watchdog) -> int:
     on_signals((*PASSED_ON, "SIGTSTP", "SIGTTIN"), lambda number: None)
     sequencer, notice_s, safe_until = pipe.recv()
     environment = {**os.environ, "RINGLEADER_SEQUENCER": sequencer, watchdog.mark: "1"}
@@ -88,7 +88,7 @@ def _keep(pipe: Connection, command: Sequence[str], watchdog: Watchdog) -> int:
             ignored = signal.SIGPIPE, signal.SIGXFSZ  # by Python
             child = os.posix_spawnp(command[0], list(command), environment, setsigdef=ignored)
         except OSError as error:
-            _say(f"{command[0]}: {error.strerror}")
+            _print_error(f"{command[0]}: {error.strerror}")
             return EXIT_NOT_FOUND if isinstance(error, FileNotFoundError) else EXIT_CANNOT_RUN
         watchdog.guard(child)
     try:
@@ -103,7 +103,7 @@ def _keep(pipe: Connection, command: Sequence[str], watchdog: Watchdog) -> int:
                         _signal({child}, number)
     finally:
         _end_all(min(now(), safe_until) + notice_s)
-    _say("the lock is lost or in doubt, so the command was ended")
+    _print_error("the lock is lost or in doubt, so the command was ended")
     return EXIT_LOST
 
 
@@ -177,6 +177,6 @@ def _exit_code(status: int) -> int:
     return code if code >= 0 else EXIT_SIGNAL - code
 
 
-def _say(words: str) -> None:
+def _print_error(words: str) -> None:
     with suppress(OSError):
         print(f"Error: {words}", file=sys.stderr, flush=True)

@@ -9,12 +9,19 @@ from typing import Final
 
 from ringleader.services.locks import commands as c
 from ringleader.services.locks import holders
-from ringleader.services.locks.machine import Machine
+from ringleader.services.locks.machine import CellStateMachine
 from ringleader.sim.clock import PPM
 from ringleader.sim.cluster import Cluster
-from ringleader.sim.scenarios.locks.expiry import Expiry
-from ringleader.sim.scenarios.locks.mirror import SHARED, Mirror, Node, Session, ahead, parent
-from ringleader.sim.scenarios.locks.wire import Request
+from ringleader.sim.scenarios.locks.expiry import ExpiryChecker
+from ringleader.sim.scenarios.locks.mirror import (
+    SHARED,
+    CellMirror,
+    MirrorSession,
+    MirrorZnode,
+    ahead,
+    parent,
+)
+from ringleader.sim.scenarios.locks.wire import ModelRequest
 
 #: The parts of invariant 16.  S1 to S8 are those of `ringleader.services.locks`.
 RULES: Final = {
@@ -43,11 +50,11 @@ TIMED: Final = frozenset(("S4", "S5", "expiry", "belief", "delay", "lost", "cach
 #: The first one has a lock-delay.
 LOCKS: Final = (b"/slow", b"/fast")
 
-_FIELDS = attrgetter(*Node._fields)
+_FIELDS = attrgetter(*MirrorZnode._fields)
 _REAPED = {c.CONTAINER: "containers", c.TTL: "TTL znodes", c.PLACEHOLDER: "placeholders"}
 
 
-class Truth:
+class CellOracle:
     """Checks the rules on the real machine first, and then compares it with the mirror.
 
     unit_us     timeouts, delays and pauses are multiples of it.
@@ -65,10 +72,10 @@ class Truth:
         self.coverage = cluster.checker.coverage
         self.rules = {*rules} - TIMED if cluster.faults.clock.jump_every_us else rules
         self.unit_us = max(100_000, cluster.election_us // 2)
-        self.mirror = Mirror(cache_units * self.unit_us // 1000)
-        self.expiry = Expiry(cluster, self.mirror, self.violate)
-        self.snapshots = {0: Machine().snapshot()}
-        self.unapplied: dict[int, deque[Request]] = {}
+        self.mirror = CellMirror(cache_units * self.unit_us // 1000)
+        self.expiry = ExpiryChecker(cluster, self.mirror, self.violate)
+        self.snapshots = {0: CellStateMachine().snapshot()}
+        self.unapplied: dict[int, deque[ModelRequest]] = {}
         self.expired: dict[int, int] = {}
         self.finished: dict[bytes, int] = {}
         self.proposed: list[c.Command] = []
@@ -103,12 +110,12 @@ class Truth:
         """Something that must still go, once all clients have left."""
         mirror = self.mirror
         left: list[object] = [f"session {each.id:#x}" for each in mirror.sessions.values()]
-        left += [path for path, node in mirror.state.items() if node.life_ms or mirror.is_due(path)]
+        left += [path for path, node in mirror.state.items() if node.ttl_ms or mirror.is_due(path)]
         return f"the end of {left[0]}" if left else None
 
     # --- the log --------------------------------------------------------------------------------
 
-    def learn(self, command: c.Command, machine: Machine) -> None:
+    def learn(self, command: c.Command, machine: CellStateMachine) -> None:
         """The machine has just run a command, as the first one."""
         mirror, tree = self.mirror, machine.tree
         if machine.term != mirror.term:
@@ -137,7 +144,7 @@ class Truth:
             for path in (*nodes, *mirror.state):
                 self.compare(path, nodes.get(path), mirror.state.get(path))
 
-    def _check_command(self, command: c.Command, machine: Machine) -> None:
+    def _check_command(self, command: c.Command, machine: CellStateMachine) -> None:
         if isinstance(command, c.Write):
             sent = self.unapplied.get(command.attachment)
             if sent and sent[0].operation == command.operation:
@@ -157,7 +164,9 @@ class Truth:
             kind = self.mirror.state[command.path].kind
             self.coverage[f"cell: {_REAPED.get(kind)} reaped"] += 1
 
-    def _check_end(self, session: Session, machine: Machine, *, has_expired: bool) -> None:
+    def _check_end(
+        self, session: MirrorSession, machine: CellStateMachine, *, has_expired: bool
+    ) -> None:
         self.coverage["cell: sessions expired" if has_expired else "cell: sessions closed"] += 1
         for path, node in self.mirror.state.items():
             if node.owner == session.id and path in machine.tree.nodes:
@@ -171,7 +180,7 @@ class Truth:
             for claim, delay_ms in self.mirror.delayed(session.id):
                 self._barred_us[claim] = self.clock.now_us + self._least_us(delay_ms)
 
-    def _check_lock(self, lock: bytes, machine: Machine) -> None:
+    def _check_lock(self, lock: bytes, machine: CellStateMachine) -> None:
         names = [*machine.tree.children[lock]]
         for claim, node in holders.holders(machine.tree, lock):
             if node.czxid < self._generations[lock] or ahead(claim.name, names):

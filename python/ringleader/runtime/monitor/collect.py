@@ -12,7 +12,7 @@
 
 A shard's numbers come from its leader.  If no leader answers, `leader` is None, and the numbers are
 those of its most advanced replica.  `lag` is the number of entries that each other replica lacks,
-if that is known.  `faults` has a word for each replica that is not sound; see `verdict.Health`.
+if that is known.  `faults` has a word for each replica that is not sound; see `verdict.ClusterHealth`.
 If a node does not answer, its `version`, `level` and `knows` are None.
 A node's `problems` make `ringleader status --check` fail; its `warnings` do not.  `leaderless` has
 the numbers of the groups without a leader, those of the map and the lock service included.
@@ -38,9 +38,9 @@ from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.datadir.level import FIRST
 from ringleader.runtime.monitor import verdict
-from ringleader.runtime.monitor.health import LocksStatus, NodeStatus, known_lag, node_state
+from ringleader.runtime.monitor.health import LocalNodeStatus, LocksStatus, known_lag, node_state
 from ringleader.runtime.monitor.state import MISSING, Fault, NodeState
-from ringleader.runtime.monitor.verdict import Health, titles
+from ringleader.runtime.monitor.verdict import ClusterHealth, describe_groups
 
 #: Seconds to wait for a node's answer.
 ANSWER_SECONDS = 2.0
@@ -78,7 +78,7 @@ async def fetch(
     return int(parts[1]), body
 
 
-async def page_of(node: NodeConfig, path: str, seconds: float = ANSWER_SECONDS) -> bytes | str:
+async def fetch_page(node: NodeConfig, path: str, seconds: float = ANSWER_SECONDS) -> bytes | str:
     """A page of a node, or the reason why there is none."""
     try:
         code, body = await fetch(node.host, node.http_port, path, seconds=seconds)
@@ -89,9 +89,11 @@ async def page_of(node: NodeConfig, path: str, seconds: float = ANSWER_SECONDS) 
     return body if code == 200 else body[:200].decode(errors="replace").strip()
 
 
-async def ask(node: NodeConfig, *, seconds: float = ANSWER_SECONDS) -> NodeStatus | str:
+async def fetch_status(
+    node: NodeConfig, *, seconds: float = ANSWER_SECONDS
+) -> LocalNodeStatus | str:
     """A node's status, or the reason why there is none."""
-    if isinstance(body := await page_of(node, "/status", seconds), str):
+    if isinstance(body := await fetch_page(node, "/status", seconds), str):
         return body
     try:
         status = msgspec.json.decode(body, type=dict[str, Any])
@@ -102,7 +104,7 @@ async def ask(node: NodeConfig, *, seconds: float = ANSWER_SECONDS) -> NodeStatu
     return status  # type: ignore[return-value]
 
 
-async def watch(
+async def collect_status(
     config: ClusterConfig, *, pids: Mapping[str, int] | None = None, seconds: float = ANSWER_SECONDS
 ) -> dict[str, Any]:
     """The status of the whole cluster.  If it has a map, `config` only tells whom to ask first.
@@ -111,16 +113,16 @@ async def watch(
         pids: process ids of local nodes, shown for nodes that do not answer.
         seconds: time to wait for the answers.  All nodes are asked at once.
     """
-    answers: dict[str, NodeStatus | str] = {}
+    answers: dict[str, LocalNodeStatus | str] = {}
     asked: set[tuple[str, str, int]] = set()
 
-    async def hear(node: NodeConfig) -> None:
+    async def ask_once(node: NodeConfig) -> None:
         place = node.name, node.host, node.http_port
         if place not in asked and isinstance(answers.get(node.name, ""), str):
             asked.add(place)
-            answers[node.name] = await ask(node, seconds=seconds)
+            answers[node.name] = await fetch_status(node, seconds=seconds)
 
-    await asyncio.gather(*map(hear, config.nodes))
+    await asyncio.gather(*map(ask_once, config.nodes))
     epochs = {name: it.get("epoch", 0) for name, it in answers.items() if not isinstance(it, str)}
     newest = max(config.nodes, key=lambda node: epochs.get(node.name, 0))
     if epochs.get(newest.name, 0) > config.epoch:
@@ -130,17 +132,17 @@ async def watch(
                 config = found.apply_to(config)
         except (OSError, ValueError) as error:
             answers[newest.name] = f"its layout cannot be read: {error}"
-        await asyncio.gather(*map(hear, config.nodes))
-    return merged(config, answers, pids)
+        await asyncio.gather(*map(ask_once, config.nodes))
+    return merge_statuses(config, answers, pids)
 
 
-def merged(
+def merge_statuses(
     config: ClusterConfig,
-    answers: Mapping[str, NodeStatus | str],
+    answers: Mapping[str, LocalNodeStatus | str],
     pids: Mapping[str, int] | None = None,
 ) -> dict[str, Any]:
-    """The result of `watch`, from each node's status, or the reason why there is none."""
-    steps = merging(config, answers, pids)
+    """The result of `collect_status`, from each node's status, or the reason why there is none."""
+    steps = merge_statuses_in_steps(config, answers, pids)
     try:
         while True:
             next(steps)
@@ -149,18 +151,18 @@ def merged(
         return result
 
 
-def merging(
+def merge_statuses_in_steps(
     config: ClusterConfig,
-    answers: Mapping[str, NodeStatus | str],
+    answers: Mapping[str, LocalNodeStatus | str],
     pids: Mapping[str, int] | None = None,
 ) -> Generator[None, None, dict[str, Any]]:
-    """`merged` in short steps, for a node's event loop."""
+    """`merge_statuses` in short steps, for a node's event loop."""
     by_shard: dict[int, list[tuple[str, Mapping[str, Any]]]] = {}
     nodes: list[dict[str, Any]] = []
     health = yield from _health(config, answers)
     for node in config.nodes:
         answer = answers.get(node.name, "was not asked")
-        status: NodeStatus = {} if isinstance(answer, str) else answer
+        status: LocalNodeStatus = {} if isinstance(answer, str) else answer
         for shard in status.get("shards", []):
             by_shard.setdefault(shard.get("id", -1), []).append((node.name, shard))
             yield
@@ -185,7 +187,7 @@ def merging(
                 "knows": status.get("knows", FIRST) if status else None,
                 "shards": len(config.layout.of(node.name)),
                 "cut_off": bool(status.get("cut_off")),
-                "problems": health.texts(node.name),
+                "problems": health.problem_texts(node.name),
                 "warnings": health.warnings(node.name),
                 "leads": sum(map(_leads, status.get("shards", []))),
                 "peers": status.get("peers", {}),
@@ -202,14 +204,14 @@ def merging(
         yield
     shards = []
     for shard_layout in config.layout.shards:
-        said = by_shard.get(shard_layout.number, [])
-        leaders = [each for each in said if _leads(each[1])]
+        reports = by_shard.get(shard_layout.number, [])
+        leaders = [each for each in reports if _leads(each[1])]
         leader, best = max(
-            leaders or said,
+            leaders or reports,
             key=lambda each: (each[1].get("term", 0), each[1].get("commit", 0)),
             default=(None, {}),
         )
-        applied = {name: each.get("applied", 0) for name, each in said}
+        applied = {name: each.get("applied", 0) for name, each in reports}
         commit = best.get("commit", 0)
         lag = {name: max(0, commit - index) for name, index in applied.items() if name != leader}
         lag |= known_lag(best.get("lag", {}), commit)  # an older release has not applied this
@@ -225,7 +227,7 @@ def merging(
                 "lag": lag,
                 "keys": best.get("keys"),
                 "bytes": best.get("bytes"),
-                "faults": health.unsound.get(shard_layout.number, {}),
+                "faults": health.unhealthy_replicas.get(shard_layout.number, {}),
             }
         )
         yield
@@ -245,8 +247,8 @@ def _leads(shard: Mapping[str, Any]) -> bool:
 
 
 def _health(
-    config: ClusterConfig, answers: Mapping[str, NodeStatus | str]
-) -> Generator[None, None, Health]:
+    config: ClusterConfig, answers: Mapping[str, LocalNodeStatus | str]
+) -> Generator[None, None, ClusterHealth]:
     groups = {spec.number: spec.replicas for spec in config.layout.shards}
     if config.cell is not None:
         groups[CELL_GROUP] = config.cell.replicas
@@ -256,7 +258,7 @@ def _health(
         if isinstance(status, str):
             states[name] = status if status.startswith("no answer") else f"no answer: {status}"
             continue
-        state = node_state(status | NodeStatus(name=name))
+        state = node_state(status | LocalNodeStatus(name=name))
         # The node may run with another layout than this one, and then does not know what it lacks.
         held = {shard.get("id") for shard in status.get("shards", [])}
         lacks = {
@@ -277,11 +279,11 @@ def _health(
 
 
 def _locks(
-    config: ClusterConfig, answers: Mapping[str, NodeStatus | str], health: Health
+    config: ClusterConfig, answers: Mapping[str, LocalNodeStatus | str], health: ClusterHealth
 ) -> dict[str, Any] | None:
     if config.cell is None:
         return None
-    said: dict[str, LocksStatus] = {}
+    reports: dict[str, LocksStatus] = {}
     troubles = {}
     for name in config.cell.replicas:
         answer = answers.get(name, "")
@@ -293,14 +295,16 @@ def _locks(
         elif why := own.get("failed") or own.get("waiting"):
             troubles[name] = why
         else:
-            said[name] = own
+            reports[name] = own
             if not own.get("leader"):
                 troubles[name] = "it knows no leader"
-            elif word := health.unsound.get(CELL_GROUP, {}).get(name):
+            elif word := health.unhealthy_replicas.get(CELL_GROUP, {}).get(name):
                 troubles[name] = f"its replica is {word}"
-    leaders = [name for name in said if said[name].get("leader") == name]
-    best = max(leaders or said, key=lambda n: (said[n]["term"], said[n]["zxid"]), default="")
-    numbers = said.get(best, {})
+    leaders = [name for name in reports if reports[name].get("leader") == name]
+    best = max(
+        leaders or reports, key=lambda n: (reports[n]["term"], reports[n]["zxid"]), default=""
+    )
+    numbers = reports.get(best, {})
     return {
         "replicas": list(config.cell.replicas),
         "hosts": ",".join(
@@ -315,8 +319,10 @@ def _locks(
 
 
 def problems(status: Mapping[str, Any]) -> list[str]:
-    """All that is wrong in the result of `watch`, in words.  What stops clients comes first."""
-    found = [f"no leader for {titles(status['leaderless'])}"] if status["leaderless"] else []
+    """All that is wrong in the result of `collect_status`, in words.  What stops clients comes first."""
+    found = (
+        [f"no leader for {describe_groups(status['leaderless'])}"] if status["leaderless"] else []
+    )
     return found + [f"{it['name']}: {words}" for it in status["nodes"] for words in it["problems"]]
 
 
