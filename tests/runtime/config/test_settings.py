@@ -16,7 +16,7 @@ from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.config.tables import TomlTable
 
 SOURCE = Path(ringleader.__file__).parent
-CONFIG = [SOURCE / "node" / "cluster" / name for name in ("config.py", "parse.py")]
+CONFIG = [SOURCE / "runtime" / "config" / name for name in ("cluster.py", "parse.py")]
 
 PLAIN: dict[str, Any] = {
     "name": "orders",

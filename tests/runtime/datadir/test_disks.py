@@ -361,7 +361,7 @@ def test_who_has_no_memory_cannot_tell(tmp_path: Path) -> None:
         world.kill(name)
         identity.update(tmp_path / name, dict.fromkeys(["disk", "peers", "founders", "together"]))
     for name in "ac":
-        world.start(name).remembers = False
+        world.start(name).has_all_records = False
     world.lose("b")
     node = world.start("b")
     assert parts(world) == {"a": MEMBER, "b": NEW, "c": MEMBER}
