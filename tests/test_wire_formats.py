@@ -31,7 +31,7 @@ IN_MEMORY = {connection._Request}
 ENCODED_BY_ATTRIBUTE = [
     addresses.AddressRecord,
     cluster_map.Policy,
-    report.Status,
+    report.ClusterStatus,
     report.MoveStatus,
     requests.ChangePlan,
     requests.PlannedMove,

@@ -15,7 +15,7 @@ from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.membership.agent import PERIOD_S
 from ringleader.runtime.membership.planner import admin_key
 from ringleader.runtime.membership.planner.requests import SetNode, SetPolicy
-from ringleader.runtime.membership.report import JobStatus, MoveStatus, Status
+from ringleader.runtime.membership.report import ClusterStatus, JobStatus, MoveStatus
 from ringleader.runtime.peers import admin, secret
 
 
@@ -156,7 +156,7 @@ def test_work_that_is_not_done_gives_exit_code_1(cluster, world):
 def test_a_job_that_stands_still_has_no_time_left():
     move = MoveStatus(0, "a", "d", 1, "copy", 10, 7, "d is down", 43, is_stuck=True)
     job = JobStatus(1, "add", "add d", "d", "running", "", 0, 2, 7, 20, 5.0, 3.0)
-    _, bar, line = map(str, job_lines(Status(moves=(move,)), job))
+    _, bar, line = map(str, job_lines(ClusterStatus(moves=(move,)), job))
     assert bar.endswith("7 B of 20 B  stands still")
     assert line.split("\n") == ["  shard 0  a > d  copy 70 %", "    stuck for 43 s: d is down"]
 

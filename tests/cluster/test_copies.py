@@ -12,7 +12,7 @@ from cluster.test_join import refused, run
 from support.ports import free_ports
 
 from ringleader.runtime.datadir import addresses
-from ringleader.runtime.membership.map.effective import last_map
+from ringleader.runtime.membership.map.effective import stored_map
 
 pytestmark = pytest.mark.soak
 
@@ -35,7 +35,7 @@ def test_a_copy_of_the_founders_waits_and_is_forked_with_its_locks(tmp_path: Pat
         production.stop("eu-1", "eu-2")
         for name, node in staging.nodes.items():
             shutil.copytree(production.nodes[name].directory, node.directory)
-        original = last_map(staging.nodes["eu-1"].directory)
+        original = stored_map(staging.nodes["eu-1"].directory)
         staging.launch()  # while its originals are stopped
         for name in staging.nodes:
             says(staging, name, "ringleader fork")
@@ -52,7 +52,7 @@ def test_a_copy_of_the_founders_waits_and_is_forked_with_its_locks(tmp_path: Pat
         assert staging.client("eu-1").holds(staging.client("eu-2").take("/job"))
         assert staging.call("eu-1", "FLUSHALL") == b"OK"
         assert len(staging.healthy("eu-1")["nodes"]) == 2
-        assert last_map(staging.nodes["eu-1"].directory).head.admin_key != original.head.admin_key
+        assert stored_map(staging.nodes["eu-1"].directory).head.admin_key != original.head.admin_key
         assert production.call("eu-3", "GET", "k") == b"v"
         assert len(production.healthy("eu-3")["nodes"]) == 3
 
@@ -64,7 +64,7 @@ def test_a_copy_with_only_new_addresses_forgets_those_of_its_original(tmp_path: 
     ):
         production.start()
         for name in production.nodes:
-            wait_until(lambda it=name: last_map(production.nodes[it].directory), "it has the map")
+            wait_until(lambda it=name: stored_map(production.nodes[it].directory), "it has the map")
         production.healthy("eu-1")
         production.stop()
         for name in ("eu-1", "eu-2"):  # eu-3 never runs here
@@ -76,7 +76,7 @@ def test_a_copy_with_only_new_addresses_forgets_those_of_its_original(tmp_path: 
         staging.start("eu-2")
         ports = [node.peer_port for node in staging.nodes.values()]
         wait_until(
-            lambda: [node.peer_port for node in last_map(directory).nodes.values()] == ports,
+            lambda: [node.peer_port for node in stored_map(directory).nodes.values()] == ports,
             "the map has only the addresses of the copy",
         )
 
@@ -91,7 +91,7 @@ def test_all_nodes_of_a_grown_cluster_take_each_other_s_addresses(tmp_path: Path
         cluster.stop()
         first, second = cluster.nodes.values()
         first.peer_port, second.peer_port = (
-            last_map(first.directory).nodes[name].peer_port for name in ("eu-2", "eu-1")
+            stored_map(first.directory).nodes[name].peer_port for name in ("eu-2", "eu-1")
         )
         words = ["eu-1", f"peer-port={first.peer_port}", "eu-2", f"peer-port={second.peer_port}"]
         for node in (first, second):
@@ -100,7 +100,7 @@ def test_all_nodes_of_a_grown_cluster_take_each_other_s_addresses(tmp_path: Path
         assert wait_until(lambda: cluster.call("eu-2", "GET", "k"), "it serves") == b"v"
         for node in (first, second):
             wait_until(lambda it=node: not addresses.read(it.directory).overrides, "it is mapped")
-        mapped = last_map(second.directory).nodes.values()
+        mapped = stored_map(second.directory).nodes.values()
         assert [node.peer_port for node in mapped] == [first.peer_port, second.peer_port]
         cluster.healthy("eu-2")
 

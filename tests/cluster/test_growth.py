@@ -25,7 +25,7 @@ from ringleader import locks
 from ringleader.limits import CELL_GROUP
 from ringleader.runtime.membership.agent import REPORT_PERIOD_S
 from ringleader.runtime.membership.map import map_file
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Map, Step, title
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, MoveStep, title
 from ringleader.runtime.membership.planner.reconcile import DOWN_TIMEOUT_MS
 
 #: Each of the four shards gets 2 MB.  At `RATE`, a copy lasts long enough to be hit.
@@ -84,7 +84,7 @@ class Hunt:
             for name in names:
                 assert self.cluster.nodes[name].is_running or self._sprung.exists(), f"{name} ended"
             map = self._map(witness)
-            busy = [it for it in map.groups.values() if it.move or it.goal or it.debts]
+            busy = [it for it in map.groups.values() if it.move or it.goal or it.pending_deletes]
             return map.nodes.keys() == {*names} and not busy
 
         while True:
@@ -98,7 +98,7 @@ class Hunt:
                 self._revive(wait_until(lambda: tripwire.read(self._sprung, Hit), "a hit"), names)
         map = self._map(witness)
         for name in names:
-            given = {n: it.life for n, group in map.groups.items() if (it := group.on(name))}
+            given = {n: it.replica_id for n, group in map.groups.items() if (it := group.on(name))}
             assert sum(number < MAP_GROUP for number in given) == 12 // len(names)
             self._wait(lambda name=name, given=given: self._held(name) == given, witness)
 
@@ -158,12 +158,12 @@ class Hunt:
             error.add_note(str(self.cluster.admin(witness, "status", codes=(0, 1))))
             raise
 
-    def _map(self, name: str) -> Map:
+    def _map(self, name: str) -> ClusterMap:
         return map_file.read(self.cluster.nodes[name].directory).map
 
     def _held(self, name: str) -> dict[int, int]:
         held = map_file.read(self.cluster.nodes[name].directory).held
-        return {number: each.life for number, each in held.items()}
+        return {number: each.replica_id for number, each in held.items()}
 
 
 @contextmanager
@@ -207,9 +207,9 @@ def test_all_nodes_are_replaced(tmp_path: Path, consensus: str) -> None:
     rng = random.Random(SEED)
     if EVERY_STEP:
         signals = (signal.SIGKILL, signal.SIGSTOP)
-        traps = [Trap(*each) for each in itertools.product(Step, ROLES, signals)]
+        traps = [Trap(*each) for each in itertools.product(MoveStep, ROLES, signals)]
     else:
-        pairs = zip(rng.sample([*Step], len(ROLES)), ROLES, strict=True)
+        pairs = zip(rng.sample([*MoveStep], len(ROLES)), ROLES, strict=True)
         traps = [Trap(step, role, signal.SIGKILL) for step, role in pairs]
     wanted = len(traps) if EVERY_STEP else 2  # a step may pass while a victim is away
     settings = {"consensus": consensus, "locks": {}, "timing": {"election_ms": 300}}

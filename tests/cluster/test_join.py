@@ -24,12 +24,12 @@ from ringleader.runtime.agent_host import MARK
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.parse import load_config
 from ringleader.runtime.membership import standalone
-from ringleader.runtime.membership.map import cluster_map as maps
-from ringleader.runtime.membership.map.cluster_map import Move, Replica, Step
-from ringleader.runtime.membership.map.effective import last_map
+from ringleader.runtime.membership.map import cluster_map
+from ringleader.runtime.membership.map.cluster_map import Move, MoveStep, ReplicaDescriptor
+from ringleader.runtime.membership.map.effective import stored_map
 from ringleader.runtime.membership.moves import messages
 from ringleader.runtime.membership.planner import requests
-from ringleader.runtime.membership.report import Status
+from ringleader.runtime.membership.report import ClusterStatus
 from ringleader.runtime.net.tls import peer_dial
 from ringleader.runtime.peers import admin, secret
 from ringleader.runtime.peers.peers import Peers
@@ -67,8 +67,8 @@ class Growing(Cluster):
         reply = admin.ask(self.nodes[self.door].directory, data)
         return msgspec.msgpack.decode(reply, type=kind)
 
-    def seen(self) -> Status:
-        return self._ask(None, Status)
+    def seen(self) -> ClusterStatus:
+        return self._ask(None, ClusterStatus)
 
     def grant(self, request: requests.AdminRequest) -> None:
         wait_until(
@@ -158,19 +158,21 @@ def test_a_bad_admin_request_changes_nothing(one: Growing, tmp_path: Path) -> No
 def test_an_old_coordinator_is_not_obeyed(one: Growing) -> None:
     assert one.enter("old", one.invite("old")).exit_code == 0
     config, name = standalone.load(one.nodes["old"].directory)
-    answers: list[messages.Seen] = []
+    answers: list[messages.MoveOrderReply] = []
 
     def hear(peer: str, data: bytes) -> None:
-        if data.startswith(MARK) and isinstance(seen := messages.decode(data[1:]), messages.Seen):
+        if data.startswith(MARK) and isinstance(
+            seen := messages.decode(data[1:]), messages.MoveOrderReply
+        ):
             answers.append(seen)
 
     async def coordinate(peers: Peers) -> None:
         def order(epoch: int, term: int) -> None:
-            message = messages.Order(0, epoch, term, Move(None, Replica(name, 99)))
+            message = messages.MoveOrder(0, epoch, term, Move(None, ReplicaDescriptor(name, 99)))
             peers.send_data("eu-1", MARK + messages.encode(message))
             peers.flush()
 
-        async def look() -> messages.Seen:
+        async def look() -> messages.MoveOrderReply:
             answers.clear()
             while not answers:
                 order(config.epoch, 0)
@@ -180,8 +182,8 @@ def test_an_old_coordinator_is_not_obeyed(one: Growing) -> None:
         first = await look()
         for _ in range(3):
             order(config.epoch - 1, first.term)
-            assert (await look()).step == Step.LEARN
-        while (await look()).step == Step.LEARN:  # only its epoch was wrong
+            assert (await look()).step == MoveStep.LEARN
+        while (await look()).step == MoveStep.LEARN:  # only its epoch was wrong
             order(config.epoch, first.term)
 
     async def connected() -> None:
@@ -278,12 +280,12 @@ def test_a_join_with_tls_needs_a_certificate_for_its_name(tmp_path: Path) -> Non
         cluster.grant(requests.Remove("eu-2"))
         wait_until(lambda: not gone.is_running, "it has left")
         cluster.rest()
-        epoch, map = cluster.seen().epoch, last_map(gone.directory)
+        epoch, map = cluster.seen().epoch, stored_map(gone.directory)
         refused(run("cluster", "pause", "--dir", gone.directory), "is out of date")
-        admin.replace_key(gone.directory, last_map(cluster.nodes["eu-1"].directory).head.key)
+        admin.replace_key(gone.directory, stored_map(cluster.nodes["eu-1"].directory).head.key)
         refused(run("cluster", "pause", "--dir", gone.directory), "eu-2 was removed")
         assert map is not None
-        forged = maps.encode(msgspec.structs.replace(map, epoch=epoch + 100))
+        forged = cluster_map.encode(msgspec.structs.replace(map, epoch=epoch + 100))
         offer = msgspec.msgpack.encode({"epoch": epoch + 100, "map": forged})
         context = peer_dial(Tls(**files("eu-2"), peers=True))
         address = ("127.0.0.1", cluster.nodes["eu-1"].peer_port)
@@ -345,7 +347,7 @@ def test_nodes_that_were_away_find_the_cluster_or_learn_that_they_are_out(tmp_pa
         cluster.says("eu-2", "'gone' was removed")
         wait_until(lambda: not cluster.nodes["gone"].is_running, "it has learnt that it is out")
         refused(run("serve", "--dir", cluster.nodes["gone"].directory), "was removed from test")
-        assert sorted(standalone.residents(load_config(cluster.config))) == ["away", "eu-2"]
+        assert sorted(standalone.local_node_names(load_config(cluster.config))) == ["away", "eu-2"]
 
 
 def test_a_wiped_disk_and_another_cluster_get_no_say(tmp_path: Path) -> None:

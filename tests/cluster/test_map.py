@@ -12,12 +12,12 @@ from cluster.processes import wait_until
 from support.ports import free_ports
 
 from ringleader.cli.app import app
-from ringleader.runtime.membership.map.cluster_map import EMPTY, Map
-from ringleader.runtime.membership.map.effective import last_map
+from ringleader.runtime.membership.map.cluster_map import EMPTY, ClusterMap
+from ringleader.runtime.membership.map.effective import stored_map
 
 
-def map_of(cluster: CellCluster, name: str) -> Map:
-    return last_map(cluster.nodes[name].directory) or EMPTY
+def map_of(cluster: CellCluster, name: str) -> ClusterMap:
+    return stored_map(cluster.nodes[name].directory) or EMPTY
 
 
 @pytest.mark.soak

@@ -16,7 +16,7 @@ from cluster.history import Load
 from cluster.processes import Cluster, Connection, Node, wait_until
 
 from ringleader.cli.app import app
-from ringleader.runtime.membership.map.effective import last_map
+from ringleader.runtime.membership.map.effective import stored_map
 
 pytestmark = pytest.mark.soak
 
@@ -240,11 +240,11 @@ def test_the_key_of_a_removed_node_stops_working(cluster: Locked, tmp_path: Path
     code, text = says(copy, "remove", "eu-4")
     assert (code, "eu-4 is removed" in text, "copy admin.key" in text) == (0, True, True), text
     cluster.launch("eu-5")
-    key = last_map(cluster.nodes["eu-1"].directory).head.key
+    key = stored_map(cluster.nodes["eu-1"].directory).head.key
     for name in ("eu-4", "eu-5"):
         node = cluster.nodes[name]
         wait_until(lambda node=node: not node.is_running, f"{name} learns that it was removed")
-        assert name in last_map(node.directory).removed
+        assert name in stored_map(node.directory).removed
         assert is_refused(node.directory)
         for file in (path for path in node.directory.rglob("*") if path.is_file()):
             assert not any(form in file.read_bytes() for form in (key, base64.b64encode(key)))

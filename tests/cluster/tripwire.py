@@ -25,11 +25,17 @@ import msgspec
 
 from ringleader.cli import main
 from ringleader.runtime.membership.agent import Agent
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Group, Map, Move, Step
+from ringleader.runtime.membership.map.cluster_map import (
+    MAP_GROUP,
+    ClusterMap,
+    GroupDescriptor,
+    Move,
+    MoveStep,
+)
 from ringleader.runtime.membership.map.editor import map_of
 from ringleader.runtime.membership.moves.coordinator import Coordinator
-from ringleader.runtime.membership.moves.leader import Member, leads
-from ringleader.runtime.membership.moves.local_replicas import Replicas
+from ringleader.runtime.membership.moves.leader import MoveExecutor, leads
+from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
 
 ROLES = ("coordinator", "source", "target", "leader")
 #: A little after a step has begun, its messages and writes are on their way.
@@ -37,7 +43,7 @@ LATE_S = (0.0, 0.001, 0.003)
 
 
 class Trap(NamedTuple):
-    step: Step
+    step: MoveStep
     role: str
     signal: int
 
@@ -90,17 +96,17 @@ class Wire:
             self._seat = seat
             write(self._folder / f"{agent.host.name}.node", seat)
 
-    def used(self, replicas: Replicas, map: Map) -> None:
+    def used(self, replicas: LocalReplicas, map: ClusterMap) -> None:
         self._moves |= {group.number: move for group, move in map.moves()}
 
-    def made(self, replicas: Replicas, make: Any) -> None:
+    def made(self, replicas: LocalReplicas, make: Any) -> None:
         def is_making() -> bool:
             return make.group in replicas.held and make.group not in replicas.drivers
 
         if move := self._moves.get(make.group):
-            self._during(Step.MAKE, make.group, move, is_making)
+            self._during(MoveStep.MAKE, make.group, move, is_making)
 
-    def acted(self, member: Member, driver: Any, due: Any, work: Any) -> None:
+    def acted(self, member: MoveExecutor, driver: Any, due: Any, work: Any) -> None:
         (number,) = (n for n, each in self.agent.replicas.drivers.items() if each is driver)
         core, target = driver.core, work.move.target and work.move.target.member
 
@@ -109,35 +115,37 @@ class Wire:
             return 0 < copied < total
 
         under_way = {
-            Step.LEARN: lambda: core.is_changing,
-            Step.COPY: is_copying,
-            Step.CATCH_UP: lambda: target in core.membership.learners and not core.is_changing,
-            Step.LEAD: lambda: core.transferee is not None,
-            Step.SWAP: lambda: core.is_changing,
+            MoveStep.LEARN: lambda: core.is_changing,
+            MoveStep.COPY: is_copying,
+            MoveStep.CATCH_UP: lambda: target in core.membership.learners and not core.is_changing,
+            MoveStep.LEAD: lambda: core.transferee is not None,
+            MoveStep.SWAP: lambda: core.is_changing,
         }
         if holds := under_way.get(due.step):
             self._during(due.step, number, work.move, lambda: leads(driver) and holds())
 
-    def recorded(self, boss: Coordinator, map: Map, group: Group, move: Move, _: Any) -> None:
+    def recorded(
+        self, boss: Coordinator, map: ClusterMap, group: GroupDescriptor, move: Move, _: Any
+    ) -> None:
         def is_unrouted() -> bool:
             return map_of(boss.driver).groups[group.number].move == move
 
         seen = boss.progress.tracks[group.number].seen
-        if seen and seen.step == Step.ROUTE:
-            self._during(Step.ROUTE, group.number, move, is_unrouted)
+        if seen and seen.step == MoveStep.ROUTE:
+            self._during(MoveStep.ROUTE, group.number, move, is_unrouted)
 
-    def dropped(self, replicas: Replicas, number: int) -> None:
+    def dropped(self, replicas: LocalReplicas, number: int) -> None:
         move = self._moves.get(number)
         if move and move.source and move.source.node == replicas.host.name:
-            self._during(Step.DELETE, number, move, lambda: number in replicas.held)
+            self._during(MoveStep.DELETE, number, move, lambda: number in replicas.held)
 
-    def _during(self, step: Step, number: int, move: Move, holds: Callable[[], bool]) -> None:
+    def _during(self, step: MoveStep, number: int, move: Move, holds: Callable[[], bool]) -> None:
         if late_s := random.choice(LATE_S):
             asyncio.get_running_loop().call_later(late_s, self._spring, step, number, move, holds)
         else:
             self._spring(step, number, move, holds)
 
-    def _spring(self, step: Step, number: int, move: Move, holds: Callable[[], bool]) -> None:
+    def _spring(self, step: MoveStep, number: int, move: Move, holds: Callable[[], bool]) -> None:
         traps = [it for it in read(self._folder / "armed", list[Trap]) or () if it.step == step]
         if move.undo or not traps:
             return
@@ -182,9 +190,9 @@ if __name__ == "__main__":
     )
     _after(Agent, "start", wire.started)
     _after(Agent, "tick", wire.ticked)
-    _after(Replicas, "use", wire.used)
-    _after(Replicas, "make", wire.made)
-    _after(Member, "_act", wire.acted)
+    _after(LocalReplicas, "use", wire.used)
+    _after(LocalReplicas, "create", wire.made)
+    _after(MoveExecutor, "_act", wire.acted)
     _after(Coordinator, "_recorded", wire.recorded)
-    _after(Replicas, "_drop", wire.dropped)
+    _after(LocalReplicas, "_drop", wire.dropped)
     main()

@@ -31,10 +31,9 @@ from ringleader.runtime.config.cluster import ClusterConfig, Tls
 from ringleader.runtime.config.parse import load_config
 from ringleader.runtime.datadir import addresses, checksummed, identity, level
 from ringleader.runtime.datadir.addresses import AddressRecord
-from ringleader.runtime.membership.admin_server import Door
-from ringleader.runtime.membership.map import bootstrap, map_file, relocation
-from ringleader.runtime.membership.map import cluster_map as maps
-from ringleader.runtime.membership.map.effective import at_start, effective, last_map
+from ringleader.runtime.membership.admin_server import AdminServer
+from ringleader.runtime.membership.map import bootstrap, cluster_map, map_file, relocation
+from ringleader.runtime.membership.map.effective import config_at_start, effective, stored_map
 from ringleader.runtime.membership.map.interfaces import AgentState
 from ringleader.runtime.membership.planner import decide, goal
 from ringleader.runtime.membership.planner.requests import SetNode
@@ -76,8 +75,10 @@ class Grown:
         self.config.check_identity(directory, "n1")
         disk = bytes.fromhex(identity.update(directory, {identity.STATE: None})[identity.DISK])
         identity.level(directory).rise(level.MAPPED)
-        joined = maps.Node("n2", host="127.0.0.1", peer_port=n2.getsockname()[1], disk="ab" * 16)
-        self.map = replace(bootstrap.draft(self.config, {"n1": disk}, KEY), epoch=1)
+        joined = cluster_map.NodeDescriptor(
+            "n2", host="127.0.0.1", peer_port=n2.getsockname()[1], disk="ab" * 16
+        )
+        self.map = replace(bootstrap.initial_map(self.config, {"n1": disk}, KEY), epoch=1)
         self.map = self.map.with_nodes(joined)
         map_file.write(directory, AgentState(self.map))
         node_file.copy(directory, self.config, "n1")
@@ -123,11 +124,13 @@ async def waiting(config: ClusterConfig, directory: Path, stop: asyncio.Event) -
 def test_a_node_at_a_new_address_waits_for_the_peers_at_old_ones(
     new: str, awaited: str, has_map: bool
 ) -> None:
-    map = maps.EMPTY.with_nodes(*(maps.Node(name, host=name, peer_port=1) for name in "abc"))
+    map = cluster_map.EMPTY.with_nodes(
+        *(cluster_map.NodeDescriptor(name, host=name, peer_port=1) for name in "abc")
+    )
     old = relocation.addresses_of(map.nodes.values())
     now = old | {name: (name, 2) for name in new}
     known = (AddressRecord(), map) if has_map else (AddressRecord(used=old), None)
-    assert relocation.awaited("a", now, *known) == list(awaited)
+    assert relocation.peers_to_await("a", now, *known) == list(awaited)
 
 
 def test_a_copy_dials_nobody_and_names_both_commands(grown: Grown) -> None:
@@ -215,13 +218,15 @@ def test_a_visitor_s_map_is_not_taken_while_the_cluster_is_in_reach(
     is_taken: bool,
 ) -> None:
     peers, agent = Mock(connected=lambda name: name in connected.split(), disks=None), Mock()
-    peers.name, agent.census.coordinator = "n2", lambda: coordinator
-    door = Door(peers, agent, None, bytes, Mock())
-    door.use(grown.map, effective(grown.config, grown.map))
+    peers.name, agent.liveness.coordinator = "n2", lambda: coordinator
+    server = AdminServer(peers, agent, None, bytes, Mock())
+    server.use(grown.map, effective(grown.config, grown.map))
     offered = replace(grown.map, epoch=2)
     if moves_n1:
         offered = offered.with_nodes(replace(offered.nodes["n1"], peer_port=1))
-    request = msgspec.msgpack.encode({"epoch": 2, "map": maps.encode(offered), "name": visitor})
+    request = msgspec.msgpack.encode(
+        {"epoch": 2, "map": cluster_map.encode(offered), "name": visitor}
+    )
     peers.rpc_handlers["map"].serve(Mock(names=None), request)
     assert agent.adopt.called == is_taken
 
@@ -231,7 +236,7 @@ def test_a_visitor_s_map_is_not_taken_while_the_cluster_is_in_reach(
 
 def test_readdress_counts_until_the_map_has_another_value(grown: Grown) -> None:
     def hosts() -> list[str]:
-        return [node.host for node in at_start(grown.config, "n1", grown.directory).nodes]
+        return [node.host for node in config_at_start(grown.config, "n1", grown.directory).nodes]
 
     where = ("readdress", "--dir", grown.directory)
     assert run(*where, "n1", "host=127.0.0.9", "n2", "host=127.0.0.2").exit_code == 0
@@ -241,7 +246,7 @@ def test_readdress_counts_until_the_map_has_another_value(grown: Grown) -> None:
         ("127.0.0.2", False),
     ]
     assert hosts() == ["localhost", "127.0.0.2"]
-    assert last_map(grown.directory) == grown.map
+    assert stored_map(grown.directory) == grown.map
     later = grown.map.with_nodes(replace(grown.map.nodes["n2"], host="127.0.0.3"))
     map_file.write(grown.directory, AgentState(later))
     assert hosts() == ["localhost", "127.0.0.3"]
@@ -313,7 +318,7 @@ def test_an_address_that_was_set_while_a_node_was_down_takes_one_start(
     grown: Grown, monkeypatch: pytest.MonkeyPatch, is_taken: bool
 ) -> None:
     old, (new,) = grown.config.node("n1").port, free_ports(1)
-    node = replace(grown.map.nodes["n1"], port=new, filed=("name",))
+    node = replace(grown.map.nodes["n1"], port=new, file_fields=("name",))
     later, stop, served = replace(grown.map.with_nodes(node), epoch=2), asyncio.Event(), []
     start = Node.start
 

@@ -15,7 +15,7 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir import disks, identity, level, prior_cluster
 from ringleader.runtime.membership.map import bootstrap
-from ringleader.runtime.membership.map.cluster_map import Map
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
 
 
 def file(count: int, replicas: int = 1) -> ClusterConfig:
@@ -23,8 +23,8 @@ def file(count: int, replicas: int = 1) -> ClusterConfig:
     return parse_config({"name": "c", "shards": count, "replicas": replicas, "nodes": nodes})
 
 
-def map_of(config: ClusterConfig, disk: bytes, epoch: int) -> Map:
-    return replace(bootstrap.draft(config, {"n1": disk}, b"key"), epoch=epoch)
+def map_of(config: ClusterConfig, disk: bytes, epoch: int) -> ClusterMap:
+    return replace(bootstrap.initial_map(config, {"n1": disk}, b"key"), epoch=epoch)
 
 
 @asynccontextmanager

@@ -282,9 +282,9 @@ def _scenario(machine: str) -> Subject | None:
 
         return CellScenario()
     if machine == "cluster":
-        from ringleader.sim.scenarios.cluster.scenario import Elastic
+        from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 
-        return Elastic
+        return ClusterScenario
     from ringleader.sim.scenarios.store.scenario import StoreScenario
 
     return StoreScenario()

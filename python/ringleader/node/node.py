@@ -54,9 +54,9 @@ from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.groups.routing import Topology
 from ringleader.runtime.membership import agent, standalone
-from ringleader.runtime.membership.admin_server import Door
-from ringleader.runtime.membership.map.cluster_map import Map
-from ringleader.runtime.membership.moves.valve import Valve
+from ringleader.runtime.membership.admin_server import AdminServer
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
+from ringleader.runtime.membership.moves.valve import ThrottledSender
 from ringleader.runtime.monitor import verdict
 from ringleader.runtime.monitor.health import HealthServer, LocalNodeStatus, ShardStatus, node_state
 from ringleader.runtime.monitor.leaders import group_label
@@ -237,14 +237,14 @@ class Node:
             self.agent_host = AgentHost(
                 admission, self.groups, self._use, self._schedule_turn, self._state
             )
-            self.door = Door(
+            self.admin_server = AdminServer(
                 self.peers,
                 self.agent_host.agent,
                 self.contexts.dial,
                 lambda: standalone.settings(self.loaded, directory),
                 self.agent_host.enter,
             )
-            self.valve = Valve(self.peers, self.metrics.write_counts)
+            self.snapshot_sender = ThrottledSender(self.peers, self.metrics.write_counts)
             self.console = Console(self)
             self.health.console = self.console.route
             on_step("loading the data into memory")
@@ -288,7 +288,7 @@ class Node:
         is_new = level.is_new_cluster(self.level, self.peers.abouts())
         return self.config.protected_mode and is_new
 
-    def _use(self, map: Map, config: ClusterConfig) -> None:
+    def _use(self, map: ClusterMap, config: ClusterConfig) -> None:
         """Hand a cluster map to all parts of the node."""
         self.config = self.groups.config = config
         self.dc = config.node(self.name).dc
@@ -303,15 +303,17 @@ class Node:
         self.clock.set_nodes(map.nodes, leads_alone=self.admission.lonely() is not None)
         cell = map.groups.get(CELL_GROUP)
         coming = cell.move.target.node if cell and cell.move and cell.move.target else ""
-        founded = map.head.cell_founders
-        has_moved = cell is not None and (cell.next_life > 1 or len(cell.replicas) < len(founded))
+        founded = map.head.cell_initial_members
+        has_moved = cell is not None and (
+            cell.next_replica_id > 1 or len(cell.replicas) < len(founded)
+        )
         self.locks.use(config, coming, has_moved=has_moved)
         self.observer.use(config)
         self.metrics.set_datacenters({node.name: node.dc for node in config.nodes})
         self.server.state.redirects.use(config)
-        self.valve.use(map)
+        self.snapshot_sender.use(map)
         if self.admission.has_adopted_map:
-            self.door.use(map, config)
+            self.admin_server.use(map, config)
 
     @property
     def waiting(self) -> str | None:
@@ -363,7 +365,7 @@ class Node:
         # Turns go on until no more requests can arrive, so that every accepted one is answered.
         await self.peers.stop()
         self._stopping = self.admission.is_over = True
-        self.door.close()
+        self.admin_server.close()
         await self.agent_host.close()
         for timer in self._timers:
             timer.cancel()
@@ -463,7 +465,7 @@ class Node:
             self.logger.warning("the system's clock has jumped", ms=round(jumped_ms))
         self._watch_disk()
         self.backups.poll()
-        self.valve.poll()
+        self.snapshot_sender.poll()
         self.server.state.redirects.poll()
         self.router.scheduler.add(sweeping())
         self.router.expiry.poll(self.shards)
@@ -501,7 +503,7 @@ class Node:
         return self.agent_host.agent.replica_states(self.groups.drivers())
 
     def _lagging(self) -> list[int]:
-        return verdict.lagging(self.name, self.agent_host.agent.census.states().values())
+        return verdict.lagging(self.name, self.agent_host.agent.liveness.states().values())
 
     @property
     def disk_silent_s(self) -> float:

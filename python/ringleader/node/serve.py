@@ -17,7 +17,7 @@ from ringleader.node.node import Node
 from ringleader.node.reload import Reloader
 from ringleader.runtime import address_change, refetch_wait
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.membership.map.effective import at_start
+from ringleader.runtime.membership.map.effective import config_at_start
 from ringleader.runtime.monitor import certificates, logs
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.start import progress
@@ -74,7 +74,7 @@ async def _serve(
 ) -> int:
     stop, reload = _signals()
     logger = logs.configure(config.log_level, config.log_format, node=name)
-    now = at_start(config, name, directory, refetch=refetch)
+    now = config_at_start(config, name, directory, refetch=refetch)
     certificate = certificates.check_certificate(now, name)
     if certificate.fatal:
         raise ClusterFileError("\n".join(certificate.fatal))
@@ -173,7 +173,7 @@ async def _start(node: Node) -> bool:
         await node.start()
     except OSError as error:
         # Its address may have been corrected while it was down, and nobody can dial it to say so.
-        await node.door.ask_around()
+        await node.admin_server.exchange_maps()
         if await address_change.has_saved_new_address(node):
             return False
         if not node.config.epoch:

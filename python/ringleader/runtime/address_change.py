@@ -21,8 +21,8 @@ from ringleader.runtime.config.tables import listed
 from ringleader.runtime.datadir import addresses, disks, identity
 from ringleader.runtime.membership import agent
 from ringleader.runtime.membership.map import relocation
-from ringleader.runtime.membership.map.cluster_map import Map
-from ringleader.runtime.membership.map.effective import ADDRESS, at_start, last_map
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
+from ringleader.runtime.membership.map.effective import ADDRESS, config_at_start, stored_map
 from ringleader.runtime.monitor.health import HealthServer
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.metrics import Metrics
@@ -63,15 +63,15 @@ async def wait(
     """
     if not (directory / identity.FILE_NAME).exists():
         return True
-    settings = partial(at_start, written, name, directory, refetch=refetch)
+    settings = partial(config_at_start, written, name, directory, refetch=refetch)
     settings().check_identity(directory, name)
-    map = last_map(directory, refetch=refetch)
+    map = stored_map(directory, refetch=refetch)
     if map is None and identity.read(directory).get(identity.STATE) == disks.NEW:
         return True  # it has never taken part in a cluster
     while not stop.is_set():
         config, known = settings(), addresses.read(directory)
         now = relocation.addresses_of(config.nodes)
-        if not (awaited := relocation.awaited(name, now, known, map)):
+        if not (awaited := relocation.peers_to_await(name, now, known, map)):
             if (map or known.used) and not relocation.unchanged(now, known, map):
                 logger.warning("all nodes have new addresses", advice=_IF_A_COPY)
             return True
@@ -113,7 +113,7 @@ def explained(
     config: ClusterConfig,
     name: str,
     directory: Path,
-    map: Map | None,
+    map: ClusterMap | None,
     awaited: Sequence[str],
 ) -> str:
     """Say why a node waits, with the command for a move and the command for a copy."""
@@ -162,9 +162,9 @@ async def until_missed_change(node: Node) -> bool:
     It never returns if the node catches up with the cluster map and keeps its address.  A later
     change waits for the operator's restart.
     """
-    census = node.agent_host.agent.census
+    liveness = node.agent_host.agent.liveness
     while not await has_saved_new_address(node):
-        report = census.reports.get(census.coordinator() or "")
+        report = liveness.reports.get(liveness.coordinator() or "")
         is_current = report is not None and report.epoch <= node.config.epoch
         if (is_current or not node.config.epoch) and not _has_new_address(node):
             await asyncio.Event().wait()
@@ -179,7 +179,7 @@ async def has_saved_new_address(node: Node) -> bool:
             break
         with contextlib.suppress(OSError, RingleaderError):
             saved = await asyncio.to_thread(
-                at_start, node.admission.written, node.name, node.directory
+                config_at_start, node.admission.written, node.name, node.directory
             )
             if _address(saved.node(node.name)) != _address(node.own):
                 return True

@@ -24,8 +24,8 @@ from ringleader.runtime.groups import rejoin
 from ringleader.runtime.groups.rejoin import QuorumRejoin, Rejoin, TwoReplicaRejoin
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.membership.map import map_file
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Map, title
-from ringleader.runtime.membership.map.effective import at_start, last_map
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, title
+from ringleader.runtime.membership.map.effective import config_at_start, stored_map
 from ringleader.runtime.membership.map.interfaces import AgentState
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.registry import ReplicaRegistry
@@ -58,7 +58,7 @@ class Admission:
         is_new: bool,
     ) -> None:
         self.written = written
-        self.config = config = at_start(written, name, directory, refetch=refetch)
+        self.config = config = config_at_start(written, name, directory, refetch=refetch)
         self.name = name
         self.directory = directory
         self.logger = logger
@@ -77,7 +77,7 @@ class Admission:
         self.lock_membership.incarnation = self.refetch.incarnation
         if self.refetch.moves_log and MAP_GROUP in self.refetch.shards:
             map_file.write(
-                directory, AgentState(last_map(directory, refetch=True))
+                directory, AgentState(stored_map(directory, refetch=True))
             )  # the lives end first
         if (aside := self.refetch.move_log_aside()) is not None:
             logger.warning("moved the old log aside", kept=str(aside))
@@ -117,7 +117,7 @@ class Admission:
         self._take_part(self.specs.values())
         self._follow_disks()
 
-    def use(self, map: Map, config: ClusterConfig) -> None:
+    def use(self, map: ClusterMap, config: ClusterConfig) -> None:
         """Follow the cluster map."""
         self.config = config
         groups = [*config.layout.shards, *([config.cell] if config.cell else [])]
@@ -331,7 +331,7 @@ class Admission:
         if self._has_outgrown_file:
             return
         try:
-            is_new = self._groups.locks.found(self.refetch)
+            is_new = self._groups.locks.bootstrap(self.refetch)
         except (OSError, RingleaderError) as error:
             self.say("cannot record the lock service", self.name, str(error))
             return

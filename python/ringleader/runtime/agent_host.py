@@ -24,8 +24,18 @@ from ringleader.runtime.config.cluster import ClusterConfig, Tls
 from ringleader.runtime.datadir import addresses, disks, identity, level, prior_cluster
 from ringleader.runtime.membership.agent import Agent
 from ringleader.runtime.membership.map import bootstrap, map_file, relocation
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Group, Map, Replica
-from ringleader.runtime.membership.map.effective import ADDRESS, effective, is_outgrown, overruled
+from ringleader.runtime.membership.map.cluster_map import (
+    MAP_GROUP,
+    ClusterMap,
+    GroupDescriptor,
+    ReplicaDescriptor,
+)
+from ringleader.runtime.membership.map.effective import (
+    ADDRESS,
+    differs_from_file,
+    effective,
+    ignored_settings,
+)
 from ringleader.runtime.membership.map.interfaces import AgentState, LocalReplica
 from ringleader.runtime.membership.moves import messages
 from ringleader.runtime.membership.planner import admin_key
@@ -57,7 +67,7 @@ class AgentHost:
         self,
         part: Admission,
         groups: ReplicaRegistry,
-        on_map: Callable[[Map, ClusterConfig], None],
+        on_map: Callable[[ClusterMap, ClusterConfig], None],
         wake: Callable[[], None],
         node_state: Callable[[], NodeState],
     ) -> None:
@@ -74,7 +84,7 @@ class AgentHost:
         self._on_map = on_map
         self._wake = wake
         self._born = groups.config.identity()
-        self._founders = bootstrap.founders(self._born)
+        self._initial_members = bootstrap.initial_members(self._born)
         self._boot = secrets.randbits(63)
         self._saving: asyncio.Task[None] | None = None
         self._is_closed = self._is_work_due = self._has_drafted = self._has_advised = False
@@ -86,11 +96,13 @@ class AgentHost:
         found = map_file.read(part.directory)
         part.has_adopted_map = found is not None
         #: If all nodes have new addresses at this start: those that the map had for them.
-        self._former = relocation.all_former(groups.config.nodes, found.map if found else None)
+        self._former = relocation.former_addresses(
+            groups.config.nodes, found.map if found else None
+        )
         election_s = groups.config.election_ms / 1000
         own = groups.config.node(self.name)
         address = {key: getattr(own, key) for key in ADDRESS}
-        setup = messages.Setup(address, groups.config.limits.patience_ms)
+        setup = messages.NodeSetup(address, groups.config.limits.patience_ms)
         self._tls = groups.config.tls
         self._key_lock = threading.Lock()
         self.agent = Agent(
@@ -161,7 +173,7 @@ class AgentHost:
 
     def advise(self, written: ClusterConfig) -> None:
         """Log what a cluster file says in vain."""
-        for words in overruled(written, self.agent.map) if self.agent.map else ():
+        for words in ignored_settings(written, self.agent.map) if self.agent.map else ():
             self._part.logger.warning("the cluster map overrules the cluster file", advice=words)
 
     @property
@@ -171,8 +183,10 @@ class AgentHost:
     def _adopt_map(self) -> bool:
         part, map = self._part, self.agent.map
         # Before a disk votes in the map group, those who would know an earlier one have their say.
-        heard = sum(name == self.name or self._peers.connected(name) for name in self._founders)
-        is_heard = map or (part.has_tried_all and 2 * heard > len(self._founders))
+        heard = sum(
+            name == self.name or self._peers.connected(name) for name in self._initial_members
+        )
+        is_heard = map or (part.has_tried_all and 2 * heard > len(self._initial_members))
         # A lost node keeps the map for --refetch: its cluster file may know no other replicas.
         is_lost = part.disks.state == disks.LOST and map and map.has(self.name, self._disk)
         if (
@@ -185,8 +199,8 @@ class AgentHost:
         held = {
             number: LocalReplica(0, part.specs[number].replicas) for number in self._groups.running
         }
-        if not part.has_lost and self.name in self._founders:
-            held[MAP_GROUP] = LocalReplica(0, self._founders)
+        if not part.has_lost and self.name in self._initial_members:
+            held[MAP_GROUP] = LocalReplica(0, self._initial_members)
         try:
             map_file.write(part.directory, AgentState(map, held))
         except OSError as error:
@@ -197,7 +211,7 @@ class AgentHost:
         self.start()
         return True
 
-    def _resume(self, map: Map) -> None:
+    def _resume(self, map: ClusterMap) -> None:
         """After a lost disk, the groups that have no other replica begin empty.
 
         Only a map with the new disk tells which: an older one may lack replicas that came since.
@@ -214,18 +228,18 @@ class AgentHost:
         if is_saved:
             self._part.join()
 
-    def _begin_empty(self, group: Group) -> None:
+    def _begin_empty(self, group: GroupDescriptor) -> None:
         replicas, number, (only,) = self.agent.replicas, group.number, group.replicas
 
         def bear() -> None:
             state = StoreState(generation=group.generation, slots=group.slots)
-            keep = partial(replicas.keep, number, only.life, self._wake)
+            keep = partial(replicas.keep, number, only.replica_id, self._wake)
             self.prepare_split(number).finish(state, [only.member], keep)
 
         if group.generation:  # an empty log would begin with the slots from before the split
             replicas.reserve(number, bear)
         else:
-            replicas.hold(number, only.life, (only.member,))
+            replicas.hold(number, only.replica_id, (only.member,))
 
     def _found(self) -> None:
         own = self._part.disks
@@ -234,16 +248,20 @@ class AgentHost:
             seen = {name: id for name, id in own.seen.items() if id != disks.UNKNOWN}
             key = self.make_admin_key()
             ids = seen | {self.name: own.id}
-            self.agent.found(bootstrap.draft(self._part.written, ids, key, self.active_level()))
-        if len(self._founders) == 2 and MAP_GROUP not in self.agent.replicas.held:
+            self.agent.bootstrap(
+                bootstrap.initial_map(self._part.written, ids, key, self.active_level())
+            )
+        if len(self._initial_members) == 2 and MAP_GROUP not in self.agent.replicas.held:
             # If one of two founders lost its disk this early, the other founds the map alone.
-            for name in set(self._founders) - {self.name}:
-                self.send(name, messages.encode(messages.Lost(MAP_GROUP, 0)))
+            for name in set(self._initial_members) - {self.name}:
+                self.send(name, messages.encode(messages.ReplicaLost(MAP_GROUP, 0)))
 
-    def _describe(self, map: Map) -> None:
+    def _describe(self, map: ClusterMap) -> None:
         """Tell the coordinator where the map differs from this node."""
         part, node, own = self._part, map.nodes[self.name], self._groups.config.node(self.name)
-        edits = {k: getattr(own, k) for k in node.filed if getattr(own, k) != getattr(node, k)}
+        edits = {
+            k: getattr(own, k) for k in node.file_fields if getattr(own, k) != getattr(node, k)
+        }
         moved = relocation.new_values(self._overrides, map, self.name)
         edits = {key: value for key, value in edits.items() if key not in moved}
         cell = None if CELL_GROUP in map.groups else part.wanted_cell()
@@ -262,7 +280,7 @@ class AgentHost:
             if moved:
                 self.agent.submit(SetNode(self.name, **moved), self._described)
 
-    def _absent_at_former_addresses(self, map: Map) -> list[Describe]:
+    def _absent_at_former_addresses(self, map: ClusterMap) -> list[Describe]:
         """Describe the nodes that have moved with all others, but are not there to say so.
 
         This may be a copy of a cluster, and then its map must not keep an address of the original.
@@ -272,13 +290,15 @@ class AgentHost:
             for name, address in self._former.items()
             if (it := map.nodes.get(name)) and (it.host, it.peer_port) == address
         }
-        census, wishes = self.agent.census, list[Describe]()
-        report = census.reports.get(census.coordinator() or "") if self._former else None
+        liveness, wishes = self.agent.liveness, list[Describe]()
+        report = liveness.reports.get(liveness.coordinator() or "") if self._former else None
         if report is None or report.epoch > map.epoch:
             return wishes  # an older map may have other disk ids
         for name in sorted(self._former.keys() - {self.name}):
             node, now = map.nodes[name], self._groups.config.node(name)
-            edits = {k: getattr(now, k) for k in node.filed if getattr(now, k) != getattr(node, k)}
+            edits = {
+                k: getattr(now, k) for k in node.file_fields if getattr(now, k) != getattr(node, k)
+            }
             if edits and name not in self._overrides and not self._peers.connected(name):
                 wishes.append(Describe(name, node.disk, node.knows, edits))
         return wishes
@@ -287,27 +307,29 @@ class AgentHost:
         if reply.outcome == "refused":
             self._part.say("the cluster map refuses this node's settings", self.name, reply.reason)
 
-    def _join_cell(self, map: Map) -> None:
+    def _join_cell(self, map: ClusterMap) -> None:
         """Begin this node's replica of a new cell.  One that it may have had before is lost."""
-        lock_membership, founders = self._part.lock_membership, map.head.cell_founders
-        if not lock_membership.is_bootstrapped and lock_membership.replicas == sorted(founders):
+        lock_membership, initial_members = self._part.lock_membership, map.head.cell_initial_members
+        if not lock_membership.is_bootstrapped and lock_membership.replicas == sorted(
+            initial_members
+        ):
             with contextlib.suppress(OSError, RingleaderError):  # the map is a record, too
                 lock_membership.bootstrap()
                 self._peers.announce()
                 self.log("the lock service begins", nodes=",".join(lock_membership.replicas))
-        is_founder = Replica(self.name) in map.groups[CELL_GROUP].replicas
+        is_initial_member = ReplicaDescriptor(self.name) in map.groups[CELL_GROUP].replicas
         may_have_voted = lock_membership.may_have_voted or self._part.has_lost
-        if is_founder and self._part.has_adopted_map and not may_have_voted:
-            self.agent.replicas.hold(CELL_GROUP, 0, founders)
+        if is_initial_member and self._part.has_adopted_map and not may_have_voted:
+            self.agent.replicas.hold(CELL_GROUP, 0, initial_members)
 
-    def _follow_refetch(self, map: Map) -> None:
+    def _follow_refetch(self, map: ClusterMap) -> None:
         """A replica is back when the map names its life, and it has all that was committed."""
         if not self._part.refetch.shards:
             return
         left = {n for n, group in map.groups.items() if self.name in group.nodes} - self._fetched
         for number in left & self._groups.running.keys():
-            life = self.agent.replicas.held[number].life
-            if Replica(self.name, life) in map.groups[number].replicas:
+            replica_id = self.agent.replicas.held[number].replica_id
+            if ReplicaDescriptor(self.name, replica_id) in map.groups[number].replicas:
                 self._groups.running[number].when_current(partial(self._fetched.add, number))
         self._part.still_fetches(left, is_paused=map.policy.paused)
 
@@ -319,11 +341,11 @@ class AgentHost:
     def active_level(self) -> int:
         return self._peers.level.active
 
-    def use_map(self, map: Map) -> None:
+    def use_map(self, map: ClusterMap) -> None:
         if not map.has(self.name, self._disk):
             return  # it stops as soon as that is saved
         part = self._part
-        has_grown = not self._is_outgrown and is_outgrown(part.written, map)
+        has_grown = not self._is_outgrown and differs_from_file(part.written, map)
         if has_grown or not self._has_advised:
             self._has_advised = True
             self._is_outgrown |= has_grown
@@ -377,12 +399,12 @@ class AgentHost:
         self._leave_mark(state.map)
         map_file.write(self._part.directory, state)
         if state.map and self._overrides:
-            self._overrides = relocation.in_force(self._overrides, state.map)
+            self._overrides = relocation.active_overrides(self._overrides, state.map)
             addresses.update(self._part.directory, overrides=self._overrides)
         self._write_key(state.map)
 
-    def _leave_mark(self, map: Map | None) -> None:
-        if map is not None and is_outgrown(self._part.written, map):
+    def _leave_mark(self, map: ClusterMap | None) -> None:
+        if map is not None and differs_from_file(self._part.written, map):
             with contextlib.suppress(OSError):  # the directory may be all that it can write to
                 prior_cluster.write_marker(self._part.directory, self._born.cluster_id)
 
@@ -392,7 +414,7 @@ class AgentHost:
         if self._part.has_adopted_map:
             self._write_key(self.agent.map)
 
-    def _write_key(self, map: Map | None) -> None:
+    def _write_key(self, map: ClusterMap | None) -> None:
         if map is not None and admin_key.has_secrets(map):
             config = self._groups.config
             nodes = sorted(config.nodes, key=lambda node: node.name != self.name)

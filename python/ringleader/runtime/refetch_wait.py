@@ -29,7 +29,7 @@ from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
-from ringleader.runtime.membership.map.effective import at_start, last_map, spec_of
+from ringleader.runtime.membership.map.effective import config_at_start, layout_of, stored_map
 from ringleader.runtime.monitor.health import HealthServer, LocalNodeStatus, LocksStatus
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.metrics import Metrics
@@ -56,16 +56,16 @@ class RefetchWaiter:
     """A node that only listens to its peers.  Arguments and errors are those of `Node`."""
 
     def __init__(self, written: ClusterConfig, name: str, directory: Path) -> None:
-        self.config = config = at_start(written, name, directory, refetch=True)
+        self.config = config = config_at_start(written, name, directory, refetch=True)
         self.own = config.node(name)
         self.started_s = time.time()
         config.check_identity(directory, name)
         self.lock_membership = LockMembership.of(written, directory)
-        map = last_map(directory, refetch=True)
+        map = stored_map(directory, refetch=True)
         has_cell = map or self.lock_membership.is_bootstrapped
         self.groups = config.groups_of(name) if has_cell else config.layout.of(name)
         #: It gives out the new lives.
-        self._map_group = [spec_of(map.groups[MAP_GROUP])] if map else []
+        self._map_group = [layout_of(map.groups[MAP_GROUP])] if map else []
         self.has_log = any((directory / "log").glob("*.log"))
         self._has_begun = bool(Refetch(directory, starts_over=True).shards)
         #: The shards that each connected peer leads.
@@ -170,7 +170,7 @@ async def wait(
     config: ClusterConfig, name: str, directory: Path, logger: Logger, stop: asyncio.Event
 ) -> bool:
     """Wait until the node may refetch.  Returns False if `stop` came first.  Raises as `Node`."""
-    groups = at_start(config, name, directory, refetch=True).groups_of(name)
+    groups = config_at_start(config, name, directory, refetch=True).groups_of(name)
     if any(len(group.replicas) < 2 for group in groups):
         return True  # `Node` refuses, and says why
     waiter = RefetchWaiter(config, name, directory)

@@ -91,7 +91,11 @@ class ReplicaRegistry:
         return cell if cell and number == CELL_GROUP else ShardLayout(number, range(0), (), {})
 
     def begin(
-        self, number: int, members: Sequence[str], life: int = 0, given: StateMachine | None = None
+        self,
+        number: int,
+        members: Sequence[str],
+        replica_id: int = 0,
+        given: StateMachine | None = None,
     ) -> Replica:
         """Start a replica, unless it runs.  `members` is its group until the log says otherwise.
         Only the map's machine is `given`."""
@@ -104,7 +108,7 @@ class ReplicaRegistry:
         )
         driver = make_driver(
             self.config,
-            member(self.peers.name, life),
+            member(self.peers.name, replica_id),
             self.spec(number),
             members,
             self.wal.group(number),
@@ -144,10 +148,14 @@ class ReplicaRegistry:
         return Store(lambda: level.active, reply_bytes_max, self._pacer.has_time)
 
     def run(
-        self, group: int, life: int, founders: Sequence[str], machine: StateMachine | None
+        self,
+        group: int,
+        replica_id: int,
+        initial_members: Sequence[str],
+        machine: StateMachine | None,
     ) -> Driver:
         """As `elastic.host.LockService.begin`."""
-        return self.begin(group, founders, life, machine).driver
+        return self.begin(group, initial_members, replica_id, machine).driver
 
     def prepare_split(self, group: int) -> SplitLog:
         """As in `elastic.host.LockService`."""

@@ -15,7 +15,7 @@ from ringleader.consensus.repair import LossNotice
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups.repair import PERIOD_MS, RepairMonitor
 from ringleader.runtime.membership.inspector import Inspector
-from ringleader.runtime.membership.map import cluster_map as maps
+from ringleader.runtime.membership.map import cluster_map
 from ringleader.runtime.monitor import state
 
 pytestmark = pytest.mark.parametrize("family", [raft, paxos], ids=["raft", "paxos"])
@@ -66,8 +66,11 @@ def test_a_replica_is_logged_and_not_up_to_date_until_it_is_repaired(
 
 def faults_of_target(driver: Any) -> dict[int, state.Fault]:
     """Return what node c reports while the map has its replica only as the target of a move."""
-    a, b, c = map(maps.Replica, "abc")
-    moving = replace(maps.EMPTY, groups={0: maps.Group(0, (a, b), move=maps.Move(a, c))})
+    a, b, c = map(cluster_map.ReplicaDescriptor, "abc")
+    moving = replace(
+        cluster_map.EMPTY,
+        groups={0: cluster_map.GroupDescriptor(0, (a, b), move=cluster_map.Move(a, c))},
+    )
     return Inspector("c").look({0: driver}, moving, (), 0).faults
 
 

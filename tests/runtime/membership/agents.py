@@ -17,18 +17,18 @@ from ringleader.runtime.datadir.replica_ids import member, node_of
 from ringleader.runtime.membership.agent import PERIOD_S, Agent
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
-    Group,
-    Head,
-    Map,
-    Node,
+    ClusterMap,
+    GroupDescriptor,
+    MapHeader,
+    NodeDescriptor,
     Policy,
-    Replica,
+    ReplicaDescriptor,
 )
 from ringleader.runtime.membership.map.interfaces import AgentState, LocalReplica
 from ringleader.runtime.membership.moves import messages
 from ringleader.runtime.membership.moves.leader import leads
 from ringleader.runtime.membership.planner import requests
-from ringleader.runtime.membership.report import Status
+from ringleader.runtime.membership.report import ClusterStatus
 from ringleader.runtime.monitor.state import NodeState
 from ringleader.storage.memory import MemoryStorage
 
@@ -68,13 +68,13 @@ class AgentEnvironment:
         self.agent = Agent(
             self, self.kept, boot=self.boot, election_s=5 * PERIOD_S, node_state=lambda: self.state
         )
-        self.agent.member._send = self.overhear
+        self.agent.executor._send = self.overhear
         self.agent.start()
         self.world.up[self.name] = self
         return self
 
     def overhear(self, node, message):
-        if isinstance(message, messages.Seen):
+        if isinstance(message, messages.MoveOrderReply):
             self.world.steps[message.group] = message.step
         self.agent._send(node, message)
 
@@ -104,7 +104,7 @@ class AgentEnvironment:
         self.kept = kept
         done()
 
-    def start_replica(self, group, life, founders, machine):
+    def start_replica(self, group, replica_id, initial_members, machine):
         disk = self.disks.setdefault(group, MemoryStorage())
         found = disk.load()
         if self.world.consensus == "raft":
@@ -113,7 +113,9 @@ class AgentEnvironment:
             config = PaxosConfig(election_ticks=5, window=8)
             kind = partial(MultiPaxos, config=config, aside=found.aside)
         state = {key: getattr(found, key) for key in ("log", "hard_state", "snapshot", "partial")}
-        core = kind(member(self.name, life), founders, seed=next(self.world.numbers), **state)
+        core = kind(
+            member(self.name, replica_id), initial_members, seed=next(self.world.numbers), **state
+        )
 
         def send(sent):
             self.world.wire.extend((self.name, node_of(each.to), group, each) for each in sent)
@@ -151,13 +153,15 @@ class World:
         self.level = MAPPED
         self.up, self.steps, self.wire = {}, {}, deque()
         self.loses = lambda to, group, message: False
-        replicas, width = tuple(map(Replica, names)), 16384 // shards
-        groups = [Group(n, replicas, n * width, (n + 1) * width) for n in range(shards)]
-        draft = Map(Head("test"), policy=Policy(len(names))).with_nodes(*map(Node, names))
-        draft = draft.with_groups(*groups, Group(MAP_GROUP, replicas))
+        replicas, width = tuple(map(ReplicaDescriptor, names)), 16384 // shards
+        groups = [GroupDescriptor(n, replicas, n * width, (n + 1) * width) for n in range(shards)]
+        draft = ClusterMap(MapHeader("test"), policy=Policy(len(names))).with_nodes(
+            *map(NodeDescriptor, names)
+        )
+        draft = draft.with_groups(*groups, GroupDescriptor(MAP_GROUP, replicas))
         for name in names:
             kept = AgentState(None, dict.fromkeys(draft.groups, LocalReplica(0, tuple(names))))
-            AgentEnvironment(self, name, kept).start().agent.found(draft)
+            AgentEnvironment(self, name, kept).start().agent.bootstrap(draft)
         self.run(4)
         for number in range(shards):
             self.leader(number).drivers[number].propose([DATA], lambda outcome: None)
@@ -208,7 +212,9 @@ class World:
         host = next(host for name, host in self.up.items() if name in self.map.nodes)
         host.agent.admin(msgspec.msgpack.encode(requests.AdminEnvelope(request)), answers.append)
         self.until(lambda: answers)
-        return msgspec.msgpack.decode(answers[0], type=requests.AdminReply if request else Status)
+        return msgspec.msgpack.decode(
+            answers[0], type=requests.AdminReply if request else ClusterStatus
+        )
 
     def submit(self, request):
         reply = self.ask(request)
@@ -232,7 +238,9 @@ class World:
             membership = leader.drivers[number].core.membership
             assert membership.voters == membership.members == members
             holders = {name for name, host in self.up.items() if number in host.disks}
-            if holders != {*group.nodes} or any(debt.node in self.up for debt in group.debts):
+            if holders != {*group.nodes} or any(
+                former.node in self.up for former in group.pending_deletes
+            ):
                 return False
             machines = [self.up[name].drivers[number].machine for name in holders]
             if number != MAP_GROUP and any(machine.data != DATA for machine in machines):

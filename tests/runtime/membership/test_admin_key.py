@@ -14,11 +14,10 @@ from runtime.membership.agents import World
 from ringleader.errors import FormatError, RefusedError
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.parse import parse_config
-from ringleader.runtime.membership.admin_server import Door
-from ringleader.runtime.membership.map import bootstrap
-from ringleader.runtime.membership.map import cluster_map as maps
-from ringleader.runtime.membership.moves.gossip import Follower
-from ringleader.runtime.membership.moves.messages import Fetch
+from ringleader.runtime.membership.admin_server import AdminServer
+from ringleader.runtime.membership.map import bootstrap, cluster_map
+from ringleader.runtime.membership.moves.gossip import MapGossip
+from ringleader.runtime.membership.moves.messages import FetchMap
 from ringleader.runtime.membership.planner import admin_key
 from ringleader.runtime.membership.planner.requests import (
     Add,
@@ -34,8 +33,8 @@ FIRST, SECOND = b"1" * 32, b"2" * 32
 CONFIG = parse_config(
     {"name": "c", "shards": 1, "replicas": 1, "nodes": [{"name": "n1", "host": "127.0.0.1"}]}
 )
-BEFORE = replace(bootstrap.draft(CONFIG, {}, FIRST, admin_key.LEVEL), epoch=1).with_nodes(
-    maps.Node("n2", disk="02"), maps.Node("gone", disk="03")
+BEFORE = replace(bootstrap.initial_map(CONFIG, {}, FIRST, admin_key.LEVEL), epoch=1).with_nodes(
+    cluster_map.NodeDescriptor("n2", disk="02"), cluster_map.NodeDescriptor("gone", disk="03")
 )
 AFTER = admin_key.after_removals(
     BEFORE,
@@ -44,7 +43,7 @@ AFTER = admin_key.after_removals(
         epoch=2,
         nodes={name: BEFORE.nodes[name] for name in ("n1", "n2")},
         removed={"gone": "03"},
-        invitations={"n3": maps.Invitation(maps.Node("n3"), b"invited", 1)},
+        invitations={"n3": cluster_map.Invitation(cluster_map.NodeDescriptor("n3"), b"invited", 1)},
     ),
     lambda: SECOND,
 )
@@ -92,13 +91,13 @@ def test_the_key_changes_only_after_the_upgrade_and_then_for_earlier_removals() 
     assert world.map.head.rotations == 1
 
 
-def opened(map: maps.Map, name: str = "n1", disk: str = "01") -> tuple[Any, Any]:
+def opened(map: cluster_map.ClusterMap, name: str = "n1", disk: str = "01") -> tuple[Any, Any]:
     """Return the peers and the agent of a node that uses these maps in turn."""
     peers, agent = Mock(connected=lambda name: False), Mock()
     peers.name, peers.disks.id = name, bytes.fromhex(disk)
-    door = Door(peers, agent, None, bytes, Mock())
-    door.use(BEFORE, CONFIG)
-    door.use(map, CONFIG)
+    server = AdminServer(peers, agent, None, bytes, Mock())
+    server.use(BEFORE, CONFIG)
+    server.use(map, CONFIG)
     return peers, agent
 
 
@@ -145,7 +144,7 @@ def swap(peers: Any, names: set[str] | None = None, **fields: Any) -> bytes:
 )
 def test_only_a_member_is_sent_the_secrets(sender: dict[str, Any], is_member: bool) -> None:
     sent = swap(opened(AFTER)[0], epoch=1, **sender)
-    assert maps.decode(sent).removed == AFTER.removed
+    assert cluster_map.decode(sent).removed == AFTER.removed
     assert (SECOND in sent, b"invited" in sent) == (is_member, is_member)
 
 
@@ -160,7 +159,7 @@ def test_a_certificate_gets_only_the_map_of_its_own_name() -> None:
 )
 def test_the_map_of_a_removed_node_is_ignored(sender: dict[str, str], is_taken: bool) -> None:
     peers, agent = opened(AFTER)
-    swap(peers, epoch=9, map=maps.encode(replace(AFTER, epoch=9)), **sender)
+    swap(peers, epoch=9, map=cluster_map.encode(replace(AFTER, epoch=9)), **sender)
     assert agent.adopt.called == is_taken
 
 
@@ -168,10 +167,10 @@ def test_a_map_without_its_secrets_reaches_no_member() -> None:
     shown = admin_key.without_secrets(AFTER)
     for name, disk in (("n2", "02"), ("gone", "03")):
         peers, agent = opened(BEFORE, name, disk)
-        swap(peers, epoch=2, map=maps.encode(shown), name="n1", disk="01")
+        swap(peers, epoch=2, map=cluster_map.encode(shown), name="n1", disk="01")
         assert agent.adopt.called == (name == "gone")
     send = Mock()
-    Follower(shown, send, Mock()).serve("n2", Fetch(1))
+    MapGossip(shown, send, Mock()).send_update("n2", FetchMap(1))
     assert not send.called
 
 
@@ -195,5 +194,5 @@ def test_a_command_waits_for_its_node_to_write_the_new_key(
 
 def test_the_stored_form_of_a_rotated_key_never_changes() -> None:
     stored = b"\x01\x84\xa4name\xa1c\xa9admin_key\xc4\x011\xabrotated_key\xc4\x012\xa9rotations\x03"
-    head = maps.decoded_as(stored, maps.Head)
-    assert (head.admin_key, head.key, maps.encode(head)) == (b"1", b"2", stored)
+    head = cluster_map.decoded_as(stored, cluster_map.MapHeader)
+    assert (head.admin_key, head.key, cluster_map.encode(head)) == (b"1", b"2", stored)

@@ -13,18 +13,18 @@ from runtime.membership.agents import disk_of
 from ringleader import placement
 from ringleader.errors import FormatError
 from ringleader.runtime.config.layout import Layout
-from ringleader.runtime.membership.map import cluster_map as maps
+from ringleader.runtime.membership.map import cluster_map
 from ringleader.runtime.membership.map.changes import difference
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
-    Group,
-    Head,
-    Map,
-    Node,
+    ClusterMap,
+    GroupDescriptor,
+    MapHeader,
+    NodeDescriptor,
     Policy,
-    Replica,
+    ReplicaDescriptor,
 )
-from ringleader.runtime.membership.map.machine import Machine
+from ringleader.runtime.membership.map.machine import MapMachine
 from ringleader.runtime.membership.planner import goal, jobs
 from ringleader.runtime.membership.planner import requests as ask
 from ringleader.runtime.membership.planner.decide import INVITATION_MS, AdminRequestRefused, decide
@@ -38,16 +38,20 @@ class Cluster:
     """Nodes n1, n2, ... in these zones.  Every change passes through the map's machine."""
 
     def __init__(self, zones="abc", shards=12, replicas=3):
-        nodes = [Node(f"n{n}", "eu", zone, f"n{n}", 1, 2, 3) for n, zone in enumerate(zones, 1)]
+        nodes = [
+            NodeDescriptor(f"n{n}", "eu", zone, f"n{n}", 1, 2, 3) for n, zone in enumerate(zones, 1)
+        ]
         given = [placement.Node(n.name, n.weight, n.dc, n.zone) for n in nodes]
         groups = [
-            Group(s.number, tuple(map(Replica, s.replicas)), s.slots.start, s.slots.stop)
+            GroupDescriptor(
+                s.number, tuple(map(ReplicaDescriptor, s.replicas)), s.slots.start, s.slots.stop
+            )
             for s in Layout.of_nodes(given, shards, replicas).shards
         ]
-        self.machine, self.now, self.down, self.moved = Machine(), 1, {}, []
+        self.machine, self.now, self.down, self.moved = MapMachine(), 1, {}, []
         self.sizes = dict.fromkeys(range(shards), 1000)
-        first = Map(Head("test"), policy=Policy(replicas)).with_nodes(*nodes)
-        self.commit(first.with_groups(*groups, Group(MAP_GROUP, groups[0].replicas)))
+        first = ClusterMap(MapHeader("test"), policy=Policy(replicas)).with_nodes(*nodes)
+        self.commit(first.with_groups(*groups, GroupDescriptor(MAP_GROUP, groups[0].replicas)))
         self.run()
 
     map = property(lambda self: self.machine.map)
@@ -55,7 +59,7 @@ class Cluster:
 
     def commit(self, new):
         if new != self.map:
-            assert self.machine.execute(maps.encode(difference(self.map, new)))
+            assert self.machine.execute(cluster_map.encode(difference(self.map, new)))
 
     def submit(self, request):
         decision = finish(decide(self.map, request, self.observed))
@@ -78,7 +82,7 @@ class Cluster:
         self.commit(finish(reconcile(self.map, self.observed)))
         for number, source, target in goal.next_moves(self.map, self.observed):
             assert target not in self.down
-            self.commit(self.map.begin(number, source, target, self.now))
+            self.commit(self.map.with_new_move(number, source, target, self.now))
         for side in ("source", "target"):
             busy = Counter(r.node for _, move in self.map.moves() if (r := getattr(move, side)))
             assert max(busy.values(), default=0) <= self.map.policy.moves
@@ -86,14 +90,14 @@ class Cluster:
     def step(self, too_late=False):
         for group, move in list(self.map.moves()):
             if move.undo and not too_late:
-                self.commit(self.map.undone(group.number))
+                self.commit(self.map.with_move_undone(group.number))
             elif not move.target or move.target.node not in self.down:
-                self.commit(self.map.routed(group.number))
+                self.commit(self.map.with_move_routed(group.number))
                 self.moved.append((group.number, move.target.node if move.target else ""))
         for group in self.map.groups.values():
-            for debt in group.debts:
-                if debt.node not in self.down:
-                    self.commit(self.map.deleted(group.number, debt))
+            for former in group.pending_deletes:
+                if former.node not in self.down:
+                    self.commit(self.map.without_pending_delete(group.number, former))
         self.begin()
 
     def run(self):
@@ -147,7 +151,7 @@ def test_the_new_node_takes_exactly_the_replicas_of_a_dead_one():
     cluster.run()
     assert sorted(cluster.moved) == [(number, "n9") for number in (*held, MAP_GROUP)]
     assert "n2" in cluster.map.removed
-    assert not any(group.debts for group in cluster.map.groups.values())
+    assert not any(group.pending_deletes for group in cluster.map.groups.values())
 
 
 def test_repair_waits_for_its_time_and_for_the_end_of_a_drain():
@@ -274,7 +278,9 @@ def wander(seed):
     cluster.run()
     assert not jobs.running(cluster.map)
     assert not any(node.leaving for node in cluster.map.nodes.values())
-    assert not any(g.goal or g.move or g.debts or g.job for g in cluster.map.groups.values())
+    assert not any(
+        g.goal or g.move or g.pending_deletes or g.job for g in cluster.map.groups.values()
+    )
     plan = cluster.submit(ask.Rebalance())
     cluster.run()
     assert sorted(cluster.moved) == sorted((move.group, move.target) for move in plan.moves)
@@ -289,19 +295,19 @@ def test_any_requests_come_to_an_end(seed):
 
 def test_a_change_from_an_old_map_is_void():
     cluster = Cluster("aabc")
-    late = difference(cluster.map, cluster.map.with_nodes(Node("n9")))
+    late = difference(cluster.map, cluster.map.with_nodes(NodeDescriptor("n9")))
     cluster.submit(ask.Pause())
-    assert not cluster.machine.execute(maps.encode(late))
+    assert not cluster.machine.execute(cluster_map.encode(late))
     assert "n9" not in cluster.map.nodes
 
 
 def test_a_stored_change_still_reads():
     data = (Path(__file__).parents[2] / "vectors/map-change-1.bin").read_bytes()
-    machine = Machine()
+    machine = MapMachine()
     assert machine.execute(data)
-    assert machine.map.routed(0).groups[0].replicas == (Replica("b", 1),)
+    assert machine.map.with_move_routed(0).groups[0].replicas == (ReplicaDescriptor("b", 1),)
     assert machine.map.policy == Policy({"eu": 1}, (), 0, 10**6, 2, 1800, "auto", False, 0)
-    assert maps.encode(difference(maps.EMPTY, machine.map)) == data
+    assert cluster_map.encode(difference(cluster_map.EMPTY, machine.map)) == data
 
 
 def test_damaged_bytes_give_a_valid_map_or_none():
@@ -309,17 +315,17 @@ def test_damaged_bytes_give_a_valid_map_or_none():
     old = cluster.map
     cluster.submit(ask.Remove("n1"))
     cluster.begin()
-    assert maps.decode(maps.encode(cluster.map)) == cluster.map
+    assert cluster_map.decode(cluster_map.encode(cluster.map)) == cluster.map
     for what in [cluster.map, difference(old, cluster.map)] * 1000:
-        data = bytearray(maps.encode(what))
+        data = bytearray(cluster_map.encode(what))
         data[rng.randrange(len(data))] = rng.randrange(256)
         with contextlib.suppress(FormatError):
-            maps.decode(bytes(data))
-        machine = Machine(old)
+            cluster_map.decode(bytes(data))
+        machine = MapMachine(old)
         assert machine.execute(bytes(data)) == (machine.map is not old)
-        maps.check(machine.map)
+        cluster_map.check(machine.map)
     with pytest.raises(FormatError, match="not listed"):
-        maps.check(msgspec.structs.replace(old, nodes={}))
+        cluster_map.check(msgspec.structs.replace(old, nodes={}))
 
 
 def notes(cluster, request, **observed):

@@ -15,12 +15,16 @@ from msgspec.structs import replace
 from ringleader.errors import FormatError, RefusedError
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.parse import parse_config
-from ringleader.runtime.datadir.replica_ids import LIFE_MAX
+from ringleader.runtime.datadir.replica_ids import REPLICA_ID_MAX
 from ringleader.runtime.membership import joining
-from ringleader.runtime.membership.admin_server import Door
-from ringleader.runtime.membership.joining import Application, Denial, Terms, Welcome
-from ringleader.runtime.membership.map import bootstrap
-from ringleader.runtime.membership.map import cluster_map as maps
+from ringleader.runtime.membership.admin_server import AdminServer
+from ringleader.runtime.membership.joining import (
+    JoinAccepted,
+    JoinApplication,
+    JoinDenied,
+    JoinTerms,
+)
+from ringleader.runtime.membership.map import bootstrap, cluster_map
 from ringleader.runtime.membership.map.effective import effective
 from ringleader.runtime.membership.planner import decide, goal
 from ringleader.runtime.membership.planner.requests import Add, AdminRequest
@@ -32,11 +36,11 @@ CONFIG = parse_config(
 PORTS = {"port": 1, "peer_port": 2, "http_port": 3}
 
 
-def granted(map: maps.Map, request: AdminRequest) -> maps.Map:
+def granted(map: cluster_map.ClusterMap, request: AdminRequest) -> cluster_map.ClusterMap:
     return goal.finish(decide.decide(map, request, goal.Observations(0, {}, {}))).map
 
 
-MAP = granted(replace(bootstrap.draft(CONFIG, {}, b"key"), epoch=1), Add("n2", b"secret"))
+MAP = granted(replace(bootstrap.initial_map(CONFIG, {}, b"key"), epoch=1), Add("n2", b"secret"))
 
 
 def damaged(data: bytes) -> Iterator[bytes]:
@@ -51,8 +55,8 @@ def damaged(data: bytes) -> Iterator[bytes]:
 @pytest.mark.parametrize(
     ("purpose", "whole"),
     [
-        ("join", Application(bytes(32), "127.0.0.2", PORTS, 4)),
-        ("map", {"epoch": 1, "map": maps.encode(MAP)}),
+        ("join", JoinApplication(bytes(32), "127.0.0.2", PORTS, 4)),
+        ("map", {"epoch": 1, "map": cluster_map.encode(MAP)}),
     ],
 )
 def test_a_request_is_refused_or_gives_a_map_that_nodes_can_use(
@@ -62,16 +66,18 @@ def test_a_request_is_refused_or_gives_a_map_that_nodes_can_use(
     peers.name, peers.disks = "n1", None
     agent.adopt = found.append
     agent.submit = lambda request, done: found.append(granted(MAP, request))
-    Door(peers, agent, None, bytes, Mock()).use(MAP, CONFIG)
+    AdminServer(peers, agent, None, bytes, Mock()).use(MAP, CONFIG)
     for request in damaged(encode(whole)):
         with contextlib.suppress(FormatError, decide.AdminRequestRefused):
             peers.rpc_handlers[purpose].serve(Mock(key=b"secret", names=None), request)
     assert 0 < len(found) < 600
     for map in found:
-        effective(CONFIG, maps.decode(maps.encode(map)))
+        effective(CONFIG, cluster_map.decode(cluster_map.encode(map)))
 
 
-@pytest.mark.parametrize("whole", [Terms("n2", "h", PORTS, False), Welcome(b"m", b"s"), Denial("")])
+@pytest.mark.parametrize(
+    "whole", [JoinTerms("n2", "h", PORTS, False), JoinAccepted(b"m", b"s"), JoinDenied("")]
+)
 def test_an_answer_raises_nothing_but_format_errors(whole: object) -> None:
     for answer in damaged(encode(whole)):
         with contextlib.suppress(FormatError):
@@ -88,6 +94,8 @@ def test_a_damaged_key_file_is_refused(tmp_path: Path) -> None:
 
 
 def test_no_map_has_a_life_that_does_not_fit_on_the_wire() -> None:
-    group = replace(MAP.groups[0], replicas=(maps.Replica("n1", LIFE_MAX + 1),))
-    with pytest.raises(FormatError, match=f"<= {LIFE_MAX}"):
-        maps.decode(maps.encode(MAP.with_groups(group)))
+    group = replace(
+        MAP.groups[0], replicas=(cluster_map.ReplicaDescriptor("n1", REPLICA_ID_MAX + 1),)
+    )
+    with pytest.raises(FormatError, match=f"<= {REPLICA_ID_MAX}"):
+        cluster_map.decode(cluster_map.encode(MAP.with_groups(group)))

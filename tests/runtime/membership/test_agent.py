@@ -8,7 +8,7 @@ import pytest
 from runtime.membership.agents import DATA, World, disk_of
 
 from ringleader.errors import FormatError
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Step
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, MoveStep
 from ringleader.runtime.membership.moves import messages
 from ringleader.runtime.membership.planner import decide, requests
 
@@ -56,20 +56,22 @@ def test_a_single_replica_moves_grows_and_shrinks(consensus):
         assert {len(shard.replicas) for shard in world.map.shards} == {count}
 
 
-@pytest.mark.parametrize("step", [Step.MAKE, Step.LEARN, Step.CATCH_UP, Step.LEAD, Step.SWAP])
+@pytest.mark.parametrize(
+    "step", [MoveStep.MAKE, MoveStep.LEARN, MoveStep.CATCH_UP, MoveStep.LEAD, MoveStep.SWAP]
+)
 def test_a_cancel_leaves_no_learner_and_no_log(world, step):
     job = world.join("d", replaces=world.leader(0).name)
     world.until(lambda: world.step(0) == step)
     world.submit(requests.Cancel(job))
     world.settle()
-    assert ("d" in world.map.groups[0].nodes) == (step == Step.SWAP)
+    assert ("d" in world.map.groups[0].nodes) == (step == MoveStep.SWAP)
 
 
 def test_a_late_order_cannot_revive_a_move_that_was_undone(world):
     job = world.join("d", replaces="c")
-    world.until(lambda: world.step(0) == Step.CATCH_UP)
+    world.until(lambda: world.step(0) == MoveStep.CATCH_UP)
     term = world.leader(0).drivers[0].core.term
-    order = messages.Order(0, world.map.epoch, term, world.map.groups[0].move)
+    order = messages.MoveOrder(0, world.map.epoch, term, world.map.groups[0].move)
     world.submit(requests.Cancel(job))
     for _ in range(2):  # the leader remembers a later epoch; then it has a later term
         world.settle()
@@ -83,14 +85,14 @@ def test_a_late_order_cannot_revive_a_move_that_was_undone(world):
 
 def test_a_wiped_target_never_begins_its_life_again(world):
     world.join("d", replaces="c")
-    world.until(lambda: world.step(0) == Step.CATCH_UP)
+    world.until(lambda: world.step(0) == MoveStep.CATCH_UP)
     host = world.up["d"]
-    make = messages.Make(0, host.kept.held[0].life, host.boot)
+    make = messages.CreateReplica(0, host.kept.held[0].replica_id, host.boot)
     host.wipe()
     host.tell(make)
     assert not host.drivers
     world.settle()
-    assert host.kept.held[0].life > make.life
+    assert host.kept.held[0].replica_id > make.replica_id
 
 
 @pytest.mark.parametrize("names", ["abc", "ab"])
@@ -98,16 +100,16 @@ def test_lost_replicas_come_back(consensus, names):
     world = World(consensus, names, shards=4)
     world.up["a"].wipe()
     world.settle()
-    assert {held.life for held in world.up["a"].kept.held.values()} == {1}
+    assert {held.replica_id for held in world.up["a"].kept.held.values()} == {1}
 
 
 def test_a_replica_stays_until_its_group_confirms(world):
     world.loses = lambda to, group, data: (
-        group is None and isinstance(messages.decode(data), messages.Out)
+        group is None and isinstance(messages.decode(data), messages.RemovalConfirmed)
     )
     world.join("d", replaces="c")
     world.run(8)
-    assert len(world.up["c"].disks) == world.ask().nodes[2].debts == 3
+    assert len(world.up["c"].disks) == world.ask().nodes[2].pending_deletes == 3
     world.run(10)
     assert "c" in world.map.removed
     assert len(world.up["c"].disks) == 3
@@ -126,7 +128,7 @@ def test_a_dead_node_is_repaired_and_cleans_up_when_it_returns(world):
 
 def test_a_pause_halts_moves_but_not_a_drain(world):
     world.join("d", replaces="c")
-    world.until(lambda: world.step(0) == Step.CATCH_UP)
+    world.until(lambda: world.step(0) == MoveStep.CATCH_UP)
     world.submit(requests.Pause())
     world.submit(requests.Drain(drained := world.leader(0).name))
     world.run(35)
@@ -159,7 +161,7 @@ def test_a_copy_that_begins_again_and_again_is_put_off_until_the_rate_rises(worl
     track = world.leader(MAP_GROUP).agent.coordinator.progress.tracks[0]
     assert track.seen.copies == 1
     assert 0 < track.seen.copied <= track.seen.total == len(DATA)
-    world.leader(0).agent.member._work[0].copies += 3
+    world.leader(0).agent.executor._work[0].copies += 3
     world.loses = lambda to, group, message: False
     world.run(10)
     assert [move.why[:7] for move in world.ask().moves] == ["put off"]
@@ -178,8 +180,8 @@ def test_a_bug_in_planning_does_not_stop_the_map_group(world, monkeypatch):
 
 def test_the_bytes_of_a_message_stay():
     data = b"\x84\xa4type\xa4Make\xa5group\x05\xa4life\x07\xa4boot\x09"
-    assert messages.decode(data) == messages.Make(5, 7, 9)
-    assert messages.encode(messages.Make(5, 7, 9)) == data
+    assert messages.decode(data) == messages.CreateReplica(5, 7, 9)
+    assert messages.encode(messages.CreateReplica(5, 7, 9)) == data
 
 
 def test_without_a_coordinator_there_is_a_status_and_no_change(world):

@@ -6,14 +6,16 @@ from collections import Counter
 
 from ringleader import placement
 from ringleader.runtime.config.layout import Layout
-from ringleader.runtime.membership.map.cluster_map import Node
+from ringleader.runtime.membership.map.cluster_map import NodeDescriptor
 from ringleader.runtime.membership.planner.balance import finish, in_all, ordered, placed, quotas
 
 
 def cluster(rng, most):
     dcs, zones = rng.choice(["a", "ab", "abc"]), rng.choice(["x", "xy", "xyz"])
     nodes = [
-        Node(f"n{at}", rng.choice(dcs), rng.choice(zones), weight=rng.choice([1, 1, 1, 2, 0.3, 9]))
+        NodeDescriptor(
+            f"n{at}", rng.choice(dcs), rng.choice(zones), weight=rng.choice([1, 1, 1, 2, 0.3, 9])
+        )
         for at in range(rng.randint(1, most))
     ]
     by_dc = {dc: rng.randint(1, min(n, 3)) for dc, n in Counter(n.dc for n in nodes).items()}

@@ -21,8 +21,8 @@ from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.membership.map import bootstrap, map_file
-from ringleader.runtime.membership.map.cluster_map import Map
-from ringleader.runtime.membership.map.effective import at_start, effective, overruled
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
+from ringleader.runtime.membership.map.effective import config_at_start, effective, ignored_settings
 from ringleader.runtime.membership.map.interfaces import AgentState, LocalReplica
 from ringleader.runtime.membership.planner import decide, goal
 from ringleader.runtime.membership.planner.requests import (
@@ -48,8 +48,8 @@ def file(count: int = 3, port: int = 7000, **more: Any) -> ClusterConfig:
     )
 
 
-def founded(config: ClusterConfig, *then: AdminRequest) -> Map:
-    map = replace(bootstrap.draft(config, {"n1": bytes(range(16))}, b"key"), epoch=1)
+def founded(config: ClusterConfig, *then: AdminRequest) -> ClusterMap:
+    map = replace(bootstrap.initial_map(config, {"n1": bytes(range(16))}, b"key"), epoch=1)
     for request in then:
         map = goal.finish(decide.decide(map, request, goal.Observations(0, {}, {}))).map
     return map
@@ -64,8 +64,8 @@ def test_the_first_map_changes_nothing(count: int, voters: int) -> None:
         config.layout,
         config.identity(),
     )
-    assert not list(overruled(config, founded(config)))
-    assert len(bootstrap.founders(config.identity())) == voters
+    assert not list(ignored_settings(config, founded(config)))
+    assert len(bootstrap.initial_members(config.identity())) == voters
 
 
 def test_an_address_follows_the_file_until_it_is_set() -> None:
@@ -79,7 +79,7 @@ def test_an_address_follows_the_file_until_it_is_set() -> None:
     assert [node.port for node in effective(edited, map).nodes] == [9001, 8002, 8003]
     alone = dataclasses.replace(edited, is_local=True)
     assert [node.port for node in effective(alone, map).nodes] == [9001, 8002, 7003]
-    (said,) = overruled(edited, map)
+    (said,) = ignored_settings(edited, map)
     assert "`ringleader cluster set n1 port=8001`" in said
 
 
@@ -94,12 +94,12 @@ def test_an_address_follows_the_file_until_it_is_set() -> None:
     ],
 )
 def test_no_edit_is_ignored_silently(edited: ClusterConfig, words: str) -> None:
-    (said,) = overruled(edited, founded(file(), Describe("n1", disk_of("n1"), 4, cell=())))
+    (said,) = ignored_settings(edited, founded(file(), Describe("n1", disk_of("n1"), 4, cell=())))
     assert words in said
 
 
 def test_a_file_with_one_replica_cannot_notice_a_lost_disk() -> None:
-    (said,) = overruled(file(replicas=1), founded(file(replicas=1), SetPolicy(replicas=3)))
+    (said,) = ignored_settings(file(replicas=1), founded(file(replicas=1), SetPolicy(replicas=3)))
     assert "serve --dir" in said
 
 
@@ -109,16 +109,16 @@ def test_there_is_one_cell() -> None:
         Describe("n2", disk_of("n2"), 4, cell=("n2",)),
         Describe("n1", disk_of("n1"), 4, cell=()),
     )
-    assert map.groups[CELL_GROUP].nodes == map.head.cell_founders == ("n2",)
+    assert map.groups[CELL_GROUP].nodes == map.head.cell_initial_members == ("n2",)
 
 
 def test_a_cell_that_has_begun_counts_before_the_map_has_it(tmp_path: Path) -> None:
     config = file(locks={})
     config.check_identity(tmp_path, "n1")
     map_file.write(tmp_path, AgentState(founded(config)))
-    assert at_start(config, "n1", tmp_path).cell is None
+    assert config_at_start(config, "n1", tmp_path).cell is None
     identity.update(tmp_path, {identity.CELL: ["n1", "n2", "n3"]})
-    assert at_start(config, "n1", tmp_path).cell == config.cell
+    assert config_at_start(config, "n1", tmp_path).cell == config.cell
 
 
 def test_a_removed_node_stays_out_when_its_name_is_used_again(tmp_path: Path) -> None:
@@ -130,7 +130,7 @@ def test_a_removed_node_stays_out_when_its_name_is_used_again(tmp_path: Path) ->
     config.check_identity(tmp_path / "n4", "n4")
     map_file.write(tmp_path / "n4", AgentState(map))
     with pytest.raises(IdentityError, match="n4 was removed"):
-        at_start(config, "n4", tmp_path / "n4")
+        config_at_start(config, "n4", tmp_path / "n4")
     peer = Admission(config, "n1", tmp_path / "n1", Mock(), refetch=False, is_new=False)
     peer.use(map, effective(config, map))
     peer.disks.on_report = Mock()
@@ -163,13 +163,13 @@ def test_all_damage_is_noticed(tmp_path: Path) -> None:
 def test_a_node_does_not_start_without_its_lives_or_its_place(tmp_path: Path) -> None:
     config = file(4)
     config.check_identity(tmp_path, "n4")
-    assert at_start(config, "n4", tmp_path) is config
+    assert config_at_start(config, "n4", tmp_path) is config
     identity.update(tmp_path, {identity.MAPPED: True})
     with pytest.raises(IdentityError, match=r"map\.json: missing"):
-        at_start(config, "n4", tmp_path)
-    assert at_start(config, "n4", tmp_path, refetch=True) is config
+        config_at_start(config, "n4", tmp_path)
+    assert config_at_start(config, "n4", tmp_path, refetch=True) is config
     map_file.write(tmp_path, AgentState(founded(file())))
     with pytest.raises(IdentityError, match="n4 was removed"):
-        at_start(config, "n4", tmp_path, refetch=True)
+        config_at_start(config, "n4", tmp_path, refetch=True)
     with pytest.raises(IdentityError, match=r"shards was 6.*`split`$"):
-        at_start(file(4, shards=12), "n4", tmp_path)
+        config_at_start(file(4, shards=12), "n4", tmp_path)

@@ -9,10 +9,10 @@ from runtime.membership.test_bootstrap import file, founded
 
 from ringleader.node.node import Node
 from ringleader.runtime.datadir.about import About
-from ringleader.runtime.membership.map import cluster_map as maps
+from ringleader.runtime.membership.map import cluster_map
 from ringleader.runtime.membership.map.changes import difference
 from ringleader.runtime.membership.map.effective import effective
-from ringleader.runtime.membership.map.machine import Machine
+from ringleader.runtime.membership.map.machine import MapMachine
 from ringleader.runtime.membership.planner.decide import AdminRequestRefused
 from ringleader.runtime.membership.planner.requests import Add, Describe, Join
 
@@ -61,20 +61,24 @@ def with_disk(map, disk):
 @pytest.mark.parametrize("level", [4, 5])
 def test_from_level_five_on_no_replica_applies_a_bad_disk_id(level, disk):
     old = founded(file())
-    machine = Machine(old := replace(old, head=replace(old.head, level=level)))
-    assert machine.execute(maps.encode(difference(old, with_disk(old, disk)))) == (level == 4)
+    machine = MapMachine(old := replace(old, head=replace(old.head, level=level)))
+    assert machine.execute(cluster_map.encode(difference(old, with_disk(old, disk)))) == (
+        level == 4
+    )
 
 
 @pytest.mark.parametrize("disk", BAD)
 def test_a_map_that_has_a_bad_disk_id_still_works_and_can_be_corrected(disk):
     old = with_disk(founded(file()), disk)
-    machine = Machine(
-        old := maps.decode(maps.encode(replace(old, head=replace(old.head, level=5))))
+    machine = MapMachine(
+        old := cluster_map.decode(cluster_map.encode(replace(old, head=replace(old.head, level=5))))
     )
     node = MagicMock()
     node.name = "n1"
     Node._use(node, old, effective(file(), old))
     assert node.peers.use.call_args.kwargs["disks"]["n2"] == b""
     drained = old.with_nodes(replace(old.nodes["n2"], drained_until_ms=1))
-    assert machine.execute(maps.encode(difference(old, drained)))
-    assert machine.execute(maps.encode(difference(machine.map, with_disk(machine.map, GOOD))))
+    assert machine.execute(cluster_map.encode(difference(old, drained)))
+    assert machine.execute(
+        cluster_map.encode(difference(machine.map, with_disk(machine.map, GOOD)))
+    )

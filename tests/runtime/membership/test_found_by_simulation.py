@@ -3,18 +3,18 @@
 from random import Random
 
 import pytest
+from ringleader.sim.scenarios.cluster.truth import crowding
 from runtime.membership.agents import World
 
 from ringleader.runtime.membership.map.cluster_map import (
     EMPTY,
     MAP_GROUP,
-    Group,
-    Node,
-    Replica,
-    Step,
+    GroupDescriptor,
+    MoveStep,
+    NodeDescriptor,
+    ReplicaDescriptor,
 )
 from ringleader.runtime.membership.planner import goal, requests
-from ringleader.sim.scenarios.cluster.truth import crowding
 
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
@@ -25,7 +25,9 @@ def test_a_pair_that_restarts_after_a_move_gets_its_lost_replica_back(consensus)
     world.join("c", replaces="b")
     world.until(lambda: "c" in world.map.groups[0].nodes)
     for host in world.up.values():
-        host.agent.member.steer = lambda map: None  # a new leader would write the commit index
+        host.agent.executor.update_leadership = lambda map: (
+            None
+        )  # a new leader would write the commit index
     world.settle()
     world.up["a"].start()
     world.up["c"].wipe()
@@ -44,25 +46,29 @@ def test_an_empty_replica_of_a_pair_cannot_elect_a_former_third(consensus):
     world.settle()
     world.up["b"].wipe()
     world.run(10)
-    assert all(held.life for held in world.up["b"].kept.held.values())
+    assert all(held.replica_id for held in world.up["b"].kept.held.values())
     former.start()
     world.settle()
 
 
 def test_the_way_to_a_goal_crowds_no_zone_to_even_out_datacenters():
     places = zip("1234567", ("eu", "eu", "us", "us", "ap", "ap", "us"), "yxzzxxy", strict=True)
-    map = EMPTY.with_nodes(*(Node(*place) for place in places))
-    group = Group(MAP_GROUP, tuple(Replica(name) for name in "13524"), goal=tuple("13567"))
+    map = EMPTY.with_nodes(*(NodeDescriptor(*place) for place in places))
+    group = GroupDescriptor(
+        MAP_GROUP, tuple(ReplicaDescriptor(name) for name in "13524"), goal=tuple("13567")
+    )
     assert goal.remaining_moves(map, group) == [("4", "7"), ("2", "6")]
 
 
 def test_no_way_to_any_goal_crowds_a_zone():
     random = Random(1)
     for _ in range(1000):
-        nodes = [Node(name, random.choice("abc"), random.choice("xyz")) for name in "123456789"]
+        nodes = [
+            NodeDescriptor(name, random.choice("abc"), random.choice("xyz")) for name in "123456789"
+        ]
         map = EMPTY.with_nodes(*nodes)
         now, due = (random.sample(sorted(map.nodes), random.randint(1, 5)) for _ in range(2))
-        group = Group(0, tuple(Replica(name) for name in now), goal=tuple(due))
+        group = GroupDescriptor(0, tuple(ReplicaDescriptor(name) for name in now), goal=tuple(due))
         for source, target in goal.remaining_moves(map, group):
             most = max(crowding(map, now), crowding(map, due))
             now = [name for name in (*now, target) if name not in ("", source)]
@@ -84,10 +90,10 @@ def test_a_paxos_source_stays_until_a_quorum_of_the_new_voters_has_the_log():
     stays = world.leader(0).name
     source, lags = sorted({*"abc"} - {stays})
     world.join("d", replaces=source)
-    world.until(lambda: world.step(0) == Step.CATCH_UP)
+    world.until(lambda: world.step(0) == MoveStep.CATCH_UP)
 
     def loses(to, group, message):
-        is_late = to == "d" and world.steps[0] >= Step.SWAP and getattr(message, "block", None)
+        is_late = to == "d" and world.steps[0] >= MoveStep.SWAP and getattr(message, "block", None)
         return group == 0 and (to == lags or bool(is_late))
 
     world.loses = loses

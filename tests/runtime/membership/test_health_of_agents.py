@@ -78,12 +78,12 @@ def test_a_drain_relies_on_no_node_whose_disk_hangs_while_it_is_idle(world):
 def test_reports_of_an_older_release_count_as_unchecked(world):
     for host in world.up.values():
 
-        def hear(node, report, hear=host.agent.census.hear):
+        def hear(node, report, hear=host.agent.liveness.record):
             hear(node, replace(report, state=None, saved=0))
 
-        host.agent.census.hear = hear
+        host.agent.liveness.record = hear
     world.run(1.5)
     status = world.ask()
     assert status.problems == ()
     assert status.unchecked == ("a", "b", "c")
-    assert messages.decode(messages.encode(messages.Report(1, 1, 1))).state is None
+    assert messages.decode(messages.encode(messages.NodeReport(1, 1, 1))).state is None

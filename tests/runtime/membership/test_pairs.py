@@ -8,7 +8,12 @@ from msgspec.structs import replace
 from runtime.membership.agents import World
 
 from ringleader.consensus.survivor import written_off
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Move, Replica, Step
+from ringleader.runtime.membership.map.cluster_map import (
+    MAP_GROUP,
+    Move,
+    MoveStep,
+    ReplicaDescriptor,
+)
 from ringleader.runtime.membership.map.interfaces import AgentState
 from ringleader.runtime.membership.moves import coordinator
 from ringleader.runtime.membership.planner import requests
@@ -25,7 +30,7 @@ def wipe_in_the_swap(world, name, at):
     sent, was = count(), world.up[name].boot
 
     def loses(to, group, message):
-        if group == 0 and world.steps.get(0, 0) >= Step.SWAP and next(sent) == at:
+        if group == 0 and world.steps.get(0, 0) >= MoveStep.SWAP and next(sent) == at:
             world.up[name].wipe()
         return False
 
@@ -89,14 +94,18 @@ def test_the_successor_writes_the_lost_replica_off_too(consensus, group):
 @pytest.mark.parametrize(("is_gone", "told"), [(False, ["a", "b#1"]), (True, [])])
 def test_the_successor_does_not_rely_on_a_node_that_was_given_up(monkeypatch, is_gone, told):
     """The lost replica may have gone on alone, so the one on a may lack committed entries."""
-    map, lost, sent = pair_of_three("raft").map, Replica("b"), []
-    group = replace(map.groups[0], replicas=(Replica("a"), lost), move=Move(lost, Replica("b", 1)))
+    map, lost, sent = pair_of_three("raft").map, ReplicaDescriptor("b"), []
+    group = replace(
+        map.groups[0],
+        replicas=(ReplicaDescriptor("a"), lost),
+        move=Move(lost, ReplicaDescriptor("b", 1)),
+    )
     nodes = map.nodes | {"a": replace(map.nodes["a"], is_gone=is_gone)}
     map = replace(map, nodes=nodes, groups={0: group})
     monkeypatch.setattr(coordinator, "map_of", lambda driver: map)
     monkeypatch.setattr(coordinator, "confirm", lambda driver, then: then())
     own = SimpleNamespace(driver=None, _send=lambda node, message: sent.append(message))
-    coordinator.Coordinator.vouch(own, 0, lost)
+    coordinator.Coordinator.approve_write_off(own, 0, lost)
     assert [message.survivor.member for message in sent] == told
 
 

@@ -36,9 +36,9 @@ class AgentEnvironment(agents.AgentEnvironment):
         wal.load()
         return wal.group(group)
 
-    def start_replica(self, group, life, founders, machine):
+    def start_replica(self, group, replica_id, initial_members, machine):
         self.disks[group] = self._open(group)
-        return super().start_replica(group, life, founders, machine or Store())
+        return super().start_replica(group, replica_id, initial_members, machine or Store())
 
     def start(self):
         self.calls = []
@@ -190,7 +190,7 @@ def test_a_replica_that_missed_the_seed_only_lags(make):
     world.up["a"].wipe()
     behind.start()
     settle(world, 2)
-    assert [world.map.groups[1].on(name).life for name in "ac"] == [4, 3]
+    assert [world.map.groups[1].on(name).replica_id for name in "ac"] == [4, 3]
 
 
 def test_a_pair_may_lose_a_disk_in_a_split(make):

@@ -5,10 +5,10 @@ from itertools import compress, product
 import pytest
 
 from ringleader.consensus.membership import Membership
-from ringleader.runtime.membership.map.cluster_map import Move, Replica, Step
-from ringleader.runtime.membership.moves.steps import View, next_step
+from ringleader.runtime.membership.map.cluster_map import Move, MoveStep, ReplicaDescriptor
+from ringleader.runtime.membership.moves.steps import LeaderView, next_step
 
-SOURCE, TARGET = Replica("a"), Replica("z", 1)
+SOURCE, TARGET = ReplicaDescriptor("a"), ReplicaDescriptor("z", 1)
 MOVES = [
     (voters, source, target)
     for voters in ("a", "ab", "abc", "abcd", "abcde")
@@ -23,7 +23,7 @@ def walk(membership, leader, source, target, dead, undo_at):
     for at in range(8):
         live = {*membership.members} - dead
         heirs = tuple(sorted(live & {*membership.voters} - {leader}))
-        view = View(leader, membership, live, heirs, at < 2, at > 2, is_sealed)
+        view = LeaderView(leader, membership, live, heirs, at < 2, at > 2, is_sealed)
         due = next_step(Move(source, target, undo=at >= undo_at), view)
         leader = due.heir or leader
         if due.change:
@@ -39,7 +39,7 @@ def walk(membership, leader, source, target, dead, undo_at):
 
 def test_a_single_replica_takes_back_a_target_that_voted_and_died():
     both = Membership([SOURCE.member, TARGET.member])
-    due = next_step(Move(SOURCE, TARGET, undo=True), View("a", both, {"a"}))
+    due = next_step(Move(SOURCE, TARGET, undo=True), LeaderView("a", both, {"a"}))
     assert both.changed(due.change).left() == Membership(["a"])
 
 
@@ -58,5 +58,5 @@ def test_a_move_ends_whole_or_undone_or_says_why(voters, source, target):
                 assert dead
                 assert (undo_at, membership.voters) == (99, before.voters)
             else:
-                assert membership == {Step.ROUTE: after, Step.DELETE: before}[due.step]
-                assert undo_at < 99 or due.step == Step.ROUTE
+                assert membership == {MoveStep.ROUTE: after, MoveStep.DELETE: before}[due.step]
+                assert undo_at < 99 or due.step == MoveStep.ROUTE

@@ -14,8 +14,14 @@ from ringleader.consensus.paxos.core import MultiPaxos
 from ringleader.consensus.raft.config import Config as RaftConfig
 from ringleader.consensus.raft.core import Raft
 from ringleader.consensus.raft.messages import InstallSnapshot
-from ringleader.runtime.membership.map.cluster_map import Group, Head, Map, Policy, Replica
-from ringleader.runtime.membership.moves.throttle import Pace
+from ringleader.runtime.membership.map.cluster_map import (
+    ClusterMap,
+    GroupDescriptor,
+    MapHeader,
+    Policy,
+    ReplicaDescriptor,
+)
+from ringleader.runtime.membership.moves.throttle import SnapshotThrottle
 from ringleader.runtime.monitor.metrics import Latencies
 from ringleader.storage.memory import MemoryStorage
 
@@ -23,10 +29,12 @@ TICK_S = 0.01
 PIECE = bytes(2**18)
 
 
-def moving(*numbers: int, **policy: Any) -> Map:
-    map = Map(Head("test"), policy=Policy(**policy))
+def moving(*numbers: int, **policy: Any) -> ClusterMap:
+    map = ClusterMap(MapHeader("test"), policy=Policy(**policy))
     for number in numbers:
-        map = map.with_groups(Group(number, (Replica("a"),))).begin(number, "", "b", 0)
+        map = map.with_groups(GroupDescriptor(number, (ReplicaDescriptor("a"),))).with_new_move(
+            number, "", "b", 0
+        )
     return map
 
 
@@ -52,7 +60,7 @@ class Copy:
     """A leader and a new learner, 50 ms apart."""
 
     def __init__(self, consensus: str) -> None:
-        self.pace, self.ticks, self.sent_bytes, self.loses = Pace(), 0, 0, 0
+        self.throttle, self.ticks, self.sent_bytes, self.loses = SnapshotThrottle(), 0, 0, 0
         self.due: dict[int, list[Any]] = {}
         kind, config = (Raft, RaftConfig) if consensus == "raft" else (MultiPaxos, PaxosConfig)
         self.drivers = {}
@@ -67,7 +75,7 @@ class Copy:
 
     def send(self, messages: Any) -> None:
         for each in messages:
-            if not (isinstance(each, SnapshotChunk) and self.pace.holds(0, each, self.now_s)):
+            if not (isinstance(each, SnapshotChunk) and self.throttle.holds(0, each, self.now_s)):
                 self.due.setdefault(self.ticks + 5, []).append(each)
 
     @property
@@ -81,7 +89,7 @@ class Copy:
                 driver.tick()
             for message in self.due.pop(self.ticks, []):
                 self.drivers[message.to].receive(message)
-            for _, chunk in self.pace.release(self.now_s):
+            for _, chunk in self.throttle.release(self.now_s):
                 self.sent_bytes += len(chunk.data)
                 self.loses -= 1
                 if self.loses < 0:
@@ -92,15 +100,15 @@ class Copy:
 def test_a_slow_and_paused_copy_sends_each_piece_once(consensus: str) -> None:
     copy = Copy(consensus)
     term = copy.leader.core.term
-    copy.pace.use(moving(0, rate=len(PIECE)))
+    copy.throttle.use(moving(0, rate=len(PIECE)))
     copy.run(10)
     before = copy.sent_bytes
     assert 9 <= before / len(PIECE) <= 12
-    copy.pace.use(moving(0, paused=True))
+    copy.throttle.use(moving(0, paused=True))
     copy.run(10)
     assert copy.sent_bytes == before
     assert copy.learner.core.leader == "a"
-    copy.pace.use(moving(0, rate=10**6))
+    copy.throttle.use(moving(0, rate=10**6))
     copy.run(4)
     assert copy.sent_bytes == len(copy.learner.machine.data) == 20 * len(PIECE)
     assert copy.leader.core.term == term
@@ -109,7 +117,7 @@ def test_a_slow_and_paused_copy_sends_each_piece_once(consensus: str) -> None:
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_a_lost_piece_is_sent_again(consensus: str) -> None:
     copy = Copy(consensus)
-    copy.pace.use(moving(0, rate=10**6))
+    copy.throttle.use(moving(0, rate=10**6))
     copy.run(2)
     copy.loses = 1
     copy.run(8)
@@ -117,31 +125,31 @@ def test_a_lost_piece_is_sent_again(consensus: str) -> None:
 
 
 def test_streams_take_turns_and_end_with_their_moves() -> None:
-    pace = Pace()
-    pace.use(moving(0, 1))
-    assert not pace.holds(0, piece(0, to="c#2"), 0)
+    throttle = SnapshotThrottle()
+    throttle.use(moving(0, 1))
+    assert not throttle.holds(0, piece(0, to="c#2"), 0)
     for group in (0, 1):
-        assert all(pace.holds(group, piece(number), 0) for number in range(8))
-    assert [group for group, _ in pace.release(100)] == [0, 1, 0, 1]
-    pace.use(moving(1))
-    pace.holds(1, piece(0, index=2), 100)
-    assert pace.release(101) == [(1, piece(0, index=2))]
+        assert all(throttle.holds(group, piece(number), 0) for number in range(8))
+    assert [group for group, _ in throttle.release(100)] == [0, 1, 0, 1]
+    throttle.use(moving(1))
+    throttle.holds(1, piece(0, index=2), 100)
+    assert throttle.release(101) == [(1, piece(0, index=2))]
 
 
 def test_the_rate_follows_the_p99() -> None:
-    pace, writes, clock = Pace(), Latencies(), iter(range(1, 99))
+    throttle, writes, clock = SnapshotThrottle(), Latencies(), iter(range(1, 99))
 
     def second(slowest_s: float) -> float:
         writes.add(0.001, 980)
         writes.add(slowest_s, 20)
-        pace.holds(0, piece(0), now_s := next(clock))
-        pace.release(now_s)
-        pace.observe(writes.counts)
-        return pace.rate / 10**6
+        throttle.holds(0, piece(0), now_s := next(clock))
+        throttle.release(now_s)
+        throttle.observe(writes.counts)
+        return throttle.rate / 10**6
 
-    pace.use(moving())
+    throttle.use(moving())
     second(0.003)
-    pace.use(moving(0))
+    throttle.use(moving(0))
     assert second(0.004) == 32
     assert [second(0.02) for _ in range(6)] == [16, 8, 4, 2, 1, 1]
     assert [second(0.003) for _ in range(6)] == [2, 4, 8, 16, 32, 32]

@@ -29,7 +29,7 @@ from ringleader.consensus.raft.wire import CODEC
 from ringleader.errors import FormatError, RefusedError, UnreachableError
 from ringleader.limits import CELL_GROUP
 from ringleader.runtime.config.cluster import Tls
-from ringleader.runtime.datadir.replica_ids import LIFE_MAX
+from ringleader.runtime.datadir.replica_ids import REPLICA_ID_MAX
 from ringleader.runtime.peers import admin, dial
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.link import Link
@@ -50,8 +50,8 @@ def test_messages_keep_their_lives(run: Any) -> None:
             sent = [
                 ("eu-1", group, reply(f"eu-1{mine}", f"us-1{yours}"))
                 for group in (0, CELL_GROUP)
-                for mine in (f"#{LIFE_MAX}", "", "#1")
-                for yours in ("#2", "", f"#{LIFE_MAX}")
+                for mine in (f"#{REPLICA_ID_MAX}", "", "#1")
+                for yours in ("#2", "", f"#{REPLICA_ID_MAX}")
             ]
             for _, group, message in sent:
                 made.nodes["eu-1"].send(group, [message])
@@ -63,8 +63,8 @@ def test_messages_keep_their_lives(run: Any) -> None:
 
 
 def test_the_bits_of_lives_are_frozen() -> None:
-    assert c.lives_bits("a", "b") == 0
-    assert c.lives_bits("a#3", "b#5") == 2**62 + 3 * 2**41 + 5 * 2**20
+    assert c.replica_id_bits("a", "b") == 0
+    assert c.replica_id_bits("a#3", "b#5") == 2**62 + 3 * 2**41 + 5 * 2**20
 
 
 @on_uvloop

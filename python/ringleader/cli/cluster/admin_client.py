@@ -30,7 +30,7 @@ from ringleader.runtime.membership.planner.requests import (
     Pause,
     Split,
 )
-from ringleader.runtime.membership.report import Status
+from ringleader.runtime.membership.report import ClusterStatus
 from ringleader.runtime.peers import admin
 
 POLL_S: Final = 0.25
@@ -43,7 +43,7 @@ PRINT_S: Final = 5.0
 
 _T = TypeVar("_T")
 #: What is still to happen, as lines to show; none when it has happened.
-Pending = Callable[[Status], list[Text]]
+Pending = Callable[[ClusterStatus], list[Text]]
 
 
 class NotDoneError(Exception):
@@ -88,7 +88,7 @@ class AdminClient:
     def __init__(self, directory: str, *, as_json: bool, dry_run: bool = False) -> None:
         self.dry_run = dry_run
         self.result: dict[str, Any] = {}
-        self.seen = Status()
+        self.seen = ClusterStatus()
         self.out = console()
         self.out.quiet = as_json
         self.directory = Path(directory)
@@ -130,9 +130,9 @@ class AdminClient:
                 raise
         return self._send(data, is_watching=is_watching)  # another node has written a newer key
 
-    def status(self) -> Status:
+    def status(self) -> ClusterStatus:
         """Ask for the status."""
-        self.seen = self._ask(AdminEnvelope(), Status)
+        self.seen = self._ask(AdminEnvelope(), ClusterStatus)
         return self.seen
 
     def submit(self, request: AdminRequest, would: str = "") -> ChangePlan:
@@ -168,7 +168,7 @@ class AdminClient:
             self.print_line(f"note: {note}", "yellow")
         return plan
 
-    def watch(self, pending: Pending = lambda status: []) -> Status:
+    def watch(self, pending: Pending = lambda status: []) -> ClusterStatus:
         """Show what is pending until nothing is, by a coordinator that knows of the wish.
 
         Raises:
@@ -183,7 +183,7 @@ class AdminClient:
             click.echo("The work goes on: see `ringleader cluster status`.", err=True)
             raise
 
-    def _watch(self, pending: Pending, bar: Bar) -> Status:
+    def _watch(self, pending: Pending, bar: Bar) -> ClusterStatus:
         heard = printed = began = time.monotonic()
         while True:
             if self._poll():
@@ -220,7 +220,7 @@ class AdminClient:
             NotYet: as in `watch`, or the job is paused, was cancelled, or fell short.
         """
 
-        def pending(status: Status) -> list[Text]:
+        def pending(status: ClusterStatus) -> list[Text]:
             job = self.result["job"] = next((job for job in status.jobs if job.id == id), None)
             if job is None:
                 return []

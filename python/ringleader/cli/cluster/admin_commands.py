@@ -20,7 +20,7 @@ from ringleader.cli.cluster.options import cluster_directory, refusals
 from ringleader.cli.cluster.screens import counted, duration
 from ringleader.runtime.membership.planner import admin_key, requests
 from ringleader.runtime.membership.planner.decide import INVITATION_MS
-from ringleader.runtime.membership.report import Status
+from ringleader.runtime.membership.report import ClusterStatus
 from ringleader.runtime.peers import admin, secret
 
 #: How long replicas get to catch up and to report, before a stop is called unsafe.
@@ -58,7 +58,7 @@ def run(
 
 
 def _status(client: AdminClient, watch: bool) -> str:
-    def pending(status: Status) -> list[Text]:
+    def pending(status: ClusterStatus) -> list[Text]:
         running = [job for job in status.jobs if job.state == "running"]
         lines = [line for job in running for line in screens.job_lines(status, job)]
         return lines or screens.move_lines(status.moves)
@@ -107,7 +107,7 @@ def _set(client: AdminClient, words: Sequence[str]) -> str:
 
 
 def _drain(client: AdminClient, node: str, time: str) -> str:
-    def pending(status: Status) -> list[Text]:
+    def pending(status: ClusterStatus) -> list[Text]:
         found = next((each for each in status.nodes if each.name == node), None)
         if found is None or not (found.leads or found.leads_services):
             return []
@@ -139,10 +139,10 @@ def _check_safe_to_stop(client: AdminClient, node: str, done: str, safe: str, un
     """
     polls = itertools.count()
 
-    def risks(status: Status) -> tuple[str, ...]:
+    def risks(status: ClusterStatus) -> tuple[str, ...]:
         return next((it for it in status.nodes if it.name == node), status).stop_risks
 
-    def pending(status: Status) -> list[Text]:
+    def pending(status: ClusterStatus) -> list[Text]:
         is_late = next(polls) * POLL_S >= min(CATCH_UP_S, client.wait_s / 2)
         if is_late or not risks(status):
             return []

@@ -237,11 +237,15 @@ def read_map(directory: Path) -> KnownLayout | None:
         if number != MAP_GROUP
     }
     coming = {
-        it.number: [each.member for each in map.routed(it.number).groups[it.number].replicas]
+        it.number: [
+            each.member for each in map.with_move_routed(it.number).groups[it.number].replicas
+        ]
         for it, _ in map.moves()
     }
     members = {
-        n: replica_ids.member(name, it.life) for n, it in state.held.items() if not it.is_discarded
+        n: replica_ids.member(name, it.replica_id)
+        for n, it in state.held.items()
+        if not it.is_discarded
     }
     return KnownLayout(map.epoch, map.head.admin_key, places, coming, members)
 

@@ -11,7 +11,7 @@ from ringleader.runtime.config.parse import load_config
 from ringleader.runtime.datadir import addresses, identity
 from ringleader.runtime.membership import standalone
 from ringleader.runtime.membership.map import relocation
-from ringleader.runtime.membership.map.effective import effective, last_map
+from ringleader.runtime.membership.map.effective import effective, stored_map
 from ringleader.runtime.peers import admin
 
 
@@ -46,8 +46,8 @@ def cluster_of(
 
 def _check_map_has_followed(config: ClusterConfig, name: str, directory: Path) -> None:
     """Refuse a node that last ran with only new addresses, if its map still has the old ones."""
-    map, used = last_map(directory), addresses.read(directory).used
-    follows_file = map is not None and {"host", "peer_port"} <= set(map.nodes[name].filed)
+    map, used = stored_map(directory), addresses.read(directory).used
+    follows_file = map is not None and {"host", "peer_port"} <= set(map.nodes[name].file_fields)
     now = relocation.addresses_of(config.nodes)
     if used and follows_file and used.items().isdisjoint(now.items()):
         raise RefusedError(
@@ -81,9 +81,9 @@ def key_directory(directory: str | None, file: str | None) -> str:
 
 def _check_same_addresses(config: ClusterConfig, directory: Path) -> None:
     """Refuse a directory that knows none of the addresses in this cluster file."""
-    if (map := last_map(directory)) is None:
+    if (map := stored_map(directory)) is None:
         return
-    filed = [it for it in effective(config, map).nodes if "host" in map.nodes[it.name].filed]
+    filed = [it for it in effective(config, map).nodes if "host" in map.nodes[it.name].file_fields]
     now = relocation.addresses_of(filed)
     if now and not relocation.unchanged(now, addresses.read(directory), map):
         raise RefusedError(

@@ -120,12 +120,12 @@ def _check_directories(
 def _check_addresses(config: ClusterConfig, copies: Sequence[Path]) -> None:
     """Refuse a cluster file that may be the original's."""
     from ringleader.runtime.datadir import addresses
-    from ringleader.runtime.membership.map.effective import last_map
+    from ringleader.runtime.membership.map.effective import stored_map
     from ringleader.runtime.membership.map.relocation import addresses_of
 
     new = {address: name for name, address in addresses_of(config.nodes).items()}
     for directory in copies:
-        map = last_map(directory)
+        map = stored_map(directory)
         known = addresses_of(map.nodes.values()) if map else addresses.read(directory).used
         for host, port in known.values():
             if name := new.get((host, port)):

@@ -15,7 +15,7 @@ from ringleader.errors import RefusedError, SettingError, UnreachableError
 
 if TYPE_CHECKING:
     from ringleader.runtime.config.cluster import Tls
-    from ringleader.runtime.membership.joining import Newcomer, Terms
+    from ringleader.runtime.membership.joining import JoinClient, JoinTerms
 
 _PORT = click.IntRange(1, 65_535)
 _FILE = click.Path(exists=True, dir_okay=False)
@@ -93,7 +93,7 @@ def join(
         click.get_current_context().invoke(serve, directory=directory, until_eof=until_eof)
 
 
-def _terms(newcomer: Newcomer, address: tuple[str, int], tls: Tls) -> Terms:
+def _terms(newcomer: JoinClient, address: tuple[str, int], tls: Tls) -> JoinTerms:
     """The first request.  If no peer port answers it, the error says what listens there."""
     from ringleader.cli.cluster import resp, wrong_port
 
@@ -129,7 +129,7 @@ def _join(
 
     if host in ("0.0.0.0", "::"):
         raise SettingError(f"nobody can reach --host {host}: give it as --bind")
-    newcomer = joining.Newcomer(address, key, tls)
+    newcomer = joining.JoinClient(address, key, tls)
     with working("asking the cluster"):
         terms = _terms(newcomer, address, tls)
     name, host, ports = terms.name, host or terms.host, joining.ports_for(terms, ports)
@@ -146,7 +146,7 @@ def _join(
     with durable.removed_if_empty(folder), working("joining"):
         welcome = newcomer.apply(folder, host, ports)
     map = decode(welcome.map)
-    standalone.settle(folder, name, key, map, welcome.settings, tls, bind)
+    standalone.write_directory(folder, name, key, map, welcome.settings, tls, bind)
     count = sum(name in shard.goal for shard in map.shards)
     coming = "1 shard is on its way" if count == 1 else f"{count} shards are on their way"
     click.echo(f"{name} joined {map.head.name} at epoch {map.epoch}; {coming}")

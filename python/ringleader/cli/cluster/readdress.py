@@ -15,7 +15,7 @@ from ringleader.errors import IdentityError, SettingError
 
 if TYPE_CHECKING:
     from ringleader.runtime.datadir.addresses import Overrides
-    from ringleader.runtime.membership.map.cluster_map import Map
+    from ringleader.runtime.membership.map.cluster_map import ClusterMap
 
 #: By node, the fields of its address that were given.
 _Given = dict[str, dict[str, Any]]
@@ -51,7 +51,7 @@ def readdress(words: Sequence[str], directory: Path, as_json: bool) -> None:
     """
     from ringleader.runtime.datadir import addresses, identity
     from ringleader.runtime.membership.map import relocation
-    from ringleader.runtime.membership.map.effective import last_map
+    from ringleader.runtime.membership.map.effective import stored_map
     from ringleader.storage.directory import locked
 
     given = _parsed(words)
@@ -69,7 +69,7 @@ def readdress(words: Sequence[str], directory: Path, as_json: bool) -> None:
     identity.read_cluster(directory).claim(directory, name)  # refuses the levels of newer releases
     may_run = log.is_dir() and not addresses.read(directory).is_waiting
     with locked(log) if may_run else contextlib.nullcontext():
-        record, map = addresses.read(directory), last_map(directory)
+        record, map = addresses.read(directory), stored_map(directory)
         overrides = _overrides(map, record.overrides, given) if map else {}
         if map is not None:
             now = relocation.addresses_of(relocation.overridden(map, overrides).nodes.values())
@@ -130,12 +130,12 @@ def _parsed(words: Sequence[str]) -> _Given:
     return given
 
 
-def _overrides(map: Map, earlier: Overrides, given: _Given) -> Overrides:
+def _overrides(map: ClusterMap, earlier: Overrides, given: _Given) -> Overrides:
     """Return the earlier overrides with the given ones, after the checks of `cluster set`."""
     from ringleader.runtime.membership.map import relocation
     from ringleader.runtime.membership.planner import validate
 
-    overrides = relocation.in_force(earlier, map)
+    overrides = relocation.active_overrides(earlier, map)
     for name, fields in given.items():
         node = validate.existing_node(map, name)
         for key in validate.PORTS:
@@ -145,4 +145,4 @@ def _overrides(map: Map, earlier: Overrides, given: _Given) -> Overrides:
     after = relocation.overridden(map, overrides)
     for name in given:
         validate.check_address(after, after.nodes[name])
-    return relocation.in_force(overrides, map)
+    return relocation.active_overrides(overrides, map)

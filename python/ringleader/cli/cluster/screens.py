@@ -14,7 +14,12 @@ from ringleader.cli.tables import TABLE_STYLE
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Policy, title
 from ringleader.runtime.membership.planner.forecast import MOVE_SECONDS
 from ringleader.runtime.membership.planner.requests import ChangePlan, FaultTolerance, PlannedMove
-from ringleader.runtime.membership.report import JobStatus, MoveStatus, NodeStatus, Status
+from ringleader.runtime.membership.report import (
+    ClusterNodeStatus,
+    ClusterStatus,
+    JobStatus,
+    MoveStatus,
+)
 
 BAR_WIDTH: Final = 16
 #: Moves listed under a job, beside those that are stuck.  --json has all.
@@ -50,7 +55,7 @@ def policy_line(policy: Policy) -> str:
     return "   ".join(f"{key} {value}" for key, value in values.items() if value)
 
 
-def status_screen(status: Status) -> Iterator[RenderableType]:
+def status_screen(status: ClusterStatus) -> Iterator[RenderableType]:
     """The cluster, its nodes, its problems, and its jobs."""
     problems = counted(len(status.problems), "problem")
     yield Text.assemble(
@@ -76,7 +81,7 @@ def status_screen(status: Status) -> Iterator[RenderableType]:
         yield Text("\n").join([Text(), *lines])
 
 
-def _pending_changes(node: NodeStatus, policy: Policy) -> Iterator[str]:
+def _pending_changes(node: ClusterNodeStatus, policy: Policy) -> Iterator[str]:
     """What will happen to a node without a command."""
     left_s = policy.repair_after_s - node.down_s
     if node.drained_s:
@@ -87,7 +92,7 @@ def _pending_changes(node: NodeStatus, policy: Policy) -> Iterator[str]:
         yield f"{node.name} will delete {counted(node.debts, 'former replica')} when it is back"
 
 
-def _nodes_table(status: Status) -> Table:
+def _nodes_table(status: ClusterStatus) -> Table:
     table = Table(**TABLE_STYLE)
     places = [key for key in ("dc", "zone") if any(getattr(node, key) for node in status.nodes)]
     for header in ("node", *places, "state"):
@@ -111,7 +116,7 @@ def _nodes_table(status: Status) -> Table:
     return table
 
 
-def job_lines(status: Status, job: JobStatus) -> list[Text]:
+def job_lines(status: ClusterStatus, job: JobStatus) -> list[Text]:
     """A job with its bar, then its moves."""
     lines = [Text.assemble((f"job {job.id}  {job.title}", "bold"))]
     if job.state == "running":
@@ -123,7 +128,7 @@ def job_lines(status: Status, job: JobStatus) -> list[Text]:
     return lines + move_lines([move for move in status.moves if move.job == job.id])
 
 
-def _progress(status: Status, job: JobStatus) -> str:
+def _progress(status: ClusterStatus, job: JobStatus) -> str:
     move_bytes = MOVE_SECONDS * status.policy.rate  # an empty shard takes its time, too
     done = job.bytes_done + job.moves_done * move_bytes
     share = done / (job.bytes + job.moves * move_bytes or 1)

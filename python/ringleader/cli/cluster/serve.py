@@ -91,13 +91,17 @@ def serve(
             "Give only one: --refetch is for a node that held data, --new for one that never did."
         )
     from ringleader.runtime.datadir import identity
-    from ringleader.runtime.membership.map.effective import at_start, last_map, overruled
+    from ringleader.runtime.membership.map.effective import (
+        config_at_start,
+        ignored_settings,
+        stored_map,
+    )
     from ringleader.runtime.monitor import certificates
     from ringleader.services.locks.hosting.membership import LockMembership
 
     config, name, data = _node(file, name, directory)
     if check:
-        written, config = config, at_start(config, name, data)
+        written, config = config, config_at_start(config, name, data)
         node = config.node(name)
         found = certificates.check_certificate(config, name)
         if faults := found.fatal + found.faults:
@@ -105,8 +109,8 @@ def serve(
         if (data / identity.FILE_NAME).exists():
             config.check_identity(data, name)
             LockMembership.of(written, data)
-        last = last_map(data)
-        in_vain = overruled(written, last) if last else ()
+        last = stored_map(data)
+        in_vain = ignored_settings(written, last) if last else ()
         for words in (*found.advice, *config.warnings(), *in_vain):
             click.echo(f"warning: {words}")
         own = len(config.layout.of(name))
@@ -152,11 +156,15 @@ def _node(
     if file is not None:
         config = load_config(file)
         if name is None:
-            names = ", ".join(standalone.residents(config))
+            names = ", ".join(standalone.local_node_names(config))
             raise click.UsageError(f"Give --node with one of the nodes of {file}: {names}.")
         folder = config.directory(name) if directory is None else Path(directory)
-        is_founder = any(node.name == name for node in config.nodes)
-        if is_founder or directory is not None or name not in standalone.residents(config):
+        is_initial_member = any(node.name == name for node in config.nodes)
+        if (
+            is_initial_member
+            or directory is not None
+            or name not in standalone.local_node_names(config)
+        ):
             config.node(name)
             return config, name, folder
     config, own = standalone.load(folder)

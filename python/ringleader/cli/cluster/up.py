@@ -129,7 +129,7 @@ def up(directory: str | None, as_json: bool, **given: Any) -> None:
     folder = _folder(out, directory)
     start = StartAttempt(folder)
     with _signals_interrupt(), start.prepared(local.Options(**given)) as config:
-        if not (names := standalone.residents(config)):
+        if not (names := standalone.local_node_names(config)):
             raise RefusedError(f"{folder}: its nodes were removed: start others by `serve --dir`")
         with local.LocalCluster(config, folder, names) as cluster:
             try:

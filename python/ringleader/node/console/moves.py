@@ -15,7 +15,7 @@ from ringleader.node.console.tasks import Unavailable
 from ringleader.runtime.config import names
 from ringleader.runtime.membership.map.cluster_map import title
 from ringleader.runtime.membership.planner.requests import Add, AdminEnvelope, AdminReply
-from ringleader.runtime.membership.report import Status
+from ringleader.runtime.membership.report import ClusterStatus
 
 MOVES_SHOWN: Final = 100
 JOBS_SHOWN: Final = 10
@@ -33,11 +33,11 @@ async def _ask(host: ConsoleHost, request: AdminEnvelope) -> bytes:
     return await answer
 
 
-async def status(host: ConsoleHost) -> Status:
-    return msgspec.msgpack.decode(await _ask(host, AdminEnvelope()), type=Status)
+async def status(host: ConsoleHost) -> ClusterStatus:
+    return msgspec.msgpack.decode(await _ask(host, AdminEnvelope()), type=ClusterStatus)
 
 
-def shown(status: Status) -> dict[str, Any]:
+def shown(status: ClusterStatus) -> dict[str, Any]:
     """Running jobs first, then the newest; and moves under way before those that wait."""
     jobs = sorted(status.jobs, key=lambda job: (job.state != "running", -job.id))
     return {

@@ -14,7 +14,7 @@ from ringleader.node.console.gather import LATE, Poller, StatusCollector, Traffi
 from ringleader.node.console.interfaces import ConsoleHost
 from ringleader.node.console.tasks import Steps, TaskRunner
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.membership.report import Status
+from ringleader.runtime.membership.report import ClusterStatus
 from ringleader.runtime.monitor import collect
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.verdict import describe_groups, format_shards
@@ -100,7 +100,7 @@ def summary(
     answers: Mapping[str, LocalNodeStatus | str],
     traffics: Mapping[str, Traffic],
     heard: set[str],
-    changes: Status | None,
+    changes: ClusterStatus | None,
 ) -> Steps[dict[str, Any]]:
     """The overview.
 
@@ -169,7 +169,7 @@ class Overview:
         self.collector = StatusCollector(host, runner)
         self._host = host
         self._runner = runner
-        self._changes: Poller[Status] = Poller(runner)
+        self._changes: Poller[ClusterStatus] = Poller(runner)
 
     async def make(self) -> dict[str, Any]:
         host, config, peers = self._host, self._host.config, self._host.peers

@@ -11,13 +11,13 @@ from typing import Final
 #: Is in no node's name.
 MARK: Final = "#"
 #: Two lives and a group's number share one integer on the wire.
-LIFE_BITS: Final = 21
-LIFE_MAX: Final = (1 << LIFE_BITS) - 1
+REPLICA_ID_BITS: Final = 21
+REPLICA_ID_MAX: Final = (1 << REPLICA_ID_BITS) - 1
 
 
-def member(node: str, life: int) -> str:
+def member(node: str, replica_id: int) -> str:
     """The id of a replica in its group."""
-    return f"{node}{MARK}{life}" if life else node
+    return f"{node}{MARK}{replica_id}" if replica_id else node
 
 
 def node_of(member: object) -> str:
@@ -25,6 +25,6 @@ def node_of(member: object) -> str:
     return str(member).partition(MARK)[0]
 
 
-def life_of(member: object) -> int:
+def replica_id_of(member: object) -> int:
     """The life of this member; 0 for a founding replica."""
     return int(str(member).partition(MARK)[2] or 0)

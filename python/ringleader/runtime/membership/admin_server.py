@@ -25,9 +25,14 @@ from ringleader.errors import FormatError, RefusedError, UnreachableError
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.membership import joining
 from ringleader.runtime.membership.agent import Agent
-from ringleader.runtime.membership.joining import Application, Denial, Terms, Welcome, decoded
-from ringleader.runtime.membership.map import cluster_map as maps
-from ringleader.runtime.membership.map import relocation
+from ringleader.runtime.membership.joining import (
+    JoinAccepted,
+    JoinApplication,
+    JoinDenied,
+    JoinTerms,
+    decoded,
+)
+from ringleader.runtime.membership.map import cluster_map, relocation
 from ringleader.runtime.membership.planner import admin_key
 from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, Join
 from ringleader.runtime.membership.planner.validate import PORTS
@@ -52,7 +57,7 @@ _WRONG_SECRET: Final = (
 )
 
 
-class _Swap(Struct):
+class _MapExchange(Struct):
     """The sender's epoch, and its map if it knows that the receiver's is older.
 
     `name` and `disk` are the sender's.  Releases before level 5 leave them out.
@@ -64,12 +69,12 @@ class _Swap(Struct):
     disk: str = ""
 
 
-class Door:
+class AdminServer:
     """See the module's docstring.  It is shut until `use`.
 
     Args:
         context: for TLS to other nodes.
-        settings: gives `Welcome.settings`.
+        settings: gives `JoinAccepted.settings`.
         enter: is called before each call of the agent.
     """
 
@@ -91,7 +96,7 @@ class Door:
         self._recent_keys: list[bytes] = []
         RpcCipher(_MAP, b"")  # the first one loads a library: that must not hold up a turn
 
-    def use(self, map: maps.Map, config: ClusterConfig) -> None:
+    def use(self, map: cluster_map.ClusterMap, config: ClusterConfig) -> None:
         """Admit the holders of this map's keys."""
         self._map, self._config = map, config
         self._invited = {each.secret: name for name, each in map.invitations.items()}
@@ -153,21 +158,23 @@ class Door:
         elif call.names is not None and name not in call.names:
             self._deny(call, f"the secret is for {name}: its certificate must have DNS:{name}")
         elif request:
-            self._admit(call, name, decoded(request, Application))
+            self._admit(call, name, decoded(request, JoinApplication))
         else:
             config = self._config
             own = config.node(self._peers.name)
             ports = {kind: port for kind in config.port_kinds if (port := getattr(own, kind))}
-            call.reply(encode(Terms(name, call.host, ports, config.tls.clients)))
+            call.reply(encode(JoinTerms(name, call.host, ports, config.tls.clients)))
 
-    def _admit(self, call: RpcCall, name: str, asked: Application) -> None:
+    def _admit(self, call: RpcCall, name: str, asked: JoinApplication) -> None:
         def done(reply: AdminReply) -> None:
             if reply.outcome == "refused":
                 self._deny(call, reply.reason)
             elif reply.outcome == "later" or self._map.epoch < reply.epoch:
-                call.reply(encode(Denial(reply.reason or "its map is behind", may_pass=True)))
+                call.reply(
+                    encode(JoinDenied(reply.reason or "its map is behind", is_transient=True))
+                )
             else:
-                call.reply(encode(Welcome(maps.encode(self._map), self._settings())))
+                call.reply(encode(JoinAccepted(cluster_map.encode(self._map), self._settings())))
 
         disk = joining.disk_of(asked.token, call.key).hex()
         ports = {kind: asked.ports.get(kind, 0) for kind in PORTS}
@@ -176,11 +183,11 @@ class Door:
 
     def _deny(self, call: RpcCall, why: str) -> None:
         self._agent.host.log("refused a join", host=call.host, why=why)
-        call.reply(encode(Denial(why)))
+        call.reply(encode(JoinDenied(why)))
 
     # --- nodes with another map -----------------------------------------------------------------
 
-    async def ask_around(self) -> None:
+    async def exchange_maps(self) -> None:
         """Swap maps with all nodes that answer.  It needs no port of this node."""
         if self._peers.rpc_handlers:
             others = [node for node in self._config.nodes if node.name != self._peers.name]
@@ -192,7 +199,7 @@ class Door:
             task.add_done_callback(lambda _: self._swaps.pop(node.name))
 
     async def _swap(self, node: PeerNode, pause_s: float = _SWAP_AGAIN_S) -> None:
-        async def offer(own: _Swap) -> _Swap:
+        async def offer(own: _MapExchange) -> _MapExchange:
             address, key = (node.host, node.peer_port), self._map.head.admin_key
             peer = self._peers.auth.peer_check(node.name)
             reply = await rpc_call(address, self._context, _MAP, key, encode(own), peer=peer)
@@ -206,30 +213,30 @@ class Door:
         await asyncio.sleep(pause_s)
 
     def _serve_map(self, call: RpcCall, request: bytes) -> None:
-        other = decoded(request, _Swap)
+        other = decoded(request, _MapExchange)
         if self._removed(call):  # it only learns that it is out
-            request = encode(_Swap(other.epoch))
+            request = encode(_MapExchange(other.epoch))
         elif other.name and call.names is not None and other.name not in call.names:
             raise FormatError(f"its certificate is not for {other.name!r}")
-        elif other.map and self._may_be_of_a_copy(other.name, maps.decode(other.map)):
+        elif other.map and self._may_be_of_a_copy(other.name, cluster_map.decode(other.map)):
             request = encode(replace(other, map=b""))
         call.reply(encode(self._answer(request)))
 
-    def _may_be_of_a_copy(self, visitor: str, offered: maps.Map) -> bool:
+    def _may_be_of_a_copy(self, visitor: str, offered: cluster_map.ClusterMap) -> bool:
         """A visitor is not called back, so its map counts only for a node that has no other source.
 
         The coordinator has the newest map, and a connected peer sends its own over the connection.
         """
         now, is_up = relocation.addresses_of(self._config.nodes), self._peers.connected
-        coordinator = self._agent.census.coordinator() or ""
+        coordinator = self._agent.liveness.coordinator() or ""
         if coordinator == self._peers.name or is_up(coordinator) or is_up(visitor):
             return True
-        return bool(relocation.displaced(offered, self._map, now, is_up))
+        return bool(relocation.conflicting_peers(offered, self._map, now, is_up))
 
-    def _answer(self, data: bytes) -> _Swap:
-        other = decoded(data, _Swap)
+    def _answer(self, data: bytes) -> _MapExchange:
+        other = decoded(data, _MapExchange)
         if other.map and not self._is_removed(other):
-            offered, this = maps.decode(other.map), self._own_swap()
+            offered, this = cluster_map.decode(other.map), self._own_swap()
             if admin_key.has_secrets(offered) or not offered.has(this.name, this.disk):
                 self._enter()
                 self._agent.adopt(offered)
@@ -237,14 +244,14 @@ class Door:
         if own.epoch <= other.epoch:
             return self._own_swap()
         shown = own if own.has(other.name, other.disk) else admin_key.without_secrets(own)
-        return self._own_swap(maps.encode(shown))
+        return self._own_swap(cluster_map.encode(shown))
 
-    def _is_removed(self, other: _Swap) -> bool:
+    def _is_removed(self, other: _MapExchange) -> bool:
         """A sender that this node does not know may have joined while this node was away."""
         if not other.name:
             return self._map.head.level >= admin_key.LEVEL
         return self._map.removed.get(other.name) in (other.disk, "")
 
-    def _own_swap(self, map: bytes = b"") -> _Swap:
+    def _own_swap(self, map: bytes = b"") -> _MapExchange:
         disks = self._peers.disks
-        return _Swap(self._map.epoch, map, self._peers.name, disks.id.hex() if disks else "")
+        return _MapExchange(self._map.epoch, map, self._peers.name, disks.id.hex() if disks else "")

@@ -21,17 +21,22 @@ from msgspec.structs import replace
 
 from ringleader.consensus.driver import Driver
 from ringleader.runtime.membership import report
-from ringleader.runtime.membership.admin_relay import Desk
+from ringleader.runtime.membership.admin_relay import AdminRelay
 from ringleader.runtime.membership.inspector import Inspector
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Map, Replica, title
+from ringleader.runtime.membership.map.cluster_map import (
+    MAP_GROUP,
+    ClusterMap,
+    ReplicaDescriptor,
+    title,
+)
 from ringleader.runtime.membership.map.editor import map_of
 from ringleader.runtime.membership.map.interfaces import AgentEnvironment, AgentState
 from ringleader.runtime.membership.moves import messages
 from ringleader.runtime.membership.moves.coordinator import Coordinator
-from ringleader.runtime.membership.moves.gossip import Follower
-from ringleader.runtime.membership.moves.leader import Member, leads
-from ringleader.runtime.membership.moves.liveness import Census
-from ringleader.runtime.membership.moves.local_replicas import Replicas
+from ringleader.runtime.membership.moves.gossip import MapGossip
+from ringleader.runtime.membership.moves.leader import MoveExecutor, leads
+from ringleader.runtime.membership.moves.liveness import NodeLiveness
+from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
 from ringleader.runtime.membership.planner import goal
 from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, AdminRequest
 from ringleader.runtime.membership.split import Splitter
@@ -63,23 +68,23 @@ class Agent:
         boot: int,
         election_s: float,
         version: str = "",
-        setup: messages.Setup | None = None,
+        setup: messages.NodeSetup | None = None,
         node_state: Callable[[], NodeState] = NodeState,
     ) -> None:
         self.host = host
-        self.follower = Follower(kept.map, self._send, self._use)
-        self.replicas = Replicas(host, kept, boot, self._send, self._note_news)
-        self.member = Member(host, self.replicas.drivers, self._send, election_s)
-        self.census = Census(host, REPORTS_MISSED * REPORT_PERIOD_S)
-        self.splitter = Splitter(self.replicas, self.census.up, self._report)
-        self.desk = Desk(self.follower, self.census, boot, self._send)
+        self.gossip = MapGossip(kept.map, self._send, self._use)
+        self.replicas = LocalReplicas(host, kept, boot, self._send, self._note_news)
+        self.executor = MoveExecutor(host, self.replicas.drivers, self._send, election_s)
+        self.liveness = NodeLiveness(host, REPORTS_MISSED * REPORT_PERIOD_S)
+        self.splitter = Splitter(self.replicas, self.liveness.up, self._report)
+        self.admin_relay = AdminRelay(self.gossip, self.liveness, boot, self._send)
         self.coordinator: Coordinator | None = None
         self._boot = boot
         self._version = version
         self._setup = setup
         self._node_state = node_state
         self._inspector = Inspector(host.name)
-        self._draft: Map | None = None
+        self._draft: ClusterMap | None = None
         self._sequence = 0
         self._has_news = True
         self._report_due_s = 0.0
@@ -87,9 +92,9 @@ class Agent:
         self._inbox: deque[messages.Message] = deque()
 
     @property
-    def map(self) -> Map | None:
+    def map(self) -> ClusterMap | None:
         """The newest map that this node knows."""
-        return self.follower.map
+        return self.gossip.map
 
     def start(self) -> None:
         """Use what was kept."""
@@ -97,13 +102,13 @@ class Agent:
             self._use(self.map)
         self.replicas.start()
 
-    def found(self, draft: Map) -> None:
+    def bootstrap(self, draft: ClusterMap) -> None:
         """Offer the first map.  That of the map group's first leader counts."""
         self._draft = draft
 
-    def adopt(self, map: Map) -> None:
+    def adopt(self, map: ClusterMap) -> None:
         """Use a committed map, if it is newer.  Raises FormatError if it is another cluster's."""
-        self.follower.adopt(map)
+        self.gossip.adopt(map)
 
     def tick(self) -> None:
         """Do what is due."""
@@ -118,11 +123,13 @@ class Agent:
     @property
     def has_work(self) -> bool:
         """Whether a plan or a status waits for `work`."""
-        return self.desk.has_work or bool(self.coordinator and self.coordinator.editor.has_work)
+        return self.admin_relay.has_work or bool(
+            self.coordinator and self.coordinator.editor.has_work
+        )
 
     def work(self) -> None:
         """Go on with long work for a few ms.  Each tick does that too, so calls only save time."""
-        self.desk.run()
+        self.admin_relay.run()
         self._read_inbox()
         if self.coordinator:
             self.coordinator.editor.run()
@@ -135,17 +142,17 @@ class Agent:
 
     def admin(self, request: bytes, respond: Callable[[bytes], None]) -> None:
         """Answer an encoded `AdminEnvelope` later, with an encoded `AdminReply` or `Status`."""
-        self.desk.take(request, respond)
+        self.admin_relay.submit(request, respond)
 
     def submit(self, request: AdminRequest, done: Callable[[AdminReply], None]) -> None:
         """Like `admin`, for a wish of the node itself."""
         data = msgspec.msgpack.encode(AdminEnvelope(request))
         self.admin(data, lambda reply: done(msgspec.msgpack.decode(reply, type=AdminReply)))
 
-    def status(self) -> report.Status:
+    def status(self) -> report.ClusterStatus:
         """What this node knows by itself, in one step.  `admin` asks the coordinator."""
-        own = (self.coordinator.progress, self.coordinator.put_off) if self.coordinator else ()
-        return goal.finish(report.status(self.map, self.census, *own))
+        own = (self.coordinator.progress, self.coordinator.postponed) if self.coordinator else ()
+        return goal.finish(report.status(self.map, self.liveness, *own))
 
     def replica_states(self, drivers: Mapping[int, Driver]) -> ReplicaStates:
         """Return the state of the node's replicas.  Before there is a map, they are not the
@@ -164,38 +171,40 @@ class Agent:
 
     def _handle(self, node: str, message: messages.Message) -> None:
         match message:
-            case messages.Report():
-                self.census.hear(node, message)
+            case messages.NodeReport():
+                self.liveness.record(node, message)
                 self.splitter.step()
-                self.follower.hear(node, message.epoch, self.host.now_s())
-            case messages.Order() if self.map:
-                self.member.obey(node, message, self.map)
-            case messages.Seen() if self.coordinator:
-                size = self.census.sizes.get(message.group, 0)
-                self.coordinator.progress.hear(message, size, self.host.now_s())
-            case messages.Make():
-                self.replicas.make(message)
-            case messages.Ask():
-                self.member.answer(node, message)
-            case messages.Lost() if message.group == MAP_GROUP:
+                self.gossip.on_peer_epoch(node, message.epoch, self.host.now_s())
+            case messages.MoveOrder() if self.map:
+                self.executor.execute_order(node, message, self.map)
+            case messages.MoveOrderReply() if self.coordinator:
+                size = self.liveness.sizes.get(message.group, 0)
+                self.coordinator.progress.record(message, size, self.host.now_s())
+            case messages.CreateReplica():
+                self.replicas.create(message)
+            case messages.RemovalQuery():
+                self.executor.confirm_removal(node, message)
+            case messages.ReplicaLost() if message.group == MAP_GROUP:
                 # No coordinator can vouch for it.  But two voters give no node up without both.
-                self.member.write_off(MAP_GROUP, Replica(node, message.life))
-            case messages.Lost() if self.coordinator:
-                self.coordinator.vouch(message.group, Replica(node, message.life))
+                self.executor.write_off(MAP_GROUP, ReplicaDescriptor(node, message.replica_id))
+            case messages.ReplicaLost() if self.coordinator:
+                self.coordinator.approve_write_off(
+                    message.group, ReplicaDescriptor(node, message.replica_id)
+                )
             case messages.WriteOff():
                 held = self.replicas.held.get(message.group)
-                if held and message.survivor == Replica(self.host.name, held.life):
-                    self.member.write_off(message.group, message.lost)
-            case messages.Out():
-                self.replicas.put_out(message)
-            case messages.Fetch():
-                self.follower.serve(node, message)
-            case messages.Newer():
-                self.follower.take(message)
-            case messages.Call() if self.coordinator:
-                self.desk.serve(node, message, self.coordinator)
-            case messages.Answer():
-                self.desk.hear(message)
+                if held and message.survivor == ReplicaDescriptor(self.host.name, held.replica_id):
+                    self.executor.write_off(message.group, message.lost)
+            case messages.RemovalConfirmed():
+                self.replicas.remove(message)
+            case messages.FetchMap():
+                self.gossip.send_update(node, message)
+            case messages.MapUpdate():
+                self.gossip.apply_update(message)
+            case messages.AdminCall() if self.coordinator:
+                self.admin_relay.serve(node, message, self.coordinator)
+            case messages.AdminAnswer():
+                self.admin_relay.on_answer(message)
 
     def _follow_map_group(self) -> None:
         driver: Any = self.replicas.drivers.get(MAP_GROUP)
@@ -207,26 +216,26 @@ class Agent:
             self.coordinator = None
             if term:
                 self.coordinator = Coordinator(
-                    self.host, driver, self.census, self._send, self._publish
+                    self.host, driver, self.liveness, self._send, self._publish
                 )
 
-    def _publish(self, map: Map) -> None:
+    def _publish(self, map: ClusterMap) -> None:
         """Use a map that this node has just committed, and spare the others the wait for it."""
         old = self.map or map
-        since = self.follower.epoch
+        since = self.gossip.epoch
         if map.epoch < since:
             return  # a former coordinator has heard from a later one
         self.adopt(map)
         for node in sorted({*old.nodes, *map.nodes} - {self.host.name}):
-            self.follower.serve(node, messages.Fetch(since))
+            self.gossip.send_update(node, messages.FetchMap(since))
         for group, move in old.moves():
             new = map.groups[group.number]
             if map.epoch > since and new.replicas != group.replicas:
                 source, target = (each.node if each else "" for each in (move.source, move.target))
                 self.host.log("moved", group=title(group.number), source=source, target=target)
 
-    def _use(self, map: Map) -> None:
-        self.census.use(map)
+    def _use(self, map: ClusterMap) -> None:
+        self.liveness.use(map)
         self.host.use_map(map)
         self.replicas.use(map)
         self.splitter.use(map)
@@ -242,13 +251,13 @@ class Agent:
         if map is None:
             return
         state = self._node_state()
-        self.member.disk_hangs = bool(state.disk_hangs)
-        self.member.steer(map)
-        replicas.ask()
+        self.executor.disk_hangs = bool(state.disk_hangs)
+        self.executor.update_leadership(map)
+        replicas.send_notices()
         drivers = replicas.drivers
         sizes = {number: 0 if number == MAP_GROUP else host.size(number) for number in drivers}
         self._sequence += 1
-        own = messages.Report(
+        own = messages.NodeReport(
             self._boot,
             self._sequence,
             map.epoch,
@@ -266,7 +275,7 @@ class Agent:
             saved=replicas.saved.map.epoch if replicas.saved.map else 0,
             memory={n: host.memory(n) for n in drivers if n != MAP_GROUP and leads(drivers[n])},
         )
-        self.census.hear(host.name, own)
+        self.liveness.record(host.name, own)
         data = messages.encode(own)
         for node in map.nodes:
             if node != host.name:

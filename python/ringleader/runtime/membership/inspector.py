@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from ringleader.consensus.driver import Driver
 from ringleader.runtime.datadir.replica_ids import node_of
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Group, Map
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, GroupDescriptor
 from ringleader.runtime.monitor import state
 from ringleader.runtime.monitor.state import BEHIND_S, LAGGING_S, Fault, ReplicaStates
 from ringleader.storage.snapshot import SnapshotFile
@@ -50,7 +50,11 @@ class Inspector:
         self._led: dict[int, _Leadership] = {}
 
     def look(
-        self, drivers: Mapping[int, Driver], map: Map | None, lost: Iterable[int], now_s: float
+        self,
+        drivers: Mapping[int, Driver],
+        map: ClusterMap | None,
+        lost: Iterable[int],
+        now_s: float,
     ) -> ReplicaStates:
         """Return the state of these replicas.  The groups in `lost` should have one here too."""
         groups = map.groups if map else {}
@@ -82,7 +86,7 @@ class Inspector:
                 found.voters[number] = [sorted(node_of(id) for id in each) for each in voters]
         return found
 
-    def _counts(self, fault: Fault, core: Any, group: Group | None) -> bool:
+    def _counts(self, fault: Fault, core: Any, group: GroupDescriptor | None) -> bool:
         """Whether a fault is a problem.  A replica that is coming or going need not serve."""
         if fault.kind in (state.FAILED, state.DAMAGED) or (group and self._name in group.nodes):
             return True

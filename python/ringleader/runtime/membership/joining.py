@@ -1,9 +1,9 @@
 """How a machine joins: the messages, and the newcomer's side.  `door` is the cluster's side.
 
-    1  A first visit fetches the `Terms`.  The newcomer checks its ports and certificate by them.
+    1  A first visit fetches the `JoinTerms`.  The node checks its ports and certificate by them.
     2  It writes a random token to its directory.  Its disk id is the token's hash.
-    3  A second visit brings the `Application`.  The map binds the secret to that disk.
-    4  From the `Welcome`, the caller writes the directory.
+    3  A second visit brings the `JoinApplication`.  The map binds the secret to that disk.
+    4  From the `JoinAccepted`, the caller writes the directory.
 
 After a crash, the same command goes on with the same token.  Disk ids are public and tokens are
 not, so a used secret is of no use to anybody else.
@@ -34,12 +34,12 @@ from ringleader.storage import durable
 PURPOSE: Final = "join"
 FILE_NAME: Final = "joining.json"
 #: How long a newcomer waits for the cluster to get a coordinator.
-PATIENCE_S: Final = 30.0
+TIMEOUT_S: Final = 30.0
 _AGAIN_S = 0.2
 _T = TypeVar("_T")
 
 
-class Terms(Struct, tag="Terms"):
+class JoinTerms(Struct, tag="Terms"):
     """The answer to an empty request.
 
     Attributes:
@@ -55,7 +55,7 @@ class Terms(Struct, tag="Terms"):
     tls_clients: bool
 
 
-class Application(Struct):
+class JoinApplication(Struct):
     """Uses the secret up.  `knows`: the highest level of the newcomer's release."""
 
     token: bytes
@@ -64,18 +64,18 @@ class Application(Struct):
     knows: int
 
 
-class Welcome(Struct, tag="Welcome"):
+class JoinAccepted(Struct, tag="Welcome"):
     """An encoded map that has the newcomer, and what a node needs besides."""
 
     map: bytes
     settings: bytes
 
 
-class Denial(Struct, tag="Denial"):
-    """In place of any answer.  `may_pass`: ask again."""
+class JoinDenied(Struct, tag="Denial"):
+    """In place of any answer.  `is_transient`: ask again."""
 
     why: str
-    may_pass: bool = False
+    is_transient: bool = msgspec.field(name="may_pass", default=False)
 
 
 def disk_of(token: bytes, key: bytes) -> bytes:
@@ -91,7 +91,7 @@ def decoded(data: bytes, kind: type[_T]) -> _T:
         raise FormatError(f"a message of a visit is malformed: {error}") from None
 
 
-def ports_for(terms: Terms, given: Mapping[str, int]) -> dict[str, int]:
+def ports_for(terms: JoinTerms, given: Mapping[str, int]) -> dict[str, int]:
     """The newcomer's ports.  Those not given are as far from `port` as on the node that answered.
 
     Raises:
@@ -124,7 +124,7 @@ def _option(kind: str) -> str:
     return "--" + kind.replace("_", "-")
 
 
-class Newcomer:
+class JoinClient:
     """Visits one node of a cluster.  Its methods raise as `rpc_call`."""
 
     def __init__(self, address: tuple[str, int], key: bytes, tls: Tls) -> None:
@@ -132,11 +132,11 @@ class Newcomer:
         self._key = key
         self._context = peer_dial(tls)
 
-    def terms(self) -> Terms:
+    def terms(self) -> JoinTerms:
         """Changes nothing."""
-        return self._ask(b"", Terms)
+        return self._ask(b"", JoinTerms)
 
-    def apply(self, directory: Path, host: str, ports: dict[str, int]) -> Welcome:
+    def apply(self, directory: Path, host: str, ports: dict[str, int]) -> JoinAccepted:
         """Become a node of the map.  Delete `FILE_NAME` once the directory is written.
 
         A new token that the cluster has certainly not accepted is deleted again.
@@ -148,19 +148,19 @@ class Newcomer:
             fields = {"token": os.urandom(32).hex()}
             durable.make_directory(directory)
             checksummed.write(path, fields)
-        application = Application(bytes.fromhex(fields["token"]), host, ports, level.NEWEST)
-        return self._ask(msgspec.msgpack.encode(application), Welcome, on_refusal)
+        application = JoinApplication(bytes.fromhex(fields["token"]), host, ports, level.NEWEST)
+        return self._ask(msgspec.msgpack.encode(application), JoinAccepted, on_refusal)
 
     def _ask(
         self, request: bytes, kind: type[_T], on_refusal: Callable[[], None] | None = None
     ) -> _T:
-        end_s = time.monotonic() + PATIENCE_S
+        end_s = time.monotonic() + TIMEOUT_S
         while True:
             reply = asyncio.run(rpc_call(self._address, self._context, PURPOSE, self._key, request))
-            answer: _T | Denial = decoded(reply, kind | Denial)  # type: ignore[arg-type]
-            if not isinstance(answer, Denial):
+            answer: _T | JoinDenied = decoded(reply, kind | JoinDenied)  # type: ignore[arg-type]
+            if not isinstance(answer, JoinDenied):
                 return answer
-            if not answer.may_pass:
+            if not answer.is_transient:
                 if on_refusal is not None:
                     on_refusal()
                 raise RefusedError(answer.why)

@@ -12,17 +12,17 @@ from msgspec.structs import replace
 from ringleader.runtime.membership import split
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
-    Group,
-    Job,
-    Map,
-    Node,
+    AdminJob,
+    ClusterMap,
+    GroupDescriptor,
+    MoveStep,
+    NodeDescriptor,
     Policy,
-    Step,
 )
-from ringleader.runtime.membership.moves.liveness import Census
+from ringleader.runtime.membership.moves.liveness import NodeLiveness
 from ringleader.runtime.membership.moves.local_replicas import placed
-from ringleader.runtime.membership.moves.messages import Report
-from ringleader.runtime.membership.moves.progress import STUCK_S, Progress, Track
+from ringleader.runtime.membership.moves.messages import NodeReport
+from ringleader.runtime.membership.moves.progress import STUCK_S, MoveProgress, TrackedMove
 from ringleader.runtime.membership.planner import goal, jobs
 from ringleader.runtime.membership.planner.balance import Steps, yield_point
 from ringleader.runtime.membership.planner.capacity import ProjectedUsage, current_usage
@@ -40,7 +40,7 @@ BEYOND_REPAIR: Final = (
 )
 
 
-class NodeStatus(Struct, frozen=True):
+class ClusterNodeStatus(Struct, frozen=True):
     """One node.
 
     Attributes:
@@ -49,7 +49,7 @@ class NodeStatus(Struct, frozen=True):
         leads_services: whether it leads the map or the lock service.
         debts: replicas that it has yet to delete.
         drained_s: until its drain ends.
-        problems: its own; `Status.problems` has them too.
+        problems: its own; `ClusterStatus.problems` has them too.
         stop_risks: why it is not safe to stop it now; none if it is.
     """
 
@@ -79,7 +79,7 @@ class MoveStatus(Struct, frozen=True):
     """One move.
 
     Attributes:
-        step: a `Step` in lower case, "undo", or "waits" if it has not begun.
+        step: a `MoveStep` in lower case, "undo", or "waits" if it has not begun.
         why: what it waits for, if known.  A move that `is_stuck` always says.
         still_s: since it last got further.
     """
@@ -97,7 +97,7 @@ class MoveStatus(Struct, frozen=True):
 
 
 class JobStatus(Struct, frozen=True):
-    """One job, as in `Job`.  `rate` is in bytes per second; `left_s` is None if unknown."""
+    """One job, as in `AdminJob`.  `rate` is in bytes per second; `left_s` is None if unknown."""
 
     id: int
     kind: str
@@ -113,7 +113,7 @@ class JobStatus(Struct, frozen=True):
     left_s: float | None
 
 
-class Status(Struct, frozen=True):
+class ClusterStatus(Struct, frozen=True):
     """A cluster, as one node sees it.
 
     Attributes:
@@ -135,7 +135,7 @@ class Status(Struct, frozen=True):
     policy: Policy = Policy()
     coordinator: str = ""
     problems: tuple[str, ...] = ()
-    nodes: tuple[NodeStatus, ...] = ()
+    nodes: tuple[ClusterNodeStatus, ...] = ()
     jobs: tuple[JobStatus, ...] = ()
     moves: tuple[MoveStatus, ...] = ()
     invited: tuple[str, ...] = ()
@@ -144,7 +144,7 @@ class Status(Struct, frozen=True):
     unchecked: tuple[str, ...] | None = None
 
 
-def assess(map: Map, census: Census, epoch: int) -> Steps[ClusterHealth]:
+def assess(map: ClusterMap, liveness: NodeLiveness, epoch: int) -> Steps[ClusterHealth]:
     """Judge the cluster by the last reports.
 
     A stop relies only on nodes that have saved the map of `epoch`.  A drain makes a new epoch, so
@@ -152,11 +152,11 @@ def assess(map: Map, census: Census, epoch: int) -> Steps[ClusterHealth]:
     """
     away = {
         name: f"{name} has not saved the newest cluster map"
-        for name, report in census.up().items()
+        for name, report in liveness.up().items()
         if (report.saved if report.state else report.epoch) < epoch
     }
     away |= {name: f"{name} is drained" for name, it in map.nodes.items() if it.drained_until_ms}
-    states = census.states()
+    states = liveness.states()
     groups = {}
     for at, (number, group) in enumerate(map.groups.items()):
         groups[number] = group.nodes
@@ -166,20 +166,23 @@ def assess(map: Map, census: Census, epoch: int) -> Steps[ClusterHealth]:
 
 
 def status(
-    map: Map | None, census: Census, progress: Progress | None = None, put_off: Container[int] = ()
-) -> Steps[Status]:
-    """The status.  Only the coordinator has `progress`, and groups that are `put_off`."""
+    map: ClusterMap | None,
+    liveness: NodeLiveness,
+    progress: MoveProgress | None = None,
+    postponed: Container[int] = (),
+) -> Steps[ClusterStatus]:
+    """The status.  Only the coordinator has `progress`, and groups that are `postponed`."""
     if map is None:
-        return Status(problems=("the cluster has no map yet",))
-    up, down, now_s = census.up(), census.down(map), census.host.now_s()
-    health = yield from assess(map, census, map.epoch)
-    tally = _Tally(map, up, put_off, (yield from current_usage(census.capacity(), map)))
+        return ClusterStatus(problems=("the cluster has no map yet",))
+    up, down, now_s = liveness.up(), liveness.down(map), liveness.host.now_s()
+    health = yield from assess(map, liveness, map.epoch)
+    tally = _Tally(map, up, postponed, (yield from current_usage(liveness.capacity(), map)))
     for at, group in enumerate(map.groups.values()):
         track = progress.tracks.get(group.number) if progress else None
-        tally.add(group, census.sizes.get(group.number, 0), track, now_s)
+        tally.add(group, liveness.sizes.get(group.number, 0), track, now_s)
         yield from yield_point(at)
     problems = [f"{name} is down" for name in sorted(down)]
-    problems += [f"{name} has a new address: restart it" for name in census.misplaced(map)]
+    problems += [f"{name} has a new address: restart it" for name in liveness.misplaced(map)]
     if progress is None:
         problems.append("no coordinator answers: the cluster serves, but cannot change")
     if unled := set(health.leaderless):
@@ -194,24 +197,26 @@ def status(
             problems.append(f"{words}: {describe_groups(numbers)}")
     problems += [f"moves wait for room: {why}" for _, why in sorted(tally.full.items())]
     rate = progress.rate(now_s) if progress else 0.0
-    return Status(
+    return ClusterStatus(
         map.head.name,
         map.epoch,
         map.head.level,
         map.head.consensus,
         len(map.shards),
         map.policy,
-        census.host.name if progress else "",
+        liveness.host.name if progress else "",
         tuple(problems),
         tuple(
             replace(
-                tally.node(node, census.reports.get(name), down.get(name), census.host.wall_ms()),
+                tally.node(
+                    node, liveness.reports.get(name), down.get(name), liveness.host.wall_ms()
+                ),
                 problems=tuple(health.problem_texts(name)),
                 stop_risks=tuple(health.stop_risks(name)),
             )
             for name, node in sorted(map.nodes.items())
         ),
-        tuple(tally.job(job, rate, census.host.wall_ms()) for _, job in sorted(map.jobs.items())),
+        tuple(tally.job(job, rate, liveness.host.wall_ms()) for _, job in sorted(map.jobs.items())),
         (*tally.moves, *tally.waiting),
         tuple(sorted(map.invitations.keys() - map.nodes.keys())),
         tuple(f"{name}: {words}" for name in sorted(map.nodes) for words in health.warnings(name)),
@@ -224,11 +229,15 @@ class _Tally:
     """Sums over the groups."""
 
     def __init__(
-        self, map: Map, up: Mapping[str, Report], put_off: Container[int], load: ProjectedUsage
+        self,
+        map: ClusterMap,
+        up: Mapping[str, NodeReport],
+        postponed: Container[int],
+        load: ProjectedUsage,
     ) -> None:
         self.map = map
         self.up = up
-        self.put_off = put_off
+        self.postponed = postponed
         self.load = load
         #: Why each of these nodes has no room for the replica that it should get next.
         self.full: dict[str, str] = {}
@@ -244,11 +253,13 @@ class _Tally:
         self.moves_left: Counter[int] = Counter()
         self.bytes_left: Counter[int] = Counter()
 
-    def add(self, group: Group, size: int, track: Track | None, now_s: float) -> None:
+    def add(
+        self, group: GroupDescriptor, size: int, track: TrackedMove | None, now_s: float
+    ) -> None:
         if group.number < MAP_GROUP:
             self.held.update(group.nodes)
             self.wanted.update(goal.planned_nodes(group))
-        self.debts.update(debt.node for debt in group.debts)
+        self.debts.update(debt.node for debt in group.pending_deletes)
         left = goal.remaining_moves(self.map, group)
         self.moves_left[group.job] += len(left)
         self.bytes_left[group.job] += sum(size for _, target in left if target)
@@ -266,8 +277,8 @@ class _Tally:
             self.stranded[words].add(group.number)
 
     def node(
-        self, node: Node, report: Report | None, down_ms: int | None, now_ms: int
-    ) -> NodeStatus:
+        self, node: NodeDescriptor, report: NodeReport | None, down_ms: int | None, now_ms: int
+    ) -> ClusterNodeStatus:
         name = node.name
         states = {
             "down": down_ms is not None,
@@ -277,7 +288,7 @@ class _Tally:
         }
         leads = self.up[name].leads if name in self.up else {}
         shards_led = sum(number < MAP_GROUP for number in leads)
-        return NodeStatus(
+        return ClusterNodeStatus(
             name,
             node.dc,
             node.zone,
@@ -298,7 +309,7 @@ class _Tally:
             max(0, node.drained_until_ms - now_ms) / 1000,
         )
 
-    def job(self, job: Job, rate: float, now_ms: int) -> JobStatus:
+    def job(self, job: AdminJob, rate: float, now_ms: int) -> JobStatus:
         done, left, bytes_left = job.moves_done, self.moves_left[job.id], self.bytes_left[job.id]
         note = job.note
         if (job.kind, job.state) == ("split", "running"):
@@ -322,7 +333,9 @@ class _Tally:
         about = (job.id, job.kind, job.title, job.node, job.state, note)
         return JobStatus(*about, done, done + left, total - bytes_left, total, rate, left_s)
 
-    def _moving(self, group: Group, size: int, track: Track | None, now_s: float) -> MoveStatus:
+    def _moving(
+        self, group: GroupDescriptor, size: int, track: TrackedMove | None, now_s: float
+    ) -> MoveStatus:
         move = group.move
         assert move is not None
         source, target = (each.node if each else "" for each in (move.source, move.target))
@@ -330,17 +343,17 @@ class _Tally:
         why = self._obstacle(group, "" if move.undo else target)
         if track and track.move == move:
             done, still_s = min(size, track.bytes), now_s - track.moved_s
-            if step > Step.MAKE and now_s - track.heard_s > UNHEARD_S:
+            if step > MoveStep.MAKE and now_s - track.heard_s > UNHEARD_S:
                 why = why or "it has no leader that can commit"
             if track.seen:
                 step, why = track.seen.step, why or track.seen.why
         if is_stuck := still_s >= STUCK_S:
             why = why or {
-                Step.MAKE: f"{target} does not make its replica: see its log and its disk",
-                Step.LEARN: "its leader cannot save a snapshot: see that node's disk",
-                Step.COPY: f"{target} stores nothing of the copy: see its disk",
-                Step.CATCH_UP: f"{target} is slower than the writes",
-                Step.LEAD: f"no replica takes the lead from {source}",
+                MoveStep.MAKE: f"{target} does not make its replica: see its log and its disk",
+                MoveStep.LEARN: "its leader cannot save a snapshot: see that node's disk",
+                MoveStep.COPY: f"{target} stores nothing of the copy: see its disk",
+                MoveStep.CATCH_UP: f"{target} is slower than the writes",
+                MoveStep.LEAD: f"no replica takes the lead from {source}",
             }.get(step, "its leader does not commit the change")
         words = "undo" if move.undo else step.name.lower().replace("_", " ")
         size = size if target else 0
@@ -348,18 +361,18 @@ class _Tally:
             group.number, source, target, group.job, words, size, done, why, still_s, is_stuck
         )
 
-    def _cure(self, group: Group, is_still: bool) -> str:
+    def _cure(self, group: GroupDescriptor, is_still: bool) -> str:
         """What a group needs if it has no leader; "": only time, or the nodes that are down."""
         up, nodes, move = self.up, self.map.nodes, group.move
         sets = [{*group.replicas}]
-        if move and move.step > Step.MAKE:  # only the group knows which voters are in force
+        if move and move.step > MoveStep.MAKE:  # only the group knows which voters are in force
             sets.append({each for each in placed(group) if each != move.source})
         for voters in sets if is_still else ():
             whole = [
                 each.node
                 for each in voters
                 if not nodes[each.node].is_gone
-                and (each.node not in up or up[each.node].lost.get(group.number) != each.life)
+                and (each.node not in up or up[each.node].lost.get(group.number) != each.replica_id)
             ]
             if len(whole) < (1 if len(voters) == 2 else len(voters) // 2 + 1):
                 return BEYOND_REPAIR
@@ -369,7 +382,7 @@ class _Tally:
                 return f"one of two replicas is on {name}; if its disk is lost, use {cure}"
         return ""
 
-    def _obstacle(self, group: Group, target: str) -> str:
+    def _obstacle(self, group: GroupDescriptor, target: str) -> str:
         down = [name for name in group.nodes if name not in self.up]
         if not goal.has_quorum(
             self.map, group.nodes, goal.Observations(down=dict.fromkeys(down, 0))
@@ -379,16 +392,16 @@ class _Tally:
             return f"{target} is down"
         return "paused" if self.map.policy.paused else ""
 
-    def _queue(self, group: Group, source: str, target: str) -> str:
+    def _queue(self, group: GroupDescriptor, source: str, target: str) -> str:
         if why := self.load.obstacle(group.number, target):
             self.full.setdefault(target, why)
             return f"{target} has no room"
-        if group.number in self.put_off:
+        if group.number in self.postponed:
             return "put off, as writes outran its copy: raise the rate"
         for name, count in ((target, self.taking[target]), (source, self.giving[source])):
             if count >= self.map.policy.moves:
                 return f"{count} move{'s' * (count > 1)} at {name}"
-        if any(debt.node == target for debt in group.debts):
+        if any(debt.node == target for debt in group.pending_deletes):
             return f"{target} has yet to delete an earlier replica"
         down = [name for name in group.nodes if name not in self.up and name != source]
         return f"{down[0]} is down" if down else "its turn has not come"

@@ -8,7 +8,7 @@
    parent's state (`store.halves`).  The lower half serves again.
 4. Each replica saves what it lacks of the seed, and runs the child.  When a majority has, the
    preferred leader campaigns.  After a crash, a replica saves the whole seed anew.
-5. When no live replica is still at it, the coordinator clears `Group.parent`.
+5. When no live replica is still at it, the coordinator clears `GroupDescriptor.parent`.
 6. The parent's leader releases the seed.  A replica that has missed it begins the child empty,
    and catches up (`replicas`, rule 5).
 
@@ -27,10 +27,15 @@ from msgspec.structs import replace
 
 from ringleader.consensus.driver import Outcome
 from ringleader.errors import MembershipError, ProposalRefused
-from ringleader.runtime.membership.map.cluster_map import EMPTY, Group, Map, Replica
+from ringleader.runtime.membership.map.cluster_map import (
+    EMPTY,
+    ClusterMap,
+    GroupDescriptor,
+    ReplicaDescriptor,
+)
 from ringleader.runtime.membership.moves.leader import leads
-from ringleader.runtime.membership.moves.local_replicas import Replicas
-from ringleader.runtime.membership.moves.messages import Report
+from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
+from ringleader.runtime.membership.moves.messages import NodeReport
 from ringleader.runtime.membership.planner import jobs
 from ringleader.services.store.machine import split_entries
 from ringleader.services.store.machine.store import Store
@@ -43,7 +48,7 @@ _UNLED: Final = "it has no leader"
 # --- the coordinator ----------------------------------------------------------------------------
 
 
-def advance(map: Map, reports: Mapping[str, Report]) -> Map:
+def advance(map: ClusterMap, reports: Mapping[str, NodeReport]) -> ClusterMap:
     """End the split under way, or begin the next.  `reports` are of the nodes that are up."""
     if splitting := map.splitting:
         child = map.groups[splitting[1]]
@@ -67,12 +72,12 @@ def advance(map: Map, reports: Mapping[str, Report]) -> Map:
     return map if why or _unprepared(map, shard, reports) else begun(map, shard)
 
 
-def left(map: Map) -> int:
+def left(map: ClusterMap) -> int:
     """How many splits have yet to end."""
     return max(0, map.policy.shards - len(map.shards)) + bool(map.splitting)
 
 
-def waits_for(map: Map, reports: Mapping[str, Report]) -> str:
+def waits_for(map: ClusterMap, reports: Mapping[str, NodeReport]) -> str:
     """Why the splits stand still, for the status; "" if they do not."""
     shards = [map.groups[number] for number in map.splitting[:1]] or _due(map)
     if (shard := _next(map)) and (nodes := _unprepared(map, shard, reports)):
@@ -81,38 +86,42 @@ def waits_for(map: Map, reports: Mapping[str, Report]) -> str:
     return f"shard {shards[0].number} waits: {whys[0]}" if whys and all(whys) else ""
 
 
-def begun(map: Map, shard: Group) -> Map:
+def begun(map: ClusterMap, shard: GroupDescriptor) -> ClusterMap:
     """With the upper half of a shard's slots given to a child."""
     shard, middle, generation = replace(shard, is_next=False), _middle(shard), shard.generation + 1
     # Not life 0, which stands for a founder: one that may begin with an empty log.
-    replicas = tuple(Replica(node, life) for life, node in enumerate(shard.nodes, 1))
+    replicas = tuple(
+        ReplicaDescriptor(node, replica_id) for replica_id, node in enumerate(shard.nodes, 1)
+    )
     child = replace(
         shard,
         number=len(map.shards),
         replicas=replicas,
         start=middle,
         generation=generation,
-        next_life=len(replicas) + 1,
-        debts=(),
+        next_replica_id=len(replicas) + 1,
+        pending_deletes=(),
         parent=shard.number,
     )
     return map.with_groups(replace(shard, stop=middle, generation=generation), child)
 
 
-def _middle(shard: Group) -> int:
+def _middle(shard: GroupDescriptor) -> int:
     return (shard.start + shard.stop) // 2
 
 
-def _next(map: Map) -> Group | None:
+def _next(map: ClusterMap) -> GroupDescriptor | None:
     return next((group for group in map.groups.values() if group.is_next), None)
 
 
-def _unprepared(map: Map, shard: Group, reports: Mapping[str, Report]) -> list[str]:
+def _unprepared(
+    map: ClusterMap, shard: GroupDescriptor, reports: Mapping[str, NodeReport]
+) -> list[str]:
     pair = shard.number, len(map.shards)
     return [node for node in shard.nodes if node not in reports or reports[node].prepared != pair]
 
 
-def _due(map: Map) -> list[Group]:
+def _due(map: ClusterMap) -> list[GroupDescriptor]:
     """The widest shards, give or take a slot, if there are too few."""
     shards = map.shards
     if len(shards) >= map.policy.shards:
@@ -121,7 +130,7 @@ def _due(map: Map) -> list[Group]:
     return [shard for shard in shards if len(shard.slots) >= widest - 1]
 
 
-def _obstacle(shard: Group, reports: Mapping[str, Report]) -> str:
+def _obstacle(shard: GroupDescriptor, reports: Mapping[str, NodeReport]) -> str:
     for node in shard.nodes:
         if node not in reports:
             return f"{node} is down"
@@ -132,7 +141,7 @@ def _obstacle(shard: Group, reports: Mapping[str, Report]) -> str:
     return "" if any(shard.number in reports[node].leads for node in shard.nodes) else _UNLED
 
 
-def _born(child: Group, reports: Mapping[str, Report]) -> list[bool | None]:
+def _born(child: GroupDescriptor, reports: Mapping[str, NodeReport]) -> list[bool | None]:
     return [reports[node].born.get(child.number) for node in child.nodes if node in reports]
 
 
@@ -162,8 +171,8 @@ class Splitter:
 
     def __init__(
         self,
-        replicas: Replicas,
-        reports: Callable[[], Mapping[str, Report]],
+        replicas: LocalReplicas,
+        reports: Callable[[], Mapping[str, NodeReport]],
         report: Callable[[], None],
     ) -> None:
         self._report = report
@@ -172,16 +181,16 @@ class Splitter:
         self._reports = reports
         self._map = EMPTY
         #: The split under way, if this node has a part in it.
-        self._pair: tuple[Group, Group] | None = None
+        self._pair: tuple[GroupDescriptor, GroupDescriptor] | None = None
         #: The parents with a proposal in flight.
         self._proposing: set[int] = set()
         self._campaigned = 0
         #: The shard to prepare, and the number that its child will get.
-        self._next: tuple[Group, int] | None = None
+        self._next: tuple[GroupDescriptor, int] | None = None
         self._draft: _Draft | None = None
         self.prepared: tuple[int, int] | None = None
 
-    def use(self, map: Map) -> None:
+    def use(self, map: ClusterMap) -> None:
         """Follow a newer map."""
         self._map, self._pair, self._next = map, None, None
         if (shard := _next(map)) and self._host.name in shard.nodes:
@@ -262,7 +271,7 @@ class Splitter:
             self._proposing.add(number)
             driver.propose((entry,), done)
 
-    def _prepare(self, shard: Group, child: int) -> None:
+    def _prepare(self, shard: GroupDescriptor, child: int) -> None:
         store, is_ready = self._store(shard.number), not self._is_able(shard.number)
         if store and store.generation == shard.generation and (self._draft or not self.prepared):
             draft = self._drafted(shard.number, child)
@@ -306,7 +315,7 @@ class Splitter:
             draft = self._drafted(parent.number, child.number)
             if draft and draft.split_log:
                 self._draft = None  # it goes on whatever the map says next
-                keep = partial(self._replicas.keep, child.number, own.life, self._on_born)
+                keep = partial(self._replicas.keep, child.number, own.replica_id, self._on_born)
                 draft.split_log.finish(
                     store.child_state, [each.member for each in child.replicas], keep
                 )
@@ -315,7 +324,7 @@ class Splitter:
         self._report()
         self.step()
 
-    def _campaign(self, child: Group) -> None:
+    def _campaign(self, child: GroupDescriptor) -> None:
         """Once.  If that fails, the election timeout will do."""
         driver: Any = self._replicas.drivers.get(child.number)
         if (

@@ -17,8 +17,8 @@ from ringleader.runtime.config.parse import read_toml
 from ringleader.runtime.datadir import addresses, identity
 from ringleader.runtime.membership import joining
 from ringleader.runtime.membership.map import map_file
-from ringleader.runtime.membership.map.cluster_map import Map
-from ringleader.runtime.membership.map.effective import at_start, last_map
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
+from ringleader.runtime.membership.map.effective import config_at_start, stored_map
 from ringleader.runtime.membership.map.interfaces import AgentState
 from ringleader.runtime.membership.map.relocation import overridden
 from ringleader.runtime.peers.seal import label
@@ -72,8 +72,8 @@ def has_joined(directory: Path, key: bytes) -> bool:
     return False
 
 
-def settle(
-    directory: Path, name: str, key: bytes, map: Map, given: bytes, tls: Tls, bind: str
+def write_directory(
+    directory: Path, name: str, key: bytes, map: ClusterMap, given: bytes, tls: Tls, bind: str
 ) -> None:
     """Write a newcomer's directory from a peer's `settings`.  The identity comes last: until
     then, a join begins again.  Raises OSError."""
@@ -106,24 +106,24 @@ def load(directory: Path, *, secrets: bool = True) -> tuple[ClusterConfig, str]:
             "the disk is lost for good, run `ringleader cluster replace` on another node"
         )
     fields = identity.read(directory)
-    if last_map(directory) is None:
+    if stored_map(directory) is None:
         raise IdentityError(f"{directory}: it has no cluster map yet: give --config and --node")
     path = directory / node_file.FILE_NAME
     config = node_file.parse(read_toml(path), path, fields, secrets=secrets)
-    return at_start(config, fields["node"], directory), fields["node"]
+    return config_at_start(config, fields["node"], directory), fields["node"]
 
 
-def newest_map(config: ClusterConfig) -> Map | None:
+def newest_map(config: ClusterConfig) -> ClusterMap | None:
     """Of the nodes in this cluster file's `data_dir`."""
-    maps: list[Map] = []
+    maps: list[ClusterMap] = []
     for file in Path(config.data_dir).glob(f"*/{identity.FILE_NAME}"):
         with contextlib.suppress(OSError, RingleaderError):  # that node says it when it starts
-            if found := last_map(file.parent):
+            if found := stored_map(file.parent):
                 maps.append(overridden(found, addresses.read(file.parent).overrides))
     return max(maps, key=lambda each: each.epoch, default=None)
 
 
-def residents(config: ClusterConfig) -> list[str]:
+def local_node_names(config: ClusterConfig) -> list[str]:
     """The nodes that belong in this cluster file's `data_dir`, by the newest map there."""
     names = [node.name for node in config.nodes]
     nodes = found.nodes if (found := newest_map(config)) else names

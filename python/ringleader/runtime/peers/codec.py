@@ -61,7 +61,12 @@ from ringleader.limits import (
     REQUEST_ARGS_MAX,
 )
 from ringleader.runtime.datadir.about import About
-from ringleader.runtime.datadir.replica_ids import LIFE_BITS, LIFE_MAX, life_of, member
+from ringleader.runtime.datadir.replica_ids import (
+    REPLICA_ID_BITS,
+    REPLICA_ID_MAX,
+    member,
+    replica_id_of,
+)
 
 __all__ = [
     "BYE",
@@ -133,8 +138,8 @@ _NUMBER_MASK = 2**_FLAG_SHIFT - 1
 #: In place of a kind: opaque node data, of no group.
 _NODE_DATA = 0
 #: With this bit, a message's group has the lives of sender and receiver above `_GROUP_BITS`.
-_HAS_LIVES = 1 << 62
-_GROUP_BITS = 62 - 2 * LIFE_BITS
+_HAS_REPLICA_IDS = 1 << 62
+_GROUP_BITS = 62 - 2 * REPLICA_ID_BITS
 
 ResponseStatus = Literal["done", "refused", "unknown", "lost", "unsent"]
 #: Outcomes that only the caller's own node may report.
@@ -343,19 +348,23 @@ def _put_frame(kind: int, values: Sequence[Any], made: list[bytes], too_large: l
 
 
 @lru_cache(maxsize=2**14)
-def lives_bits(sender: NodeId, to: NodeId) -> int:
+def replica_id_bits(sender: NodeId, to: NodeId) -> int:
     """What to add to the group of a message between these members; 0 for founding replicas."""
-    both = life_of(sender) << LIFE_BITS | life_of(to)
-    return both and _HAS_LIVES | both << _GROUP_BITS
+    both = replica_id_of(sender) << REPLICA_ID_BITS | replica_id_of(to)
+    return both and _HAS_REPLICA_IDS | both << _GROUP_BITS
 
 
 @lru_cache(maxsize=2**14)
-def _with_lives(number: int, ends: tuple[NodeId, NodeId]) -> tuple[int, NodeId, NodeId]:
+def _with_replica_ids(number: int, ends: tuple[NodeId, NodeId]) -> tuple[int, NodeId, NodeId]:
     """The group, sender and receiver of a message between these nodes."""
-    both, group = divmod(number - _HAS_LIVES, 1 << _GROUP_BITS)
+    both, group = divmod(number - _HAS_REPLICA_IDS, 1 << _GROUP_BITS)
     if both <= 0:
         raise FormatError(f"there is no group {number}")
-    return group, member(str(ends[0]), both >> LIFE_BITS), member(str(ends[1]), both & LIFE_MAX)
+    return (
+        group,
+        member(str(ends[0]), both >> REPLICA_ID_BITS),
+        member(str(ends[1]), both & REPLICA_ID_MAX),
+    )
 
 
 class _Plan:
@@ -555,7 +564,7 @@ def _read_messages(
         if 0 <= group <= GROUP_ID_MAX:
             sender, to = ends
         else:
-            group, sender, to = _with_lives(group, ends)
+            group, sender, to = _with_replica_ids(group, ends)
         plan = plans.get(word & _NUMBER_MASK)
         if plan is None:
             if word != _NODE_DATA:

@@ -223,7 +223,7 @@ class Peers(Connections):
                     and self.defer_chunk(group, message)
                 ):
                     continue
-                number += c.lives_bits(message.sender, message.to)
+                number += c.replica_id_bits(message.sender, message.to)
             writer = peer.writer
             if writer.bytes >= peer.room and not self._find_room(peer):
                 peer.counters.messages_dropped += 1

@@ -20,10 +20,10 @@ from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.membership import inspector, split
 from ringleader.runtime.membership.map import relocation
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Map, Step
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, MoveStep
 from ringleader.runtime.membership.moves import leader, steps
-from ringleader.runtime.membership.moves.leader import Member
-from ringleader.runtime.membership.moves.local_replicas import Replicas
+from ringleader.runtime.membership.moves.leader import MoveExecutor
+from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
 from ringleader.runtime.membership.planner import admin_key, goal, reconcile
 from ringleader.runtime.membership.planner.requests import Split
 from ringleader.runtime.monitor import verdict
@@ -31,7 +31,7 @@ from ringleader.sim.runner import Settings, run
 from ringleader.sim.scenarios.cluster.faults import FAILED_US, fail_replica
 from ringleader.sim.scenarios.cluster.operator import SHARDS
 from ringleader.sim.scenarios.cluster.process import Process
-from ringleader.sim.scenarios.cluster.scenario import Elastic, HungDisk, OldOrders
+from ringleader.sim.scenarios.cluster.scenario import ClusterScenario, HungDisk, OldOrders
 from ringleader.sim.scenarios.cluster.wire import Frame
 
 
@@ -45,7 +45,7 @@ def _run(changes: Changes, setting: Story, seed: int) -> Outcome:
     """Run one seed with `changes` made. The story of a mutant is a scenario."""
     with patched(changes):
         chosen = settings(seed, faults=setting.faults)
-        failure = run(chosen, scenario=setting.story or Elastic).failure
+        failure = run(chosen, scenario=setting.story or ClusterScenario).failure
     return (
         Outcome(seed, frozenset({str(failure.number)}), failure.text) if failure else Outcome(seed)
     )
@@ -57,29 +57,29 @@ class _Deaf(Process):
         super().receive(frame)
 
     def _hears(self, number: int, message: object) -> bool:
-        group = self.truth.map.groups.get(number)
+        group = self.checker.map.groups.get(number)
         if group is None or number == MAP_GROUP or not getattr(message, "block", None):
             return True
         if (move := group.move) and move.source and move.source.node != self.name:
-            return Step.SWAP not in self.truth.groups[number].steps
-        return not self.truth.coverage["splits"]
+            return MoveStep.SWAP not in self.checker.groups[number].steps
+        return not self.checker.coverage["splits"]
 
 
-class Lagging(Elastic):
+class Lagging(ClusterScenario):
     """From a swap on, a shard's entries reach only the source.  From a split on, nobody."""
 
     def __init__(self, settings: Settings) -> None:
         super().__init__(settings)
-        self.site.boot, self.site.is_calm = _Deaf, False
+        self.site.make_process, self.site.is_calm = _Deaf, False
         self.clock.after(settings.end_us // 2, self.operator.ask, Split(SHARDS + 1))
 
 
-class Failing(Elastic):
+class Failing(ClusterScenario):
     """Nothing moves.  One replica fails, and stays so for a while."""
 
     def run(self) -> None:
         self.site.is_calm = False
-        self.operator.found(3, 3)
+        self.operator.bootstrap(3, 3)
         self.wait(self.unfinished)
         self.clock.run(self.clock.now_us + 2 * self.site.election_us)
         self.break_replica()
@@ -97,7 +97,7 @@ def _has_data(message: object) -> bool:
 
 class _Stuck(Process):
     def receive(self, frame: Frame) -> None:
-        if self.name == "n3" and self.truth.coverage["stuck"] and not self.site.is_healed:
+        if self.name == "n3" and self.checker.coverage["stuck"] and not self.site.is_healed:
             frame.messages = [it for it in frame.messages if not _has_data(it[1])]
         super().receive(frame)
 
@@ -107,7 +107,7 @@ class Stuck(Failing):
 
     def __init__(self, settings: Settings) -> None:
         super().__init__(settings)
-        self.site.boot, self.clients.think_us = _Stuck, 400_000
+        self.site.make_process, self.clients.think_us = _Stuck, 400_000
 
     def break_replica(self) -> None:
         self.checker.coverage["stuck"] += 1
@@ -125,40 +125,44 @@ MUTANTS = {
         "2", goal.balanced_goals, "nodes = eligible_nodes(map)",
         "nodes = [replace(node, zone='') for node in eligible_nodes(map)]", "membership"),
     "old-coordinator-obeyed": Mutant(
-        "3", Member.obey, "order.epoch >= self._epochs[number]", "True", "none", OldOrders),
+        "3", MoveExecutor.execute_order, "order.epoch >= self._epochs[number]", "True", "none",
+        OldOrders),
     "order-of-an-old-term": Mutant(
-        "3", Member._step, "order.term == work.term", "order.term", "none", OldOrders),
+        "3", MoveExecutor._step, "order.term == work.term", "order.term", "none", OldOrders),
     "routed-before-the-swap": Mutant(
-        "3", steps.next_step, "Next(Step.CATCH_UP,", "Next(Step.ROUTE,"),
+        "3", steps.next_step, "NextStep(MoveStep.CATCH_UP,", "NextStep(MoveStep.ROUTE,"),
     "undo-leaves-the-learner": Mutant("3", steps._undo, "if coming and", "if False and"),
     "no-limit-on-moves": Mutant("3", goal.next_moves, "map.policy.moves", "64"),
     "delete-without-asking": Mutant(
-        "4", Replicas.ask, "self._tell(Ask(number, held.life))",
-        "self.put_out(Out(number, held.life))"),
+        "4", LocalReplicas.send_notices, "self._tell(RemovalQuery(number, held.replica_id))",
+        "self.remove(RemovalConfirmed(number, held.replica_id))"),
     "only-the-first-removal-changes-the-key": Mutant(
         "9", admin_key.after_removals, "old.nodes.keys() - new.nodes.keys() or ", "", "membership"),
-    "life-reused": Mutant("5", Map.begin, ", next_life=life", ""),
+    "life-reused": Mutant(
+        "5", ClusterMap.with_new_move, ", next_replica_id=replica_id", ""),
     "empty-disk-believes-the-map": Mutant(
-        "5", Replicas.ask, "self._tell(Lost(number, life))", "self.hold(number, life)", "loss"),
+        "5", LocalReplicas.send_notices, "self._tell(ReplicaLost(number, replica_id))",
+        "self.hold(number, replica_id)", "loss"),
     "survivor-waits-for-the-lost": Mutant(
-        "12", Member.write_off, "core.write_off(name)", "pass", "loss,membership"),
+        "12", MoveExecutor.write_off, "core.write_off(name)", "pass", "loss,membership"),
     "paxos-move-ends-before-the-new-voters-know": Mutant(
         "1", leader._is_settled, "or core.terms_stay", "or True", "none", Lagging),
     "paxos-refuses-writes-during-a-change": Mutant(
         "7", Replica.is_backpressured.fget, "core.terms_stay or", "True or", "membership"),
     "log-not-dropped": Mutant(
-        "12", Replicas._drop, "self.host.drop_replica(number, dropped)", "dropped()", "none"),
+        "12", LocalReplicas._drop, "self.host.drop_replica(number, dropped)", "dropped()", "none"),
     "removal-waits-for-a-hung-disk": Mutant(
         "12", reconcile._remove_if_empty, "cleared and is_deleting", "cleared", "none", HungDisk()),
     "idle-leader-with-a-hung-disk-stays": Mutant(
-        "12", Member.steer, " or blocks_move", "", "none", HungDisk(is_idle=True)),
+        "12", MoveExecutor.update_leadership, " or blocks_move", "", "none",
+        HungDisk(is_idle=True)),
     "split-ends-before-the-child-is-saved": Mutant(
         "12", split.advance, "_born(child, reports)", "[True] * len(child.replicas)", "none",
         Lagging),
     "a-copy-dials-its-original": Mutant(
-        "3", relocation.awaited, "[] if name in stayed else stayed", "[]", "crash"),
+        "3", relocation.peers_to_await, "[] if name in stayed else stayed", "[]", "crash"),
     "the-map-of-a-copy-is-taken": Mutant(
-        "3", relocation.displaced, "if is_connected(name)", "if False", "crash"),
+        "3", relocation.conflicting_peers, "if is_connected(name)", "if False", "crash"),
     "old-slots-after-a-split": Mutant(
         "6", Router._switch, "self.shard_of_slot[:], ", "_, ", "membership"),
     "healthy-with-a-failed-replica": Mutant(

@@ -9,7 +9,7 @@ from sim.scenarios.cluster.cluster_mutants import settings
 from sim.scenarios.cluster.test_simulated_cluster import sound
 from support.scale import seeds
 
-from ringleader.runtime.membership.map.cluster_map import Step
+from ringleader.runtime.membership.map.cluster_map import MoveStep
 from ringleader.sim.profiles import FAULTS, SECOND
 from ringleader.sim.runner import Settings
 from ringleader.sim.scenarios.cluster.scenario import HungDisk
@@ -18,9 +18,9 @@ from ringleader.sim.scenarios.cluster.scenario import HungDisk
 @pytest.mark.sampled(2)
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("kind", ["replace", "remove"])
-@pytest.mark.parametrize("step", [None, Step.LEARN, Step.SWAP, Step.DELETE], ids=repr)
+@pytest.mark.parametrize("step", [None, MoveStep.LEARN, MoveStep.SWAP, MoveStep.DELETE], ids=repr)
 def test_the_job_ends_whenever_the_disk_begins_to_hang(
-    step: Step | None, kind: str, consensus: str
+    step: MoveStep | None, kind: str, consensus: str
 ) -> None:
     chosen = Settings(int(step or 1), "lan-5", "none", clients=2, nodes=4, consensus=consensus)
     coverage = sound(chosen, HungDisk(kind == "replace", step)).coverage

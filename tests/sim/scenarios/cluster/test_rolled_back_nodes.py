@@ -9,8 +9,8 @@ from support.scale import seeds
 
 from ringleader.sim.profiles import SECOND
 from ringleader.sim.runner import run
-from ringleader.sim.scenarios.cluster.scenario import Elastic
-from ringleader.sim.scenarios.cluster.truth import Truth
+from ringleader.sim.scenarios.cluster.checker import ClusterChecker
+from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 
 
 def test_a_rolled_back_node_is_repaired() -> None:
@@ -31,14 +31,15 @@ def test_a_loss_that_no_fault_explains_is_found(monkeypatch: pytest.MonkeyPatch)
         def add(self, member: str) -> None:
             pass
 
-    started = Truth.started
+    started = ClusterChecker.started
 
-    def forgetful(truth: Truth, number: int, core: object, disk: str) -> None:
-        started(truth, number, core, disk)
-        truth.groups[number].rolled_back = Unrecorded()
+    def forgetful(checker: ClusterChecker, number: int, core: object, disk: str) -> None:
+        started(checker, number, core, disk)
+        checker.groups[number].rolled_back = Unrecorded()
 
-    monkeypatch.setattr(Truth, "started", forgetful)
+    monkeypatch.setattr(ClusterChecker, "started", forgetful)
     failures = (
-        run(settings(it, faults="rollback"), scenario=Elastic).failure for it in range(5, 30)
+        run(settings(it, faults="rollback"), scenario=ClusterScenario).failure
+        for it in range(5, 30)
     )
     assert next(filter(None, failures)).number == 10

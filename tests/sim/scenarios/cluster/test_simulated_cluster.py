@@ -12,13 +12,13 @@ from support.scale import seeds
 
 from ringleader.errors import InvariantViolation
 from ringleader.runtime.groups.replica import BUSY
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Step
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, MoveStep
 from ringleader.sim.runner import SECOND, Report, Settings, Subject, Total, run
 from ringleader.sim.scenarios.cluster import ending
 from ringleader.sim.scenarios.cluster.clients import THINK_US
 from ringleader.sim.scenarios.cluster.faults import ROLES
 from ringleader.sim.scenarios.cluster.process import Process
-from ringleader.sim.scenarios.cluster.scenario import Elastic, Kill, OldOrders
+from ringleader.sim.scenarios.cluster.scenario import ClusterScenario, KillAtStep, OldOrders
 from ringleader.sim.scenarios.cluster.wire import Frame
 
 MUST_HAPPEN = (
@@ -38,10 +38,12 @@ MUST_HAPPEN = (
 )
 
 
-def sound(chosen: Settings, scenario: Subject = Elastic) -> Report:
+def sound(chosen: Settings, scenario: Subject = ClusterScenario) -> Report:
     report = run(chosen, scenario=scenario)
     if failure := report.failure:
-        replay = f"{chosen.command} --machine cluster" if scenario is Elastic else str(scenario)
+        replay = (
+            f"{chosen.command} --machine cluster" if scenario is ClusterScenario else str(scenario)
+        )
         pytest.fail("\n".join((*failure.story, failure.text, replay)))
     return report
 
@@ -77,10 +79,10 @@ def test_no_command_is_refused_for_a_move() -> None:
 @pytest.mark.sampled(10)
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("role", ROLES)
-@pytest.mark.parametrize("step", Step, ids=lambda step: step.name)
-def test_a_move_ends_whoever_dies_at_any_step(step: Step, role: str, consensus: str) -> None:
+@pytest.mark.parametrize("step", MoveStep, ids=lambda step: step.name)
+def test_a_move_ends_whoever_dies_at_any_step(step: MoveStep, role: str, consensus: str) -> None:
     chosen = Settings(int(step), "lan-5", "none", clients=4, nodes=4, consensus=consensus)
-    coverage = sound(chosen, Kill(step, role)).coverage
+    coverage = sound(chosen, KillAtStep(step, role)).coverage
     assert coverage["kills"] == coverage["jobs done: replace"] == 1
     assert "moves undone" not in coverage
 
@@ -112,14 +114,14 @@ def test_orders_of_an_old_term_change_nothing(seed: int) -> None:
 def test_a_map_without_a_majority_stops_no_command(
     step: str, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    cluster = Elastic(settings(seed, faults="none", duration_us=12 * SECOND, nodes=4))
+    cluster = ClusterScenario(settings(seed, faults="none", duration_us=12 * SECOND, nodes=4))
     cluster.clients.think_us = THINK_US[0]
     receive, site, epochs = Process.receive, cluster.site, {}
 
     def deaf(process: Process, frame: Frame) -> None:
-        if site.truth.coverage[step] and not site.is_healed:
+        if site.checker.coverage[step] and not site.is_healed:
             frame.messages = [each for each in frame.messages if each[0] != MAP_GROUP]
-            epochs[site.clock.now_us] = site.truth.map.epoch
+            epochs[site.clock.now_us] = site.checker.map.epoch
         receive(process, frame)
 
     monkeypatch.setattr(Process, "receive", deaf)
@@ -138,7 +140,7 @@ def test_a_mistake_is_found(name: str) -> None:
 
 @pytest.mark.parametrize(("lie", "number"), [("lost", 15), ("twice", 15), ("no", 15), ("old", 13)])
 def test_a_false_history_is_found(lie: str, number: int) -> None:
-    cluster = Elastic(settings(1, faults="none", duration_us=SECOND, nodes=3))
+    cluster = ClusterScenario(settings(1, faults="none", duration_us=SECOND, nodes=3))
     cluster.run()
     values, calls = ending.values(cluster.site), cluster.clients.calls
     write = next(call for call in calls if call.word and call.is_ok)

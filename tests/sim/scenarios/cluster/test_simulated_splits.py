@@ -12,12 +12,12 @@ from support.scale import seeds
 from ringleader.runtime.membership.planner import requests
 from ringleader.sim.runner import run
 from ringleader.sim.scenarios.cluster.process import Process
-from ringleader.sim.scenarios.cluster.scenario import Elastic
+from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 
 SEEDS = seeds(range(2), soak=10)
 
 
-class Splitting(Elastic):
+class Splitting(ClusterScenario):
     def run(self) -> None:
         self.clock.after(self.settings.end_us // 20, self._split)
         super().run()

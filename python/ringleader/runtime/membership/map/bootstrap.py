@@ -9,17 +9,17 @@ from ringleader.runtime.datadir.identity import Identity
 from ringleader.runtime.datadir.level import MAPPED
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
-    Group,
-    Head,
-    Map,
-    Node,
+    ClusterMap,
+    GroupDescriptor,
+    MapHeader,
+    NodeDescriptor,
     Policy,
-    Replica,
+    ReplicaDescriptor,
 )
 from ringleader.runtime.membership.map.effective import ADDRESS, PLACE
 
 
-def founders(born: Identity) -> tuple[str, ...]:
+def initial_members(born: Identity) -> tuple[str, ...]:
     """The first voters of the map group: the nodes of shard 0, then those of the next shards.
 
     Every node and every release must find the same.  So only the identity counts, and this rule
@@ -29,26 +29,32 @@ def founders(born: Identity) -> tuple[str, ...]:
     return names if len(names) == 2 else names[: min(5, (len(names) - 1) | 1)]
 
 
-def draft(
+def initial_map(
     config: ClusterConfig, disks: Mapping[str, bytes], admin_key: bytes, level: int = MAPPED
-) -> Map:
+) -> ClusterMap:
     """What one node offers as the first map.  A `requests.Describe` adds the lock service."""
     born = config.identity()
     groups = [
-        Group(it.number, tuple(map(Replica, it.replicas)), it.slots.start, it.slots.stop)
+        GroupDescriptor(
+            it.number, tuple(map(ReplicaDescriptor, it.replicas)), it.slots.start, it.slots.stop
+        )
         for it in config.layout.shards
     ]
-    groups.append(Group(MAP_GROUP, tuple(map(Replica, founders(born)))))
+    groups.append(GroupDescriptor(MAP_GROUP, tuple(map(ReplicaDescriptor, initial_members(born)))))
     nodes = [
-        Node(
+        NodeDescriptor(
             node.name,
             disk=disks.get(node.name, b"").hex(),
             knows=level,
-            filed=("name", *ADDRESS),
+            file_fields=("name", *ADDRESS),
             **{key: getattr(node, key) for key in ADDRESS + PLACE},
         )
         for node in config.nodes
     ]
     replicas = config.replicas if isinstance(config.replicas, int) else dict(config.replicas)
-    head = Head(config.name, born.cluster_id, config.consensus, level, admin_key)
-    return Map(head, 0, Policy(replicas, config.leaders)).with_nodes(*nodes).with_groups(*groups)
+    head = MapHeader(config.name, born.cluster_id, config.consensus, level, admin_key)
+    return (
+        ClusterMap(head, 0, Policy(replicas, config.leaders))
+        .with_nodes(*nodes)
+        .with_groups(*groups)
+    )

@@ -1,8 +1,8 @@
-"""The one command of the map group: a `Change`, the difference between two maps.
+"""The one command of the map group: a `MapChange`, the difference between two maps.
 
 It applies only to the epoch that it was made from:
 
-    new = old.begin(5, "eu-1", "eu-4", now_ms).with_step(8, Step.SWAP, now_ms)
+    new = old.with_new_move(5, "eu-1", "eu-4", now_ms).with_step(8, Step.SWAP, now_ms)
     driver.propose(encode(difference(old, new)))
 
 So a coordinator with an old map changes nothing.  Replicas never plan, so releases that plan
@@ -18,13 +18,13 @@ from msgspec import Struct
 
 from ringleader.errors import FormatError
 from ringleader.runtime.membership.map.cluster_map import (
+    AdminJob,
+    ClusterMap,
     Count,
-    Group,
-    Head,
+    GroupDescriptor,
     Invitation,
-    Job,
-    Map,
-    Node,
+    MapHeader,
+    NodeDescriptor,
     Policy,
     check,
     decoded_as,
@@ -37,22 +37,22 @@ _V = TypeVar("_V")
 _DISKS_CHECKED_LEVEL: Final = 5
 
 
-class Change(Struct, frozen=True, omit_defaults=True):
+class MapChange(Struct, frozen=True, omit_defaults=True):
     """What leads from the map of `epoch` to the next one.  None in a dict deletes the key."""
 
     epoch: Count
-    head: Head | None = None
+    head: MapHeader | None = None
     policy: Policy | None = None
-    nodes: dict[str, Node | None] = {}
-    groups: dict[int, Group | None] = {}
-    jobs: dict[int, Job | None] = {}
+    nodes: dict[str, NodeDescriptor | None] = {}
+    groups: dict[int, GroupDescriptor | None] = {}
+    jobs: dict[int, AdminJob | None] = {}
     invitations: dict[str, Invitation | None] = {}
     removed: dict[str, str | None] = {}
 
 
-def difference(old: Map, new: Map) -> Change:
+def difference(old: ClusterMap, new: ClusterMap) -> MapChange:
     """The change that makes `new` of `old`."""
-    return Change(
+    return MapChange(
         old.epoch,
         None if new.head == old.head else new.head,
         None if new.policy == old.policy else new.policy,
@@ -64,7 +64,7 @@ def difference(old: Map, new: Map) -> Change:
     )
 
 
-def changed(old: Map, change: Change) -> Map | None:
+def changed(old: ClusterMap, change: MapChange) -> ClusterMap | None:
     """The map of the next epoch; None if the change was made from another epoch.
 
     Raises:
@@ -72,7 +72,7 @@ def changed(old: Map, change: Change) -> Map | None:
     """
     if change.epoch != old.epoch:
         return None
-    new = Map(
+    new = ClusterMap(
         change.head or old.head,
         old.epoch + 1,
         change.policy or old.policy,
@@ -88,11 +88,11 @@ def changed(old: Map, change: Change) -> Map | None:
     return new
 
 
-def _check_disks(old: Map, change: Change) -> None:
+def _check_disks(old: ClusterMap, change: MapChange) -> None:
     """Refuse a new disk id that is invalid.  One that the map has already may stay."""
     known = {"", *(it.disk for it in old.nodes.values())}
     known.update(it.disk for it in old.invitations.values())
-    entries: list[tuple[str, Node | Invitation | None]]
+    entries: list[tuple[str, NodeDescriptor | Invitation | None]]
     entries = [*change.nodes.items(), *change.invitations.items()]
     for name, each in entries:
         if each and each.disk not in known and not is_disk_id(each.disk):
@@ -110,6 +110,6 @@ def _patched(old: dict[_K, _V], patch: Mapping[_K, _V | None]) -> dict[_K, _V]:
     return {key: value for key, value in {**old, **patch}.items() if value is not None}
 
 
-def decode_change(data: bytes) -> Change:
+def decode_change(data: bytes) -> MapChange:
     """The change in these bytes.  Raises FormatError."""
-    return decoded_as(data, Change)
+    return decoded_as(data, MapChange)

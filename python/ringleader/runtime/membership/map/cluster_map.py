@@ -2,7 +2,7 @@
 
 The map is intention and routing.  Only a group's own log says who votes in it.
 
-A `Map` never changes: its methods return a new one.  `changes` has what the map group replicates.
+A `ClusterMap` never changes: its methods return a new one.
 
 Times are ms of the coordinator's wall clock.  They decide when something is tried, never whether
 it is safe.
@@ -23,7 +23,7 @@ from ringleader import limits
 from ringleader.errors import FormatError
 from ringleader.limits import CELL_GROUP
 from ringleader.runtime.config.slots import SLOTS
-from ringleader.runtime.datadir.replica_ids import LIFE_MAX
+from ringleader.runtime.datadir.replica_ids import REPLICA_ID_MAX
 
 #: The group that replicates the map.  Shards have the numbers below it.
 MAP_GROUP: Final = limits.SHARDS_MAX
@@ -39,8 +39,8 @@ def is_disk_id(text: str) -> bool:
     return _DISK_ID.fullmatch(text) is not None
 
 
-class Step(IntEnum):
-    """The steps of a move.  From DELETE on, the move is only a debt: see `Group.debts`."""
+class MoveStep(IntEnum):
+    """The steps of a move.  From DELETE on, see `GroupDescriptor.pending_deletes`."""
 
     MAKE = 1
     LEARN = 2
@@ -52,7 +52,7 @@ class Step(IntEnum):
     DELETE = 8
 
 
-class Head(Struct, frozen=True, omit_defaults=True):
+class MapHeader(Struct, frozen=True, omit_defaults=True):
     """What holds for the whole cluster.
 
     Attributes:
@@ -68,7 +68,7 @@ class Head(Struct, frozen=True, omit_defaults=True):
     consensus: str = "raft"
     level: int = 4
     admin_key: bytes = b""
-    cell_founders: tuple[str, ...] = ()
+    cell_initial_members: tuple[str, ...] = msgspec.field(name="cell_founders", default=())
     rotated_key: bytes = b""
     rotations: Count = 0
 
@@ -106,7 +106,7 @@ class Policy(Struct, frozen=True, omit_defaults=True):
     shards: Count = 0
 
 
-class Node(Struct, frozen=True, omit_defaults=True):
+class NodeDescriptor(Struct, frozen=True, omit_defaults=True):
     """One node.  Its place and addresses are as in `NodeConfig`.
 
     Attributes:
@@ -134,7 +134,7 @@ class Node(Struct, frozen=True, omit_defaults=True):
     leaving: bool = False
     is_gone: bool = False
     drained_until_ms: Count = 0
-    filed: tuple[str, ...] = ()
+    file_fields: tuple[str, ...] = msgspec.field(name="filed", default=())
 
     @property
     def disk_id(self) -> bytes:
@@ -144,7 +144,7 @@ class Node(Struct, frozen=True, omit_defaults=True):
     @property
     def has_joined(self) -> bool:
         """Whether it is no founder.  Then another disk under its name is an earlier node's."""
-        return not self.filed
+        return not self.file_fields
 
 
 class Invitation(Struct, frozen=True, omit_defaults=True):
@@ -157,7 +157,7 @@ class Invitation(Struct, frozen=True, omit_defaults=True):
         disk: of the machine that used it.  Only that one may ask again, as it does after a crash.
     """
 
-    node: Node
+    node: NodeDescriptor
     secret: bytes
     expires_ms: int
     replaces: str = ""
@@ -167,16 +167,18 @@ class Invitation(Struct, frozen=True, omit_defaults=True):
         return f"Invitation({self.node.name!r})"
 
 
-class Replica(Struct, frozen=True, array_like=True, order=True, gc=False):
+class ReplicaDescriptor(Struct, frozen=True, array_like=True, order=True, gc=False):
     """One replica of a group.  Founders have life 0.  No other life is used twice in a group."""
 
     node: str
-    life: Annotated[int, Meta(ge=0, le=LIFE_MAX)] = 0  # a higher one has no room on the wire
+    replica_id: Annotated[int, Meta(ge=0, le=REPLICA_ID_MAX)] = (
+        0  # a higher one has no room on the wire
+    )
 
     @property
     def member(self) -> str:
         """Its id in the group's core."""
-        return f"{self.node}#{self.life}" if self.life else self.node
+        return f"{self.node}#{self.replica_id}" if self.replica_id else self.node
 
 
 class Move(Struct, frozen=True, omit_defaults=True):
@@ -187,14 +189,14 @@ class Move(Struct, frozen=True, omit_defaults=True):
         undo: take the move back, unless its swap has happened.
     """
 
-    source: Replica | None
-    target: Replica | None
-    step: Step = Step.MAKE
+    source: ReplicaDescriptor | None
+    target: ReplicaDescriptor | None
+    step: MoveStep = MoveStep.MAKE
     since_ms: int = 0
     undo: bool = False
 
 
-class Group(Struct, frozen=True, omit_defaults=True):
+class GroupDescriptor(Struct, frozen=True, omit_defaults=True):
     """A shard, the cell or the map group.
 
     Attributes:
@@ -210,15 +212,15 @@ class Group(Struct, frozen=True, omit_defaults=True):
     """
 
     number: Count
-    replicas: tuple[Replica, ...]
+    replicas: tuple[ReplicaDescriptor, ...]
     start: Count = 0
     stop: Count = 0
     generation: Count = 0
-    next_life: Count = 1
+    next_replica_id: Count = msgspec.field(name="next_life", default=1)
     goal: tuple[str, ...] = ()
     job: Count = 0
     move: Move | None = None
-    debts: tuple[Replica, ...] = ()
+    pending_deletes: tuple[ReplicaDescriptor, ...] = msgspec.field(name="debts", default=())
     parent: Count | None = None
     is_next: bool = False
 
@@ -232,14 +234,14 @@ class Group(Struct, frozen=True, omit_defaults=True):
         """The nodes of `replicas`."""
         return tuple([replica.node for replica in self.replicas])
 
-    def on(self, node: str) -> Replica | None:
+    def on(self, node: str) -> ReplicaDescriptor | None:
         """The replica that this node should run: the target of the move, or one of `replicas`."""
         if self.move and self.move.target and self.move.target.node == node:
             return self.move.target
         return next((replica for replica in self.replicas if replica.node == node), None)
 
 
-class Job(Struct, frozen=True, omit_defaults=True):
+class AdminJob(Struct, frozen=True, omit_defaults=True):
     """A wish that takes time.
 
     Attributes:
@@ -266,7 +268,7 @@ class Job(Struct, frozen=True, omit_defaults=True):
     note: str = ""
 
 
-class Map(Struct, frozen=True, omit_defaults=True):
+class ClusterMap(Struct, frozen=True, omit_defaults=True):
     """The cluster at one epoch.  Never change its dicts.
 
     Attributes:
@@ -275,17 +277,17 @@ class Map(Struct, frozen=True, omit_defaults=True):
         removed: the disks of the last nodes that were removed, by name.
     """
 
-    head: Head
+    head: MapHeader
     epoch: Count = 0
     policy: Policy = Policy()
-    nodes: dict[str, Node] = {}
-    groups: dict[int, Group] = {}
-    jobs: dict[int, Job] = {}
+    nodes: dict[str, NodeDescriptor] = {}
+    groups: dict[int, GroupDescriptor] = {}
+    jobs: dict[int, AdminJob] = {}
     invitations: dict[str, Invitation] = {}
     removed: dict[str, str] = {}
 
     @property
-    def shards(self) -> list[Group]:
+    def shards(self) -> list[GroupDescriptor]:
         """By number.  After a split, that is not the order of their slots."""
         return [self.groups[number] for number in sorted(self.groups) if number < MAP_GROUP]
 
@@ -307,11 +309,11 @@ class Map(Struct, frozen=True, omit_defaults=True):
         node = self.nodes.get(name)
         return node is not None and (node.disk == disk or not node.has_joined)
 
-    def moves(self) -> Iterator[tuple[Group, Move]]:
+    def moves(self) -> Iterator[tuple[GroupDescriptor, Move]]:
         """The moves under way."""
         return ((group, group.move) for group in self.groups.values() if group.move)
 
-    def preferred(self, number: int) -> tuple[Replica, ...]:
+    def preferred(self, number: int) -> tuple[ReplicaDescriptor, ...]:
         """A group's replicas, best leader first: drained nodes and a move's source come last."""
         group = self.groups[number]
         going = group.move.source if group.move and not group.move.undo else None
@@ -322,26 +324,26 @@ class Map(Struct, frozen=True, omit_defaults=True):
             )
         )
 
-    def with_groups(self, *groups: Group) -> Map:
+    def with_groups(self, *groups: GroupDescriptor) -> ClusterMap:
         """With these groups added or replaced."""
         return replace(self, groups=self.groups | {group.number: group for group in groups})
 
-    def with_nodes(self, *nodes: Node) -> Map:
+    def with_nodes(self, *nodes: NodeDescriptor) -> ClusterMap:
         """With these nodes added or replaced."""
         return replace(self, nodes=self.nodes | {node.name: node for node in nodes})
 
-    def with_jobs(self, *jobs: Job) -> Map:
+    def with_jobs(self, *jobs: AdminJob) -> ClusterMap:
         """With these jobs added or replaced."""
         return replace(self, jobs=self.jobs | {job.id: job for job in jobs})
 
-    def begin(
+    def with_new_move(
         self,
         number: int,
         source: str,
         target: str,
         now_ms: int,
-        usable: Callable[[Replica], bool] = lambda replica: True,
-    ) -> Map:
+        usable: Callable[[ReplicaDescriptor], bool] = lambda replica: True,
+    ) -> ClusterMap:
         """With a new move between these nodes.  One may be ""; for a lost disk they are equal.
 
         Args:
@@ -351,54 +353,60 @@ class Map(Struct, frozen=True, omit_defaults=True):
         assert group.move is None
         assert not source or source in group.nodes
         assert target == source or target not in group.nodes
-        new, life = None, group.next_life
+        new, replica_id = None, group.next_replica_id
         while target and (new is None or not usable(new)):
-            new, life = Replica(target, life), life + 1
+            new, replica_id = ReplicaDescriptor(target, replica_id), replica_id + 1
         move = Move(group.on(source), new, since_ms=now_ms)
-        return self.with_groups(replace(group, move=move, next_life=life))
+        return self.with_groups(replace(group, move=move, next_replica_id=replica_id))
 
-    def with_step(self, number: int, step: Step, now_ms: int) -> Map:
+    def with_step(self, number: int, step: MoveStep, now_ms: int) -> ClusterMap:
         """With a group's move at this step."""
         group, move = self._moving(number)
         return self.with_groups(replace(group, move=replace(move, step=step, since_ms=now_ms)))
 
-    def undoing(self, number: int) -> Map:
+    def with_undo_requested(self, number: int) -> ClusterMap:
         """With a group's move marked to be taken back."""
         group, move = self._moving(number)
         return self.with_groups(replace(group, move=replace(move, undo=True)))
 
-    def routed(self, number: int) -> Map:
+    def with_move_routed(self, number: int) -> ClusterMap:
         """After the swap: the move is over, its target is a replica, and its source a debt."""
         group, move = self._moving(number)
         swapped = [move.target if each == move.source else each for each in group.replicas]
         replicas = [each for each in (*swapped, None if move.source else move.target) if each]
         rank = {name: at for at, name in enumerate(group.goal)}
         replicas.sort(key=lambda each: rank.get(each.node, len(rank)))
-        debts = (*group.debts, move.source) if move.source else group.debts
-        new = self.with_groups(replace(group, replicas=tuple(replicas), move=None, debts=debts))
+        pending_deletes = (
+            (*group.pending_deletes, move.source) if move.source else group.pending_deletes
+        )
+        new = self.with_groups(
+            replace(group, replicas=tuple(replicas), move=None, pending_deletes=pending_deletes)
+        )
         job = self.jobs.get(group.job)
         return new.with_jobs(replace(job, moves_done=job.moves_done + 1)) if job else new
 
-    def undone(self, number: int) -> Map:
+    def with_move_undone(self, number: int) -> ClusterMap:
         """After the learner was removed: the move is over, and its target is a debt."""
         group, move = self._moving(number)
-        debts = (*group.debts, move.target) if move.target else group.debts
-        return self.with_groups(replace(group, move=None, debts=debts))
+        pending_deletes = (
+            (*group.pending_deletes, move.target) if move.target else group.pending_deletes
+        )
+        return self.with_groups(replace(group, move=None, pending_deletes=pending_deletes))
 
-    def deleted(self, number: int, replica: Replica) -> Map:
+    def without_pending_delete(self, number: int, replica: ReplicaDescriptor) -> ClusterMap:
         """Without this debt."""
         group = self.groups[number]
-        debts = tuple(each for each in group.debts if each != replica)
-        return self.with_groups(replace(group, debts=debts))
+        pending_deletes = tuple(each for each in group.pending_deletes if each != replica)
+        return self.with_groups(replace(group, pending_deletes=pending_deletes))
 
-    def _moving(self, number: int) -> tuple[Group, Move]:
+    def _moving(self, number: int) -> tuple[GroupDescriptor, Move]:
         group = self.groups[number]
         assert group.move is not None
         return group, group.move
 
 
 #: The state of a map group before its first command, which is `difference(EMPTY, founded)`.
-EMPTY: Final = Map(Head(""))
+EMPTY: Final = ClusterMap(MapHeader(""))
 
 
 def title(number: int) -> str:
@@ -406,7 +414,7 @@ def title(number: int) -> str:
     return {MAP_GROUP: "the map", CELL_GROUP: "the lock service"}.get(number, f"shard {number}")
 
 
-def check(new: Map, valid: Map = EMPTY) -> None:
+def check(new: ClusterMap, valid: ClusterMap = EMPTY) -> None:
     """Raise FormatError if a map contradicts itself.  What it shares with `valid` is skipped.
 
     Replicas run this to apply a change.  So once released, a stricter rule needs a new level.
@@ -441,9 +449,9 @@ def encode(what: Struct) -> bytes:
     return _VERSION + msgspec.msgpack.encode(what)
 
 
-def decode(data: bytes) -> Map:
+def decode(data: bytes) -> ClusterMap:
     """The map in these bytes.  Raises FormatError."""
-    found = decoded_as(data, Map)
+    found = decoded_as(data, ClusterMap)
     check(found)
     return found
 

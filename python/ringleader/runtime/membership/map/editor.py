@@ -8,27 +8,27 @@ from typing import Final, TypeAlias
 
 from ringleader.consensus.driver import Driver, Outcome
 from ringleader.runtime.membership.map.changes import difference
-from ringleader.runtime.membership.map.cluster_map import Map, encode
-from ringleader.runtime.membership.map.machine import Machine
+from ringleader.runtime.membership.map.cluster_map import ClusterMap, encode
+from ringleader.runtime.membership.map.machine import MapMachine
 
 #: Makes a new map of the current one.  It yields about once per ms.
-Edit: TypeAlias = Callable[[Map], Generator[None, None, Map]]
+Edit: TypeAlias = Callable[[ClusterMap], Generator[None, None, ClusterMap]]
 #: Is told whether the map now has the edit.  If not, it may still get it.
 Done: TypeAlias = Callable[[bool], None]
 
 SLICES_PER_TURN: Final = 8
 
 
-def map_of(driver: Driver) -> Map:
+def map_of(driver: Driver) -> ClusterMap:
     """What a replica of the map group has applied."""
-    assert isinstance(driver.machine, Machine)
+    assert isinstance(driver.machine, MapMachine)
     return driver.machine.map
 
 
-class Editor:
+class MapEditor:
     """A queue of edits.  `on_commit` is called with each map that they lead to."""
 
-    def __init__(self, driver: Driver, on_commit: Callable[[Map], None]) -> None:
+    def __init__(self, driver: Driver, on_commit: Callable[[ClusterMap], None]) -> None:
         self._driver = driver
         self._on_commit = on_commit
         self._edits: deque[tuple[Edit, Done]] = deque()

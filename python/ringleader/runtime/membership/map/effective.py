@@ -27,7 +27,11 @@ from ringleader.runtime.config.layout import Layout, ShardLayout
 from ringleader.runtime.datadir import addresses, identity
 from ringleader.runtime.datadir.identity import Identity
 from ringleader.runtime.membership.map import map_file
-from ringleader.runtime.membership.map.cluster_map import Group, Map, Node
+from ringleader.runtime.membership.map.cluster_map import (
+    ClusterMap,
+    GroupDescriptor,
+    NodeDescriptor,
+)
 from ringleader.runtime.membership.map.relocation import overridden
 from ringleader.runtime.membership.planner.balance import in_all
 from ringleader.runtime.membership.planner.validate import PORTS
@@ -37,7 +41,10 @@ PLACE: Final = ("dc", "zone", "weight")
 
 
 def effective(
-    config: ClusterConfig, map: Map, born: Identity | None = None, cell: ShardLayout | None = None
+    config: ClusterConfig,
+    map: ClusterMap,
+    born: Identity | None = None,
+    cell: ShardLayout | None = None,
 ) -> ClusterConfig:
     """See the module's docstring.
 
@@ -46,9 +53,9 @@ def effective(
         cell: a lock service that has begun, and may not be in the map yet.
     """
     written = {node.name: node for node in config.nodes}
-    shards = tuple([spec_of(group) for group in map.shards])
+    shards = tuple([layout_of(group) for group in map.shards])
     if CELL_GROUP in map.groups:
-        cell = spec_of(map.groups[CELL_GROUP])
+        cell = layout_of(map.groups[CELL_GROUP])
     return replace(
         config,
         nodes=tuple(_node(it, written.get(it.name), config.is_local) for it in map.nodes.values()),
@@ -62,7 +69,7 @@ def effective(
     )
 
 
-def spec_of(group: Group) -> ShardLayout:
+def layout_of(group: GroupDescriptor) -> ShardLayout:
     """A group of the map, as the rest of the node sees it."""
     return _spec(group.number, group.slots, group.nodes, group.generation)
 
@@ -73,20 +80,20 @@ def _spec(number: int, slots: range, nodes: tuple[str, ...], generation: int) ->
     return ShardLayout(number, slots, nodes, MappingProxyType(priorities), generation)
 
 
-def _node(node: Node, written: NodeConfig | None, is_local: bool) -> NodeConfig:
-    filed = node.filed if written and not is_local else ()
-    fields = {key: getattr(written if key in filed else node, key) for key in ADDRESS + PLACE}
+def _node(node: NodeDescriptor, written: NodeConfig | None, is_local: bool) -> NodeConfig:
+    file_fields = node.file_fields if written and not is_local else ()
+    fields = {key: getattr(written if key in file_fields else node, key) for key in ADDRESS + PLACE}
     fields["locks_port"] = fields["locks_port"] or LOCKS_PORT
     return NodeConfig(node.name, bind=written.bind if written else "", **fields)
 
 
-def last_map(directory: Path, *, refetch: bool = False) -> Map | None:
+def stored_map(directory: Path, *, refetch: bool = False) -> ClusterMap | None:
     """The map in a directory.  With `refetch`, a damaged one counts as none.  Raises as `read`."""
     try:
         found = map_file.read(directory)
         has_identity = (directory / identity.FILE_NAME).exists()
         if not found and has_identity and identity.MAPPED in identity.read(directory):
-            raise IdentityError(f"{directory / map_file.FILE_NAME}: missing; {map_file.CURE}")
+            raise IdentityError(f"{directory / map_file.FILE_NAME}: missing; {map_file.REMEDY}")
     except IdentityError:
         if refetch:
             return None
@@ -94,7 +101,7 @@ def last_map(directory: Path, *, refetch: bool = False) -> Map | None:
     return found.map if found else None
 
 
-def at_start(
+def config_at_start(
     config: ClusterConfig, name: str, directory: Path, *, refetch: bool = False
 ) -> ClusterConfig:
     """The settings with which a node starts on this directory.  Nothing is written.
@@ -102,7 +109,7 @@ def at_start(
     Raises:
         IdentityError: the directory is damaged or another node's, or the node was removed.
     """
-    map = last_map(directory, refetch=refetch and not config.is_local)
+    map = stored_map(directory, refetch=refetch and not config.is_local)
     if map is None:
         return config
     born = identity.read_cluster(directory) if config.is_local else config.identity()
@@ -118,14 +125,14 @@ def at_start(
     return effective(config, map, born, config.cell if has_cell else None)
 
 
-def is_outgrown(config: ClusterConfig, map: Map) -> bool:
+def differs_from_file(config: ClusterConfig, map: ClusterMap) -> bool:
     """Whether nodes or replicas have changed since this cluster file founded the cluster."""
     has_others = map.nodes.keys() != {node.name for node in config.nodes}
-    has_moved = any(group.next_life > 1 for group in map.groups.values())
+    has_moved = any(group.next_replica_id > 1 for group in map.groups.values())
     return not config.is_local and (has_others or has_moved)
 
 
-def overruled(config: ClusterConfig, map: Map) -> Iterator[str]:
+def ignored_settings(config: ClusterConfig, map: ClusterMap) -> Iterator[str]:
     """What a cluster file says in vain, each with the command that does it."""
     if config.is_local:
         return
@@ -136,7 +143,7 @@ def overruled(config: ClusterConfig, map: Map) -> Iterator[str]:
     cell = map.groups.get(CELL_GROUP)
     if cell and not config.locks:
         yield "locks: the cluster has a lock service: add [locks], or it has default settings here"
-    has_grown = in_all(map.policy.replicas) > 1 or is_outgrown(config, map)
+    has_grown = in_all(map.policy.replicas) > 1 or differs_from_file(config, map)
     if in_all(config.replicas) == 1 and has_grown:
         yield (
             "replicas: start this node with `ringleader serve --dir` alone: by this file, it could "
@@ -149,9 +156,9 @@ def overruled(config: ClusterConfig, map: Map) -> Iterator[str]:
     for name in sorted(written.keys() - map.nodes.keys() - map.removed.keys()):
         yield say("nodes", f"no {name}", f"add {name}")
     for name, node in map.nodes.items():
-        if name not in written and node.filed:
+        if name not in written and node.file_fields:
             yield say("nodes", name, f"remove {name}")
         for key in ADDRESS + PLACE if name in written else ():
             value, mapped = getattr(written[name], key), getattr(node, key)
-            if value != mapped and key not in node.filed:
+            if value != mapped and key not in node.file_fields:
                 yield say(f"{key} of {name}", repr(mapped), f"set {name} {key}={value}")

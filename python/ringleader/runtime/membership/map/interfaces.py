@@ -8,7 +8,7 @@ from typing import Protocol
 import msgspec
 
 from ringleader.consensus.driver import Driver, StateMachine
-from ringleader.runtime.membership.map.cluster_map import Map
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.services.store.split_log import SplitLog
 
 
@@ -22,8 +22,8 @@ class LocalReplica(msgspec.Struct, frozen=True):
     children    the shards that were split off it while it was on this disk.
     """
 
-    life: int = 0
-    founders: tuple[str, ...] = ()
+    replica_id: int = msgspec.field(name="life", default=0)
+    initial_members: tuple[str, ...] = msgspec.field(name="founders", default=())
     is_discarded: bool = msgspec.field(name="is_out", default=False)
     children: tuple[int, ...] = ()
 
@@ -35,7 +35,7 @@ class AgentState(msgspec.Struct, frozen=True):
     reports its replicas as lost, and they are made anew.
     """
 
-    map: Map | None = None
+    map: ClusterMap | None = None
     held: dict[int, LocalReplica] = {}
 
 
@@ -69,11 +69,15 @@ class AgentEnvironment(Protocol):
     def save(self, kept: AgentState, done: Callable[[], None]) -> None:
         """Replace the durable state atomically.  No second call comes before `done`."""
 
-    def use_map(self, map: Map) -> None:
+    def use_map(self, map: ClusterMap) -> None:
         """Route and connect by this map.  It is committed, but may not be saved here yet."""
 
     def start_replica(
-        self, group: int, life: int, founders: Sequence[str], machine: StateMachine | None
+        self,
+        group: int,
+        replica_id: int,
+        initial_members: Sequence[str],
+        machine: StateMachine | None,
     ) -> Driver:
         """Run a replica from its log, which may be empty, or return the one that runs already.
 

@@ -6,17 +6,17 @@ from typing import TYPE_CHECKING
 
 from ringleader.errors import FormatError
 from ringleader.runtime.membership.map.changes import changed, decode_change
-from ringleader.runtime.membership.map.cluster_map import EMPTY, Map, decode, encode
+from ringleader.runtime.membership.map.cluster_map import EMPTY, ClusterMap, decode, encode
 
 if TYPE_CHECKING:
     from ringleader.consensus.log import Entries
     from ringleader.consensus.ready import SnapshotSource
 
 
-class Machine:
+class MapMachine:
     """The state machine of the map group.  The result of a command is whether it was applied."""
 
-    def __init__(self, start: Map = EMPTY) -> None:
+    def __init__(self, start: ClusterMap = EMPTY) -> None:
         self.map = start
 
     def apply(self, entries: Entries) -> list[bool]:

@@ -15,7 +15,7 @@ from ringleader.storage import durable
 
 FILE_NAME: Final = "map.json"
 #: An older copy would not do: it may name other lives than the log has.
-CURE: Final = "start this node with --config and --refetch, or use `ringleader cluster replace`"
+REMEDY: Final = "start this node with --config and --refetch, or use `ringleader cluster replace`"
 
 
 class _File(msgspec.Struct):
@@ -51,5 +51,5 @@ def read(directory: Path) -> AgentState | None:
         if kept.map:
             check(kept.map)
     except (msgspec.DecodeError, FormatError, ValueError, RecursionError) as error:
-        raise IdentityError(f"{path}: damaged: {error}; {CURE}") from None
+        raise IdentityError(f"{path}: damaged: {error}; {REMEDY}") from None
     return kept

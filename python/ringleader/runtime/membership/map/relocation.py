@@ -22,36 +22,41 @@ from msgspec.structs import replace
 
 from ringleader.runtime.config.cluster import NodeConfig
 from ringleader.runtime.datadir.addresses import Address, AddressRecord, Overrides
-from ringleader.runtime.membership.map.cluster_map import Map, Node
+from ringleader.runtime.membership.map.cluster_map import ClusterMap, NodeDescriptor
 
 
-def addresses_of(nodes: Iterable[Node | NodeConfig]) -> dict[str, Address]:
+def addresses_of(nodes: Iterable[NodeDescriptor | NodeConfig]) -> dict[str, Address]:
     """Return the address at which each node's peers dial it."""
     return {node.name: (node.host, node.peer_port) for node in nodes}
 
 
-def unchanged(now: Mapping[str, Address], record: AddressRecord, map: Map | None) -> list[str]:
+def unchanged(
+    now: Mapping[str, Address], record: AddressRecord, map: ClusterMap | None
+) -> list[str]:
     """Return the nodes whose address in `now` is one that the directory knows for them."""
     mapped = addresses_of(map.nodes.values() if map else ())
     return [name for name in now if now[name] in (record.used.get(name), mapped.get(name))]
 
 
-def awaited(
-    name: str, now: Mapping[str, Address], record: AddressRecord, map: Map | None
+def peers_to_await(
+    name: str, now: Mapping[str, Address], record: AddressRecord, map: ClusterMap | None
 ) -> list[str]:
     """Return the peers of which one has to dial this node before it may start; [] if it may."""
     stayed = unchanged(now, record, map)
     return [] if name in stayed else stayed
 
 
-def all_former(nodes: Iterable[NodeConfig], map: Map | None) -> dict[str, Address]:
+def former_addresses(nodes: Iterable[NodeConfig], map: ClusterMap | None) -> dict[str, Address]:
     """Return the addresses in the map if none of these nodes has kept its own; otherwise {}."""
     mapped = addresses_of(map.nodes.values() if map else ())
     return mapped if mapped.items().isdisjoint(addresses_of(nodes).items()) else {}
 
 
-def displaced(
-    offered: Map, own: Map, now: Mapping[str, Address], is_connected: Callable[[str], bool]
+def conflicting_peers(
+    offered: ClusterMap,
+    own: ClusterMap,
+    now: Mapping[str, Address],
+    is_connected: Callable[[str], bool],
 ) -> list[str]:
     """Return the connected peers to which an offered map gives another address.
 
@@ -65,7 +70,7 @@ def displaced(
     ]
 
 
-def in_force(overrides: Overrides, map: Map) -> Overrides:
+def active_overrides(overrides: Overrides, map: ClusterMap) -> Overrides:
     """Return the overrides whose fields have not changed in the map."""
     left = {
         name: {key: pair for key, pair in fields.items() if getattr(node, key, None) == pair[0]}
@@ -75,16 +80,16 @@ def in_force(overrides: Overrides, map: Map) -> Overrides:
     return {name: fields for name, fields in left.items() if fields}
 
 
-def new_values(overrides: Overrides, map: Map, name: str) -> dict[str, Any]:
+def new_values(overrides: Overrides, map: ClusterMap, name: str) -> dict[str, Any]:
     """Return the fields of a node's address that are overridden, with their new values."""
-    fields = in_force({name: overrides.get(name, {})}, map).get(name, {})
+    fields = active_overrides({name: overrides.get(name, {})}, map).get(name, {})
     return {key: new for key, (_, new) in fields.items()}
 
 
-def overridden(map: Map, overrides: Overrides) -> Map:
+def overridden(map: ClusterMap, overrides: Overrides) -> ClusterMap:
     """Return the map as it will be when it has the overrides.  Never store or send the result."""
-    for name in in_force(overrides, map):
+    for name in active_overrides(overrides, map):
         node, fields = map.nodes[name], new_values(overrides, map, name)
-        filed = tuple(key for key in node.filed if key not in fields)
-        map = map.with_nodes(replace(node, filed=filed, **fields))
+        file_fields = tuple(key for key in node.file_fields if key not in fields)
+        map = map.with_nodes(replace(node, file_fields=file_fields, **fields))
     return map

@@ -25,11 +25,23 @@ from ringleader.consensus.membership import NodeId
 from ringleader.consensus.survivor import written_off
 from ringleader.errors import MembershipError, ProposalRefused
 from ringleader.runtime.datadir.replica_ids import member, node_of
-from ringleader.runtime.membership.map.cluster_map import Map, Move, Replica, Step, title
+from ringleader.runtime.membership.map.cluster_map import (
+    ClusterMap,
+    Move,
+    MoveStep,
+    ReplicaDescriptor,
+    title,
+)
 from ringleader.runtime.membership.map.interfaces import AgentEnvironment
 from ringleader.runtime.membership.moves.local_replicas import placed
-from ringleader.runtime.membership.moves.messages import Ask, Order, Out, Seen, Send
-from ringleader.runtime.membership.moves.steps import Next, View, next_step
+from ringleader.runtime.membership.moves.messages import (
+    MoveOrder,
+    MoveOrderReply,
+    RemovalConfirmed,
+    RemovalQuery,
+    Send,
+)
+from ringleader.runtime.membership.moves.steps import LeaderView, NextStep, next_step
 
 #: A learner that lacks at most this many entries keeps up.
 BEHIND_MAX: Final = 16
@@ -77,7 +89,7 @@ class _Work:
     copies: int = 0
 
 
-class Member:
+class MoveExecutor:
     """See the module's docstring.  `drivers` are the replicas that run on this node.
 
     Attributes:
@@ -99,7 +111,7 @@ class Member:
         #: What each core's priorities were made from.
         self._told: dict[int, object] = {}
 
-    def obey(self, node: str, order: Order, map: Map) -> None:
+    def execute_order(self, node: str, order: MoveOrder, map: ClusterMap) -> None:
         """Take one step of a move, and tell the coordinator."""
         number = order.group
         driver = self._drivers.get(number)
@@ -115,19 +127,19 @@ class Member:
 
         confirm(driver, confirmed)
 
-    def answer(self, node: str, ask: Ask) -> None:
+    def confirm_removal(self, node: str, ask: RemovalQuery) -> None:
         """Tell a node if its replica is out."""
         if (driver := self._drivers.get(ask.group)) is None:
             return
         core: Any = driver.core
 
         def confirmed() -> None:
-            if _is_settled(core) and member(node, ask.life) not in core.membership.members:
-                self._send(node, Out(ask.group, ask.life))
+            if _is_settled(core) and member(node, ask.replica_id) not in core.membership.members:
+                self._send(node, RemovalConfirmed(ask.group, ask.replica_id))
 
         confirm(driver, confirmed)
 
-    def write_off(self, number: int, replica: Replica) -> None:
+    def write_off(self, number: int, replica: ReplicaDescriptor) -> None:
         """Do without a replica where it is one of two voters, until the next start."""
         driver: Any = self._drivers.get(number)
         if driver is None or driver.failed is not None:
@@ -140,7 +152,7 @@ class Member:
             self.host.log("wrote off a replica", group=title(number), replica=name)
             driver.pump()
 
-    def steer(self, map: Map) -> None:
+    def update_leadership(self, map: ClusterMap) -> None:
         """Tell the cores who should lead.  During a move nobody: a new leader would copy anew."""
         drained = {name for name, node in map.nodes.items() if node.drained_until_ms}
         gone = {name for name, node in map.nodes.items() if node.is_gone}
@@ -162,7 +174,7 @@ class Member:
             if self.host.name in drained or blocks_move:
                 self._drain(number, map)
 
-    def _drain(self, number: int, map: Map) -> None:
+    def _drain(self, number: int, map: ClusterMap) -> None:
         """Give a group's lead to a node that is not drained, if one is ready."""
         driver = self._drivers[number]
         core: Any = driver.core
@@ -176,7 +188,7 @@ class Member:
                 driver.transfer(heir)
                 return
 
-    def _step(self, driver: Driver, order: Order, map: Map) -> Seen | None:
+    def _step(self, driver: Driver, order: MoveOrder, map: ClusterMap) -> MoveOrderReply | None:
         core: Any = driver.core
         if not _is_settled(core) or core.transferee is not None:
             return None
@@ -199,7 +211,7 @@ class Member:
         if copy and (work.copied is None or 2 * copied < work.copied):
             work.copies += 1
         work.copied = copied if copy else None
-        view = View(
+        view = LeaderView(
             core.id,
             core.membership,
             self._live(core),
@@ -214,12 +226,14 @@ class Member:
                 self._act(driver, due, work)
             except (ProposalRefused, MembershipError) as error:  # the order comes again
                 due = due._replace(why=str(error))
-        return Seen(number, order.epoch, work.term, due.step, due.why, copied, total, work.copies)
+        return MoveOrderReply(
+            number, order.epoch, work.term, due.step, due.why, copied, total, work.copies
+        )
 
-    def _act(self, driver: Driver, due: Next, work: _Work) -> None:
+    def _act(self, driver: Driver, due: NextStep, work: _Work) -> None:
         if due.heir is not None:
             driver.transfer(due.heir)
-        elif due.change and (due.step != Step.LEARN or _compacted(driver, work.cut)):
+        elif due.change and (due.step != MoveStep.LEARN or _compacted(driver, work.cut)):
             driver.change_config(due.change)
             work.is_sealed = True
 
@@ -235,7 +249,7 @@ class Member:
             and self.host.is_up(node_of(name))
         }
 
-    def _heirs(self, core: Any, number: int, map: Map) -> tuple[NodeId, ...]:
+    def _heirs(self, core: Any, number: int, map: ClusterMap) -> tuple[NodeId, ...]:
         live = self._live(core) - {core.id}
         rank = {each.member: at for at, each in enumerate(map.preferred(number))}
         heirs = [name for name in core.membership.voters if name in live]

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from ringleader.runtime.membership.map.cluster_map import Map
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.map.interfaces import AgentEnvironment
-from ringleader.runtime.membership.moves.messages import Report
+from ringleader.runtime.membership.moves.messages import NodeReport
 from ringleader.runtime.membership.planner.capacity import Capacity
 from ringleader.runtime.monitor.state import MISSING, Fault, NodeState, ReplicaStates
 
 
-class Census:
+class NodeLiveness:
     """The last report of each node, this one included.
 
     Args:
@@ -21,19 +21,19 @@ class Census:
 
     def __init__(self, host: AgentEnvironment, silent_s: float) -> None:
         self.host = host
-        self.reports: dict[str, Report] = {}
+        self.reports: dict[str, NodeReport] = {}
         self.sizes: dict[int, int] = {}
         self._memory: dict[int, int] = {}
         self._silent_s = silent_s
         self._heard_s: dict[str, float] = {}
 
-    def use(self, map: Map) -> None:
+    def use(self, map: ClusterMap) -> None:
         """Forget removed nodes.  The absence of a new one counts from now."""
         now_s = self.host.now_s()
         self._heard_s = {name: self._heard_s.get(name, now_s) for name in map.nodes}
         self.reports = {name: each for name, each in self.reports.items() if name in map.nodes}
 
-    def hear(self, node: str, report: Report) -> None:
+    def record(self, node: str, report: NodeReport) -> None:
         """Keep a report, unless a later one has overtaken it."""
         last = self.reports.get(node)
         if last is None or last.boot != report.boot or last.sequence < report.sequence:
@@ -42,7 +42,7 @@ class Census:
             self._memory.update(report.leads | report.memory)
             self._heard_s[node] = self.host.now_s()
 
-    def up(self) -> dict[str, Report]:
+    def up(self) -> dict[str, NodeReport]:
         """The reports of the nodes that are up."""
         host = self.host
         since_s = host.now_s() - self._silent_s
@@ -63,7 +63,7 @@ class Census:
         stored = {name: report.bytes for name, report in up.items()}
         return Capacity(states, stored, dict(self.sizes), dict(self._memory))
 
-    def down(self, map: Map) -> dict[str, int]:
+    def down(self, map: ClusterMap) -> dict[str, int]:
         """For each other node: the ms since it was heard."""
         up, now_s = self.up(), self.host.now_s()
         return {
@@ -72,7 +72,7 @@ class Census:
             if name not in up
         }
 
-    def misplaced(self, map: Map) -> list[str]:
+    def misplaced(self, map: ClusterMap) -> list[str]:
         """The nodes that are up, but have not restarted since they got another address."""
         return sorted(
             name
@@ -95,6 +95,6 @@ class Census:
         return max(terms, key=terms.__getitem__, default=None)
 
 
-def _partial_state(report: Report) -> NodeState:
+def _partial_state(report: NodeReport) -> NodeState:
     faults = dict.fromkeys(report.lost, Fault(MISSING))
     return NodeState(replicas=ReplicaStates(faults, [*report.leads], checks_followers=False))

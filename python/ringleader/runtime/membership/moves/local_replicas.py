@@ -19,19 +19,31 @@ from functools import partial
 from msgspec.structs import replace
 
 from ringleader.consensus.driver import Driver
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Group, Map, Replica, Step
+from ringleader.runtime.membership.map.cluster_map import (
+    MAP_GROUP,
+    ClusterMap,
+    GroupDescriptor,
+    MoveStep,
+    ReplicaDescriptor,
+)
 from ringleader.runtime.membership.map.interfaces import AgentEnvironment, AgentState, LocalReplica
-from ringleader.runtime.membership.map.machine import Machine
-from ringleader.runtime.membership.moves.messages import Ask, Lost, Make, Out, Send
+from ringleader.runtime.membership.map.machine import MapMachine
+from ringleader.runtime.membership.moves.messages import (
+    CreateReplica,
+    RemovalConfirmed,
+    RemovalQuery,
+    ReplicaLost,
+    Send,
+)
 
 
-def placed(group: Group) -> list[Replica]:
+def placed(group: GroupDescriptor) -> list[ReplicaDescriptor]:
     """The replicas of a group, and the target of its move."""
     target = group.move.target if group.move else None
     return [*group.replicas, target] if target else [*group.replicas]
 
 
-class Replicas:
+class LocalReplicas:
     """See the module's docstring.
 
     Attributes:
@@ -66,7 +78,7 @@ class Replicas:
             else:
                 self._begin(number)
 
-    def use(self, map: Map) -> None:
+    def use(self, map: ClusterMap) -> None:
         """Keep a newer map."""
         old, self._map = self._map, map
         if old and len(map.groups) > len(old.groups):
@@ -77,13 +89,13 @@ class Replicas:
     def hold(
         self,
         number: int,
-        life: int,
-        founders: Sequence[str] = (),
+        replica_id: int,
+        initial_members: Sequence[str] = (),
         done: Callable[[], None] = lambda: None,
     ) -> None:
         """Record a replica, then run it.  If this node has one of that group, it stays as it is."""
         if number not in self.held:
-            self.held[number] = LocalReplica(life, tuple(founders))
+            self.held[number] = LocalReplica(replica_id, tuple(initial_members))
             self._save(partial(self._begin, number))
         self._save(done)
 
@@ -92,86 +104,99 @@ class Replicas:
         self.held[number] = LocalReplica(0, is_discarded=True)
         self._save(done)
 
-    def keep(self, number: int, life: int, done: Callable[[], None]) -> None:
+    def keep(self, number: int, replica_id: int, done: Callable[[], None]) -> None:
         """`hold` a reserved log, which is now whole."""
         del self.held[number]
-        self.hold(number, life, (), done)
+        self.hold(number, replica_id, (), done)
 
     def discard(self, number: int) -> None:
         """Delete a reserved log."""
         self._save(partial(self._drop, number))
 
-    def make(self, make: Make) -> None:
+    def create(self, make: CreateReplica) -> None:
         """Begin an empty replica; see rule 2."""
         group = self._map.groups.get(make.group) if self._map else None
         if make.boot != self._boot or group is None or make.group in self.held:
             return
         move = group.move
-        if move and move.step == Step.MAKE and move.target == Replica(self.host.name, make.life):
-            self.hold(make.group, make.life)
+        if (
+            move
+            and move.step == MoveStep.MAKE
+            and move.target == ReplicaDescriptor(self.host.name, make.replica_id)
+        ):
+            self.hold(make.group, make.replica_id)
 
-    def put_out(self, out: Out) -> None:
+    def remove(self, out: RemovalConfirmed) -> None:
         """Drop a replica; see rule 3."""
         held = self.held.get(out.group)
-        if held and held.life == out.life and self._is_unplaced(out.group):
+        if held and held.replica_id == out.replica_id and self._is_unplaced(out.group):
             self.held[out.group] = replace(held, is_discarded=True)
             self._save(partial(self._drop, out.group))
 
-    def ask(self) -> None:
+    def send_notices(self) -> None:
         """Ask about the replicas that should go, and report lost ones that may be one of two."""
         for number, held in self.held.items():
             if self._is_unplaced(number):
-                self._tell(Ask(number, held.life))
+                self._tell(RemovalQuery(number, held.replica_id))
         # Rule 4 must outlast a crash.  And a founder may get the map before it lists its replicas.
         map, lists = self.saved.map, (self.saved.held, self.held)
         for number, group in map.groups.items() if map else ():
-            for life in self._begun(group) if len(group.replicas) < 3 or group.move else ():
+            for replica_id in self._begun(group) if len(group.replicas) < 3 or group.move else ():
                 # A later life takes the place of a lost one before the group has replaced that.
-                if all(number not in each or each[number].life > life for each in lists):
-                    self._tell(Lost(number, life))
+                if all(
+                    number not in each or each[number].replica_id > replica_id for each in lists
+                ):
+                    self._tell(ReplicaLost(number, replica_id))
 
     def lost(self) -> dict[int, int]:
         """By group: the life that should have begun here, and is not on this disk."""
         groups = self._map.groups.items() if self._map else ()
-        return {n: life for n, group in groups if n not in self.held for life in self._begun(group)}
+        return {
+            n: replica_id
+            for n, group in groups
+            if n not in self.held
+            for replica_id in self._begun(group)
+        }
 
     def moving(self) -> dict[int, int]:
         """For each group with a move: the life that runs here."""
         moves = self._map.moves() if self._map else ()
         numbers = [group.number for group, _ in moves if group.number in self.drivers]
-        return {number: self.held[number].life for number in numbers}
+        return {number: self.held[number].replica_id for number in numbers}
 
     def deleted(self) -> list[tuple[int, int]]:
         """The debts of this node that are paid: group and life."""
         map, held = self.saved.map, self.saved.held
         return [
-            (number, debt.life)
+            (number, former.replica_id)
             for number, group in (map.groups.items() if map else ())
-            for debt in group.debts
-            if debt.node == self.host.name
-            and (number not in held or held[number].life != debt.life)
+            for former in group.pending_deletes
+            if former.node == self.host.name
+            and (number not in held or held[number].replica_id != former.replica_id)
         ]
 
-    def _tell(self, message: Ask | Lost) -> None:
+    def _tell(self, message: RemovalQuery | ReplicaLost) -> None:
         assert self._map is not None
-        number = MAP_GROUP if isinstance(message, Lost) else message.group
+        number = MAP_GROUP if isinstance(message, ReplicaLost) else message.group
         nodes = {each.node for each in placed(self._map.groups[number])}
-        # This node needs `Lost` too: it may be the coordinator, or run the successor.
-        for node in sorted(nodes if isinstance(message, Lost) else nodes - {self.host.name}):
+        # This node needs `ReplicaLost` too: it may be the coordinator, or run the successor.
+        for node in sorted(nodes if isinstance(message, ReplicaLost) else nodes - {self.host.name}):
             self._send(node, message)
 
-    def _begun(self, group: Group) -> list[int]:
+    def _begun(self, group: GroupDescriptor) -> list[int]:
         """The lives of a group that should have begun here."""
         if group.parent is not None:
             return []  # a split brings it
-        replicas = placed(group) if group.move and group.move.step > Step.MAKE else group.replicas
-        return [each.life for each in replicas if each.node == self.host.name]
+        replicas = (
+            placed(group) if group.move and group.move.step > MoveStep.MAKE else group.replicas
+        )
+        return [each.replica_id for each in replicas if each.node == self.host.name]
 
-    def _note_children(self, old: Map, new: Map) -> None:
+    def _note_children(self, old: ClusterMap, new: ClusterMap) -> None:
         children = [new.groups[number] for number in new.groups.keys() - old.groups.keys()]
         for number, held in self.held.items():
             parent = old.groups.get(number)
-            if parent and Replica(self.host.name, held.life) in parent.replicas:
+            if parent and ReplicaDescriptor(self.host.name, held.replica_id) in parent.replicas:
                 own = sorted(it.number for it in children if it.slots and it.start in parent.slots)
                 if own:
                     self.held[number] = replace(held, children=(*held.children, *own))
@@ -183,7 +208,7 @@ class Replicas:
             if number not in self.held and groups[number].parent is None:
                 for each in groups[number].replicas:
                     if each.node == self.host.name:
-                        self.held[number] = LocalReplica(each.life)
+                        self.held[number] = LocalReplica(each.replica_id)
                         self._after_save.append(partial(self._begin, number))
 
     def _is_unplaced(self, number: int) -> bool:
@@ -191,12 +216,14 @@ class Replicas:
         held = self.held[number]
         if group is None or held.is_discarded:
             return False
-        return Replica(self.host.name, held.life) not in placed(group)
+        return ReplicaDescriptor(self.host.name, held.replica_id) not in placed(group)
 
     def _begin(self, number: int) -> None:
         held = self.held[number]
-        machine = Machine() if number == MAP_GROUP else None
-        self.drivers[number] = self.host.start_replica(number, held.life, held.founders, machine)
+        machine = MapMachine() if number == MAP_GROUP else None
+        self.drivers[number] = self.host.start_replica(
+            number, held.replica_id, held.initial_members, machine
+        )
         self._on_change()
 
     def _drop(self, number: int) -> None:

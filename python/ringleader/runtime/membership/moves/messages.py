@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from ringleader import limits
 from ringleader.errors import FormatError
-from ringleader.runtime.membership.map.cluster_map import Count, Move, Replica, Step
+from ringleader.runtime.membership.map.cluster_map import Count, Move, MoveStep, ReplicaDescriptor
 from ringleader.runtime.monitor.state import NodeState
 
 
@@ -18,7 +18,7 @@ class _Message(Struct, frozen=True, omit_defaults=True):
     pass
 
 
-class Order(_Message, frozen=True, tag="Order"):
+class MoveOrder(_Message, frozen=True, tag="Order"):
     """Coordinator to a group's leader: take the next step, if you lead in `term`; else only say
     what it is."""
 
@@ -28,8 +28,8 @@ class Order(_Message, frozen=True, tag="Order"):
     move: Move
 
 
-class Seen(_Message, frozen=True, tag="Seen"):
-    """The answer to an `Order` of this epoch, confirmed by a quorum.
+class MoveOrderReply(_Message, frozen=True, tag="Seen"):
+    """The answer to an `MoveOrder` of this epoch, confirmed by a quorum.
 
     step, why       as in `steps.Next`.
     copied, total   bytes of the snapshot on its way.
@@ -39,14 +39,14 @@ class Seen(_Message, frozen=True, tag="Seen"):
     group: Count
     epoch: Count
     term: Count
-    step: Step
+    step: MoveStep
     why: str = ""
     copied: Count = 0
     total: Count = 0
     copies: Count = 0
 
 
-class Setup(Struct, frozen=True, omit_defaults=True):
+class NodeSetup(Struct, frozen=True, omit_defaults=True):
     """What a node has started with.
 
     address     its host and ports, by the fields of `map.Node`.
@@ -57,7 +57,7 @@ class Setup(Struct, frozen=True, omit_defaults=True):
     patience_ms: Count = 0
 
 
-class Report(_Message, frozen=True, tag="Report"):
+class NodeReport(_Message, frozen=True, tag="Report"):
     """Each node to all others, periodically and when there is news.
 
     boot, sequence  the start of the process, and the report's number since then.
@@ -82,64 +82,64 @@ class Report(_Message, frozen=True, tag="Report"):
     lost: dict[int, int] = {}
     deleted: list[tuple[int, int]] = []
     born: dict[int, bool] = {}
-    setup: Setup | None = None
+    setup: NodeSetup | None = None
     prepared: tuple[int, int] | None = None
     state: NodeState | None = None
     saved: Count = 0
     memory: dict[int, Count] = {}
 
 
-class Make(_Message, frozen=True, tag="Make"):
+class CreateReplica(_Message, frozen=True, tag="Make"):
     """Begin an empty replica, unless you have restarted since `boot`."""
 
     group: Count
-    life: Count
+    replica_id: Count = msgspec.field(name="life")
     boot: Count
 
 
-class Ask(_Message, frozen=True, tag="Ask"):
-    """To a group's replicas: is my replica `Out`?"""
+class RemovalQuery(_Message, frozen=True, tag="Ask"):
+    """To a group's replicas: is my replica `RemovalConfirmed`?"""
 
     group: Count
-    life: Count
+    replica_id: Count = msgspec.field(name="life")
 
 
-class Lost(_Message, frozen=True, tag="Lost"):
+class ReplicaLost(_Message, frozen=True, tag="Lost"):
     """To the map's replicas: this one of mine will never run again."""
 
     group: Count
-    life: Count
+    replica_id: Count = msgspec.field(name="life")
 
 
 class WriteOff(_Message, frozen=True, tag="WriteOff"):
     """Coordinator to `survivor`: do without `lost`.  It may also be the successor of `lost`."""
 
     group: Count
-    lost: Replica
-    survivor: Replica
+    lost: ReplicaDescriptor
+    survivor: ReplicaDescriptor
 
 
-class Out(_Message, frozen=True, tag="Out"):
+class RemovalConfirmed(_Message, frozen=True, tag="Out"):
     """A quorum has confirmed that this replica is no member."""
 
     group: Count
-    life: Count
+    replica_id: Count = msgspec.field(name="life")
 
 
-class Fetch(_Message, frozen=True, tag="Fetch"):
+class FetchMap(_Message, frozen=True, tag="Fetch"):
     """Send me what follows this epoch."""
 
     epoch: Count
 
 
-class Newer(_Message, frozen=True, tag="Newer"):
+class MapUpdate(_Message, frozen=True, tag="Newer"):
     """An encoded map, or encoded changes."""
 
     whole: bytes = b""
     changes: list[bytes] = []
 
 
-class Call(_Message, frozen=True, tag="Call"):
+class AdminCall(_Message, frozen=True, tag="Call"):
     """An operator's request, on its way to the coordinator."""
 
     boot: Count
@@ -147,8 +147,8 @@ class Call(_Message, frozen=True, tag="Call"):
     request: bytes
 
 
-class Answer(_Message, frozen=True, tag="Answer"):
-    """The reply to a `Call`."""
+class AdminAnswer(_Message, frozen=True, tag="Answer"):
+    """The reply to a `AdminCall`."""
 
     boot: Count
     id: Count
@@ -156,7 +156,18 @@ class Answer(_Message, frozen=True, tag="Answer"):
 
 
 Message: TypeAlias = (
-    Order | Seen | Report | Make | Ask | Lost | WriteOff | Out | Fetch | Newer | Call | Answer
+    MoveOrder
+    | MoveOrderReply
+    | NodeReport
+    | CreateReplica
+    | RemovalQuery
+    | ReplicaLost
+    | WriteOff
+    | RemovalConfirmed
+    | FetchMap
+    | MapUpdate
+    | AdminCall
+    | AdminAnswer
 )
 #: Sends to a node, which may be the sender itself.
 Send: TypeAlias = Callable[[str, Message], None]

@@ -6,8 +6,8 @@ from collections import deque
 from dataclasses import dataclass
 from typing import Final
 
-from ringleader.runtime.membership.map.cluster_map import Map, Move, Step
-from ringleader.runtime.membership.moves.messages import Seen
+from ringleader.runtime.membership.map.cluster_map import ClusterMap, Move, MoveStep
+from ringleader.runtime.membership.moves.messages import MoveOrderReply
 
 #: The rate is the mean over this time.
 WINDOW_S: Final = 60.0
@@ -16,7 +16,7 @@ STUCK_S: Final = 30.0
 
 
 @dataclass(slots=True)
-class Track:
+class TrackedMove:
     """One move, since `epoch`.
 
     moved_s     when it last got further.
@@ -28,21 +28,21 @@ class Track:
     epoch: int
     moved_s: float
     heard_s: float
-    seen: Seen | None = None
+    seen: MoveOrderReply | None = None
     bytes: int = 0
 
 
-class Progress:
+class MoveProgress:
     """The moves under way, by group."""
 
     def __init__(self) -> None:
-        self.tracks: dict[int, Track] = {}
+        self.tracks: dict[int, TrackedMove] = {}
         self._epoch = 0
         self._bytes = 0
         #: (time, `_bytes`), a second apart, while moves go on.
         self._samples: deque[tuple[float, int]] = deque(maxlen=round(WINDOW_S))
 
-    def use(self, map: Map, now_s: float) -> None:
+    def use(self, map: ClusterMap, now_s: float) -> None:
         """Follow the map.  Called each round."""
         if map.epoch != self._epoch:
             self._epoch = map.epoch
@@ -50,7 +50,7 @@ class Progress:
             for group, move in map.moves():
                 track = old.get(group.number)
                 if track is None or track.move != move:
-                    track = Track(move, map.epoch, now_s, now_s)
+                    track = TrackedMove(move, map.epoch, now_s, now_s)
                 self.tracks[group.number] = track
         if map.policy.paused or not self.tracks:
             self._samples.clear()
@@ -59,7 +59,7 @@ class Progress:
         elif not self._samples or now_s >= self._samples[-1][0] + 1:
             self._samples.append((now_s, self._bytes))
 
-    def hear(self, seen: Seen, size: int, now_s: float) -> None:
+    def record(self, seen: MoveOrderReply, size: int, now_s: float) -> None:
         """Note an answer, unless it is about an earlier move.  `size` is that of its group."""
         track = self.tracks.get(seen.group)
         if track is None or seen.epoch < track.epoch:
@@ -71,7 +71,7 @@ class Progress:
             track.moved_s = now_s
         track.seen, track.heard_s = seen, now_s
         if track.move.target and not track.move.undo:
-            done = size if seen.step > Step.COPY else size * seen.copied // (seen.total or 1)
+            done = size if seen.step > MoveStep.COPY else size * seen.copied // (seen.total or 1)
             self._bytes += max(0, done - track.bytes)
             track.bytes = done
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 from ringleader.consensus.message import SnapshotChunk
 from ringleader.limits import MOVE_BURST_BYTES, MOVE_RATE_MIN
-from ringleader.runtime.membership.map.cluster_map import Map
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
 
 #: A piece that left this recently is taken to be on its way.
 _UNDER_WAY_S = 0.5
@@ -33,7 +33,7 @@ class _Stream:
     left_s: dict[int, float] = field(default_factory=dict)
 
 
-class Pace:
+class SnapshotThrottle:
     """A token bucket that the streams take turns at."""
 
     def __init__(self) -> None:
@@ -50,7 +50,7 @@ class Pace:
         self._counts: Sequence[int] = ()
         self._usual: list[float] = []
 
-    def use(self, map: Map) -> None:
+    def use(self, map: ClusterMap) -> None:
         """Follow a map's policy and moves.  Pieces of moves that have ended are dropped."""
         keys = [(group.number, move.target.member) for group, move in map.moves() if move.target]
         self._streams = {key: self._streams.get(key) or _Stream() for key in keys}

@@ -16,7 +16,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from ringleader.runtime.config.tables import listed
-from ringleader.runtime.membership.map.cluster_map import Map
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.planner.goal import Observations
 from ringleader.runtime.membership.planner.validate import AdminRequestRefused
 
@@ -25,11 +25,11 @@ LEVEL: Final = 5
 KEY_BYTES: Final = 32
 
 
-def _with_key(map: Map, key: bytes) -> Map:
+def _with_key(map: ClusterMap, key: bytes) -> ClusterMap:
     return replace(map, head=replace(map.head, rotated_key=key, rotations=map.head.rotations + 1))
 
 
-def rotated(map: Map, key: bytes, observed: Observations) -> tuple[Map, list[str]]:
+def rotated(map: ClusterMap, key: bytes, observed: Observations) -> tuple[ClusterMap, list[str]]:
     """Return the map with an operator's new key, and notes for that operator.
 
     Open invitations end, because a holder of the former key may have made or read them.
@@ -57,7 +57,9 @@ def rotated(map: Map, key: bytes, observed: Observations) -> tuple[Map, list[str
     return _with_key(replace(map, invitations=used), key), notes
 
 
-def after_removals(old: Map, new: Map, make_admin_key: Callable[[], bytes]) -> Map:
+def after_removals(
+    old: ClusterMap, new: ClusterMap, make_admin_key: Callable[[], bytes]
+) -> ClusterMap:
     """Return `new`, with another key if a node that is not in it has had the present one.
 
     That includes the nodes that were removed below `LEVEL`.
@@ -66,13 +68,13 @@ def after_removals(old: Map, new: Map, make_admin_key: Callable[[], bytes]) -> M
     return _with_key(new, make_admin_key()) if is_known and new.head.level >= LEVEL else new
 
 
-def without_secrets(map: Map) -> Map:
+def without_secrets(map: ClusterMap) -> ClusterMap:
     """Return the map as it is shown to a removed node, so that the node learns of its removal."""
     if not map.head.rotations:
         return map
     return replace(map, head=replace(map.head, rotated_key=b""), invitations={})
 
 
-def has_secrets(map: Map) -> bool:
+def has_secrets(map: ClusterMap) -> bool:
     """Return False for a result of `without_secrets`, which no member may adopt."""
     return bool(map.head.rotated_key) or not map.head.rotations

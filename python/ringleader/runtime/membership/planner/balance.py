@@ -19,7 +19,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
-from ringleader.runtime.membership.map.cluster_map import Node
+from ringleader.runtime.membership.map.cluster_map import NodeDescriptor
 
 _T = TypeVar("_T")
 #: A computation that yields about once a millisecond, and returns its result.
@@ -27,7 +27,7 @@ Steps = Generator[None, None, _T]
 #: Shards between two yields.
 SHARDS_PER_STEP: Final = 32
 
-_LEVELS: Final[tuple[Callable[[Node], str], ...]] = (
+_LEVELS: Final[tuple[Callable[[NodeDescriptor], str], ...]] = (
     lambda node: node.dc,
     lambda node: node.zone,
     lambda node: node.name,
@@ -53,12 +53,15 @@ def yield_point(at: int, every: int = SHARDS_PER_STEP) -> tuple[None, ...]:
 
 
 def quotas(
-    nodes: Sequence[Node], shards: int, replicas: int | Mapping[str, int], held: Counter[str]
+    nodes: Sequence[NodeDescriptor],
+    shards: int,
+    replicas: int | Mapping[str, int],
+    held: Counter[str],
 ) -> dict[str, int]:
     """The number of replicas for each node.  The nodes have a weight, and are enough."""
     found: dict[str, int] = {}
 
-    def deal(place: Sequence[Node], total: int, level: int) -> None:
+    def deal(place: Sequence[NodeDescriptor], total: int, level: int) -> None:
         if level == len(_LEVELS):
             found[place[0].name] = total
             return
@@ -79,14 +82,14 @@ def in_all(replicas: int | Mapping[str, int]) -> int:
     return replicas if isinstance(replicas, int) else sum(replicas.values())
 
 
-def _parts(nodes: Iterable[Node], level: int) -> list[list[Node]]:
-    parts: dict[str, list[Node]] = {}
+def _parts(nodes: Iterable[NodeDescriptor], level: int) -> list[list[NodeDescriptor]]:
+    parts: dict[str, list[NodeDescriptor]] = {}
     for node in nodes:
         parts.setdefault(_LEVELS[level](node), []).append(node)
     return [parts[name] for name in sorted(parts)]
 
 
-def _shares(parts: Sequence[Sequence[Node]], total: int, shards: int) -> list[float]:
+def _shares(parts: Sequence[Sequence[NodeDescriptor]], total: int, shards: int) -> list[float]:
     """By weight, but no part gets a further replica of a shard while one with room has fewer."""
     depth = 0
     while shards * sum(min(len(part), depth + 1) for part in parts) < total:
@@ -110,7 +113,10 @@ def _shares(parts: Sequence[Sequence[Node]], total: int, shards: int) -> list[fl
 
 
 def _rounded(
-    parts: Sequence[Sequence[Node]], shares: Sequence[float], total: int, held: Counter[str]
+    parts: Sequence[Sequence[NodeDescriptor]],
+    shares: Sequence[float],
+    total: int,
+    held: Counter[str],
 ) -> list[int]:
     counts = [math.floor(share) for share in shares]
 
@@ -127,7 +133,9 @@ def _rounded(
 
 
 def placed(
-    nodes: Sequence[Node], held: Sequence[Sequence[str]], replicas: int | Mapping[str, int]
+    nodes: Sequence[NodeDescriptor],
+    held: Sequence[Sequence[str]],
+    replicas: int | Mapping[str, int],
 ) -> Steps[list[tuple[str, ...]]]:
     """The nodes of each shard: first those that stay, in their order.
 
@@ -170,7 +178,11 @@ class _Flow:
     """Steps 2 and 3.  Invariant: every set is within the bounds of all places."""
 
     def __init__(
-        self, nodes: Sequence[Node], shards: int, quota: Mapping[str, int], held: Counter[str]
+        self,
+        nodes: Sequence[NodeDescriptor],
+        shards: int,
+        quota: Mapping[str, int],
+        held: Counter[str],
     ) -> None:
         self._index = {node.name: at for at, node in enumerate(nodes)}
         self._excess = [held[node.name] - quota[node.name] for node in nodes]
@@ -181,7 +193,7 @@ class _Flow:
         self._receivers_of: list[dict[int, int]] = [{} for _ in nodes]
         self.sets: list[int] = []
 
-        def build(part: Sequence[Node], level: int) -> int:
+        def build(part: Sequence[NodeDescriptor], level: int) -> int:
             inner = _parts(part, level) if level < len(_LEVELS) else []
             owed = sum(build(each, level + 1) for each in inner)
             low, rest = divmod(sum(quota[node.name] for node in part), shards)
@@ -300,7 +312,7 @@ class _Flow:
 
 
 def ordered(
-    nodes: Mapping[str, Node], held: Sequence[Sequence[str]], leaders: Sequence[str]
+    nodes: Mapping[str, NodeDescriptor], held: Sequence[Sequence[str]], leaders: Sequence[str]
 ) -> Steps[list[tuple[str, ...]]]:
     """Each shard's nodes, preferred leaders first.
 
@@ -328,7 +340,7 @@ def ordered(
 
 
 def _transfer_leads(
-    nodes: Mapping[str, Node], tiers: Sequence[Sequence[str]], led: Mapping[str, set[int]]
+    nodes: Mapping[str, NodeDescriptor], tiers: Sequence[Sequence[str]], led: Mapping[str, set[int]]
 ) -> Steps[bool]:
     """Pass leads along a chain from the busiest node that can be relieved to the idlest one that
     it reaches.  Returns False if no chain lowers the sum."""

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from ringleader.limits import SNAPSHOTS_SAVED_MAX
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Map
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap
 from ringleader.runtime.membership.planner.balance import Steps, yield_point
 from ringleader.runtime.monitor import space
 from ringleader.runtime.monitor.state import NodeState
@@ -135,7 +135,7 @@ def projected_usage(
     return load
 
 
-def current_usage(capacity: Capacity, map: Map) -> Steps[ProjectedUsage]:
+def current_usage(capacity: Capacity, map: ClusterMap) -> Steps[ProjectedUsage]:
     """Return the load of the replicas that exist or are being copied.  It is needed only to begin
     moves, so it is left empty while no group has a goal."""
     if not any(group.goal for group in map.groups.values()):

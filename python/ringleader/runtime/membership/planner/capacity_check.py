@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from ringleader.runtime.config.tables import listed
-from ringleader.runtime.membership.map.cluster_map import Map
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.planner import goal
 from ringleader.runtime.membership.planner.balance import Steps
 from ringleader.runtime.membership.planner.capacity import (
@@ -25,7 +25,9 @@ _MEMORY_ADVICE: Final = "raise that limit and restart the node, delete keys"
 _DISK_ADVICE: Final = "free or add disk space"
 
 
-def check_plan(old: Map, new: Map, capacity: Capacity, *, may_refuse: bool) -> Steps[list[str]]:
+def check_plan(
+    old: ClusterMap, new: ClusterMap, capacity: Capacity, *, may_refuse: bool
+) -> Steps[list[str]]:
     """Return the notes for a plan that leads from the goals of `old` to those of `new`.
 
     Only nodes that get more than before are checked, so a full node never prevents a plan that
@@ -59,7 +61,7 @@ def check_plan(old: Map, new: Map, capacity: Capacity, *, may_refuse: bool) -> S
     return notes or list(_warnings(old, load, noted))
 
 
-def _planned_load(map: Map, capacity: Capacity) -> Steps[ProjectedUsage]:
+def _planned_load(map: ClusterMap, capacity: Capacity) -> Steps[ProjectedUsage]:
     return projected_usage(
         capacity, ((n, goal.planned_nodes(group)) for n, group in map.groups.items())
     )
@@ -70,7 +72,7 @@ def _joined(lacks: list[str]) -> str:
     return "; ".join([*lacks[:NODES_SHOWN], *[f"and so on for {others} more"] * (others > 0)])
 
 
-def _warnings(old: Map, load: ProjectedUsage, names: list[str]) -> Iterator[str]:
+def _warnings(old: ClusterMap, load: ProjectedUsage, names: list[str]) -> Iterator[str]:
     states = load.capacity.states
     limit = min(filter(None, (state.memory_bytes_max for state in states.values())), default=0)
     for name in names:

@@ -18,12 +18,12 @@ from ringleader import limits
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
-    Group,
+    AdminJob,
+    ClusterMap,
+    GroupDescriptor,
     Invitation,
-    Job,
-    Map,
-    Node,
-    Replica,
+    NodeDescriptor,
+    ReplicaDescriptor,
     title,
 )
 from ringleader.runtime.membership.planner import (
@@ -51,11 +51,11 @@ LEADS_MIN: Final = 2
 class Decision:
     """The map to propose, unless it is a dry run, and what to tell the operator."""
 
-    map: Map
+    map: ClusterMap
     plan: ChangePlan
 
 
-def decide(map: Map, request: AdminRequest, observed: Observations) -> Steps[Decision]:
+def decide(map: ClusterMap, request: AdminRequest, observed: Observations) -> Steps[Decision]:
     """What follows from a wish.
 
     Raises:
@@ -89,7 +89,7 @@ def decide(map: Map, request: AdminRequest, observed: Observations) -> Steps[Dec
     return Decision(draft.map, plan)
 
 
-def _lock_service_notes(old: Map, new: Map) -> Iterator[str]:
+def _lock_service_notes(old: ClusterMap, new: ClusterMap) -> Iterator[str]:
     if limits.CELL_GROUP in old.groups:
         before, after = (
             sorted(goal.planned_nodes(it.groups[limits.CELL_GROUP])) for it in (old, new)
@@ -99,7 +99,7 @@ def _lock_service_notes(old: Map, new: Map) -> Iterator[str]:
 
 
 def _delay_notes(
-    map: Map, plan: ChangePlan, observed: Observations, was_paused: bool
+    map: ClusterMap, plan: ChangePlan, observed: Observations, was_paused: bool
 ) -> Iterator[str]:
     if down := sorted({move.target for move in plan.moves} & observed.down.keys()):
         yield f"some moves wait for nodes that are down: {listed(down)}"
@@ -126,7 +126,7 @@ def _shown(value: object) -> str:
 class _Draft:
     """A map while a wish is worked into it."""
 
-    def __init__(self, map: Map, observed: Observations) -> None:
+    def __init__(self, map: ClusterMap, observed: Observations) -> None:
         self.map = map
         self.observed = observed
         self.job = 0
@@ -167,12 +167,12 @@ class _Draft:
     def _set(self, **policy: Any) -> None:
         self.map = replace(self.map, policy=replace(self.map.policy, **policy))
 
-    def _job(self, kind: str, title: str, node: str = "") -> Job:
+    def _job(self, kind: str, title: str, node: str = "") -> AdminJob:
         job = jobs.find_or_draft(self.map, self.observed, kind, title, node)
         self.job = job.id
         return job
 
-    def _balance(self, job: Job) -> Steps[None]:
+    def _balance(self, job: AdminJob) -> Steps[None]:
         validate.check_enough_nodes(self.map)
         goals = yield from goal.balanced_goals(self.map, self.observed)
         self.map = yield from jobs.assign_goals(self.map, goals, job, self.observed)
@@ -182,7 +182,9 @@ class _Draft:
     def _add(self, request: requests.Add) -> None:
         dcs = sorted({node.dc for node in self.map.nodes.values()})
         dc = dcs[0] if request.dc is None else request.dc
-        self._invite(Node(request.name, dc, request.zone, weight=request.weight), request.secret)
+        self._invite(
+            NodeDescriptor(request.name, dc, request.zone, weight=request.weight), request.secret
+        )
         if request.dc is None and len(dcs) > 1:
             raise AdminRequestRefused(f"name its datacenter with --dc: there are {listed(dcs)}")
         if dc not in dcs and isinstance(self.map.policy.replicas, int):
@@ -204,7 +206,7 @@ class _Draft:
                 f"running cluster clients may not find it: no second_port on {listed(unknown)}"
             )
 
-    def _invite(self, node: Node, secret: bytes, replaces: str = "") -> None:
+    def _invite(self, node: NodeDescriptor, secret: bytes, replaces: str = "") -> None:
         validate.check_name_and_place(node)
         validate.check_new_name(self.map, node.name)
         validate.check_range("the secret's length", len(secret), 1, 64)
@@ -244,7 +246,7 @@ class _Draft:
         self.map = replace(map, invitations=map.invitations | {name: used})
         yield from self.admit(node, old)
 
-    def admit(self, node: Node, replaces: str) -> Steps[None]:
+    def admit(self, node: NodeDescriptor, replaces: str) -> Steps[None]:
         """Add a node, and plan what it gets."""
         removed = {name: disk for name, disk in self.map.removed.items() if name != node.name}
         self.map = replace(self.map.with_nodes(node), removed=removed)
@@ -267,12 +269,12 @@ class _Draft:
 
     # --- nodes go -------------------------------------------------------------------------------
 
-    def _mark_leaving(self, node: Node, kind: str, title: str) -> Job:
+    def _mark_leaving(self, node: NodeDescriptor, kind: str, title: str) -> AdminJob:
         job = self._job(kind, title, node.name)
         self.map = self.map.with_nodes(replace(node, leaving=True)).with_jobs(job)
         return job
 
-    def _leaving_job(self, name: str) -> Job:
+    def _leaving_job(self, name: str) -> AdminJob:
         leaving = (job for job in jobs.running(self.map) if job.kind in ("remove", "replace"))
         return next(job for job in leaving if job.node == name)
 
@@ -310,10 +312,12 @@ class _Draft:
             yield from self._transfer_replicas(old, new)
         else:
             self._invite(
-                Node(request.new, old.dc, old.zone, weight=old.weight), request.secret, old.name
+                NodeDescriptor(request.new, old.dc, old.zone, weight=old.weight),
+                request.secret,
+                old.name,
             )
 
-    def _transfer_replicas(self, old: Node, new: Node) -> Steps[None]:
+    def _transfer_replicas(self, old: NodeDescriptor, new: NodeDescriptor) -> Steps[None]:
         instead = f"use `ringleader cluster remove {old.name}`, or a new name"
         if new.leaving or new.dc != old.dc:
             why = "is leaving" if new.leaving else "is in another datacenter"
@@ -352,21 +356,25 @@ class _Draft:
         validate.check_description(request)
         if not self.map.has(request.name, request.disk):
             raise AdminRequestRefused(f"another machine has joined as {request.name}")
-        address = {key: value for key, value in request.address.items() if key in node.filed}
+        address = {key: value for key, value in request.address.items() if key in node.file_fields}
         self.map = self.map.with_nodes(
             replace(node, disk=request.disk, knows=request.knows, **address)
         )
         if request.cell is not None and limits.CELL_GROUP not in self.map.groups:
             self._set(cell_replicas=request.cell_replicas)
-            cell = Group(limits.CELL_GROUP, ())
+            cell = GroupDescriptor(limits.CELL_GROUP, ())
             names = request.cell or goal.service_goal(self.map, cell, self.observed)
-            replicas = tuple(Replica(validate.existing_node(self.map, name).name) for name in names)
-            head = replace(self.map.head, cell_founders=names)
+            replicas = tuple(
+                ReplicaDescriptor(validate.existing_node(self.map, name).name) for name in names
+            )
+            head = replace(self.map.head, cell_initial_members=names)
             self.map = replace(self.map, head=head).with_groups(replace(cell, replicas=replicas))
 
     def _set_node(self, request: requests.SetNode) -> Steps[None]:
         old, given = validate.existing_node(self.map, request.name), _given(request, "name")
-        new = replace(old, filed=tuple(key for key in old.filed if key not in given), **given)
+        new = replace(
+            old, file_fields=tuple(key for key in old.file_fields if key not in given), **given
+        )
         place = [key for key in given if key in ("weight", "dc", "zone")]
         if place and old.leaving:
             raise AdminRequestRefused(
@@ -480,7 +488,7 @@ class _Draft:
             self.notes.append(f"replicas is {_shown(job.before)} again")
         yield from self._drop_goals(job)
 
-    def _drop_goals(self, job: Job) -> Steps[None]:
+    def _drop_goals(self, job: AdminJob) -> Steps[None]:
         """Drop a job's goals.  One goal can serve several jobs: `upkeep` makes new ones for
         leaving and lost nodes, and other jobs learn that they were cut short."""
         map, stopped, cut = self.map, [], {}

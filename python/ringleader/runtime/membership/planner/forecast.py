@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Hashable, Sequence
 from typing import Final
 
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Group, Map
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, GroupDescriptor
 from ringleader.runtime.membership.planner import goal
 from ringleader.runtime.membership.planner.balance import Steps, yield_point
 from ringleader.runtime.membership.planner.goal import Observations
@@ -28,7 +28,7 @@ def seconds_after_copy(size: float) -> float:
     return MOVE_SECONDS + size / RESTORE_BYTES_PER_SECOND
 
 
-def forecast(old: Map, new: Map, observed: Observations) -> Steps[ChangePlan]:
+def forecast(old: ClusterMap, new: ClusterMap, observed: Observations) -> Steps[ChangePlan]:
     """The way from the replicas of `old` to the goals of `new`."""
     moves, leads, longest = [], 0, 0
     sent: Counter[str] = Counter()
@@ -63,11 +63,11 @@ def forecast(old: Map, new: Map, observed: Observations) -> Steps[ChangePlan]:
     )  # fmt: skip
 
 
-def _client_groups(map: Map) -> list[Group]:
+def _client_groups(map: ClusterMap) -> list[GroupDescriptor]:
     return [group for number, group in map.groups.items() if number != MAP_GROUP]
 
 
-def fault_tolerance(map: Map, sets: Sequence[tuple[str, ...]]) -> Steps[FaultTolerance]:
+def fault_tolerance(map: ClusterMap, sets: Sequence[tuple[str, ...]]) -> Steps[FaultTolerance]:
     """What may be lost while each of these sets of nodes keeps its majority."""
     found = set()
     for at, names in enumerate(dict.fromkeys(sets)):

@@ -14,7 +14,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from ringleader.limits import CELL_GROUP
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Group, Map, Node
+from ringleader.runtime.membership.map.cluster_map import (
+    MAP_GROUP,
+    ClusterMap,
+    GroupDescriptor,
+    NodeDescriptor,
+)
 from ringleader.runtime.membership.planner.balance import Steps, ordered, placed, yield_point
 from ringleader.runtime.membership.planner.balance import finish as finish
 from ringleader.runtime.membership.planner.capacity import (
@@ -66,7 +71,7 @@ class Observations:
         return {name for name, ms in self.down.items() if ms >= TARGET_TIMEOUT_MS}
 
 
-def due_for_repair(map: Map, observed: Observations) -> set[str]:
+def due_for_repair(map: ClusterMap, observed: Observations) -> set[str]:
     """The nodes whose replicas are due for repair."""
     return {
         name
@@ -76,26 +81,28 @@ def due_for_repair(map: Map, observed: Observations) -> set[str]:
     }
 
 
-def has_quorum(map: Map, nodes: Collection[str], observed: Observations) -> bool:
+def has_quorum(map: ClusterMap, nodes: Collection[str], observed: Observations) -> bool:
     """Whether a group on these nodes has a quorum.  Of two, one may be gone for good."""
     left = [name for name in nodes if not map.nodes[name].is_gone]
     return observed.has_majority(left if len(nodes) == 2 else nodes)
 
 
-def eligible_nodes(map: Map, but: Collection[str] = ()) -> list[Node]:
+def eligible_nodes(map: ClusterMap, but: Collection[str] = ()) -> list[NodeDescriptor]:
     """The nodes that may hold replicas, by name."""
     nodes = (map.nodes[name] for name in sorted(map.nodes) if name not in but)
     return [node for node in nodes if node.weight and not node.leaving]
 
 
-def shortage(replicas: int | Mapping[str, int], nodes: Sequence[Node]) -> dict[str | None, int]:
+def shortage(
+    replicas: int | Mapping[str, int], nodes: Sequence[NodeDescriptor]
+) -> dict[str | None, int]:
     """How many nodes are missing for these replicas, by datacenter; None: in any."""
     if isinstance(replicas, int):
         return {None: replicas - len(nodes)} if replicas > len(nodes) else {}
     return dict((Counter(replicas) - Counter(node.dc for node in nodes)).items())
 
 
-def nodes_after_move(group: Group) -> tuple[str, ...]:
+def nodes_after_move(group: GroupDescriptor) -> tuple[str, ...]:
     """A group's nodes after the move under way."""
     move = group.move
     if move is None or move.undo:
@@ -103,7 +110,7 @@ def nodes_after_move(group: Group) -> tuple[str, ...]:
     return _after(group.nodes, *(each.node if each else "" for each in (move.source, move.target)))
 
 
-def planned_nodes(group: Group) -> tuple[str, ...]:
+def planned_nodes(group: GroupDescriptor) -> tuple[str, ...]:
     """A group's nodes after all that is planned."""
     return group.goal or nodes_after_move(group)
 
@@ -116,7 +123,7 @@ def _after(nodes: Sequence[str], source: str, target: str) -> tuple[str, ...]:
 # --- goals --------------------------------------------------------------------------------------
 
 
-def balanced_goals(map: Map, observed: Observations) -> Steps[Goals]:
+def balanced_goals(map: ClusterMap, observed: Observations) -> Steps[Goals]:
     """The goals that give every node its share.  There must be no `shortage` of `holders`."""
     shards, policy = map.shards, map.policy
     held = [nodes_after_move(shard) for shard in shards]
@@ -138,18 +145,20 @@ def balanced_goals(map: Map, observed: Observations) -> Steps[Goals]:
     return (yield from with_replacements(map, goals, observed))
 
 
-def leader_balanced_goals(map: Map) -> Steps[Goals]:
+def leader_balanced_goals(map: ClusterMap) -> Steps[Goals]:
     """The goals of the shards that balance their leads, and copy nothing."""
     sets = [planned_nodes(shard) for shard in map.shards]
     return dict(enumerate((yield from ordered(map.nodes, sets, map.policy.leaders))))
 
 
-def service_groups(map: Map) -> list[Group]:
+def service_groups(map: ClusterMap) -> list[GroupDescriptor]:
     """The groups that are no shards."""
     return [map.groups[number] for number in (MAP_GROUP, CELL_GROUP) if number in map.groups]
 
 
-def service_candidates(map: Map, group: Group, observed: Observations) -> tuple[list[Node], int]:
+def service_candidates(
+    map: ClusterMap, group: GroupDescriptor, observed: Observations
+) -> tuple[list[NodeDescriptor], int]:
     """The nodes that can hold the map group or the cell, and how many of them should."""
     nodes = eligible_nodes(
         map, (observed.unavailable_targets() | due_for_repair(map, observed)) - set(group.nodes)
@@ -160,7 +169,9 @@ def service_candidates(map: Map, group: Group, observed: Observations) -> tuple[
     return nodes, 2 if len(nodes) == 2 else min(SERVICE_REPLICAS, (len(nodes) - 1) | 1)
 
 
-def service_goal(map: Map, group: Group, observed: Observations) -> tuple[str, ...]:
+def service_goal(
+    map: ClusterMap, group: GroupDescriptor, observed: Observations
+) -> tuple[str, ...]:
     """The goal of the map group or the cell.  They move to be spread better, never for balance:
     ZooKeeper clients have a fixed list of hosts."""
     room, count = service_candidates(map, group, observed)
@@ -186,7 +197,7 @@ def service_goal(map: Map, group: Group, observed: Observations) -> tuple[str, .
     return tuple(sorted(rank, key=rank.__getitem__))
 
 
-def with_replacements(map: Map, goals: Goals, observed: Observations) -> Steps[Goals]:
+def with_replacements(map: ClusterMap, goals: Goals, observed: Observations) -> Steps[Goals]:
     """The goals of all groups, with stand-ins for leaving nodes, lost nodes and absent targets,
     where the policy allows.  Nodes with enough memory and disk come first.  A group that has lost a
     voter also gets a stand-in for a target without room, if one has room.  Nothing else moves."""
@@ -234,8 +245,8 @@ def with_replacements(map: Map, goals: Goals, observed: Observations) -> Steps[G
 
 
 def _best_replacement(
-    room: Iterable[Node],
-    rest: Sequence[Node],
+    room: Iterable[NodeDescriptor],
+    rest: Sequence[NodeDescriptor],
     has: Sequence[str],
     load: Counter[str],
     observed: Observations,
@@ -253,7 +264,7 @@ def _best_replacement(
     ).name
 
 
-def with_goal(group: Group, goal: tuple[str, ...], job: int) -> Group:
+def with_goal(group: GroupDescriptor, goal: tuple[str, ...], job: int) -> GroupDescriptor:
     """A group with this goal; (): with none.  A move that does not lead there is taken back.  If
     only the order of the nodes differs, the goal is reached at once."""
     move = group.move
@@ -269,14 +280,14 @@ def with_goal(group: Group, goal: tuple[str, ...], job: int) -> Group:
 # --- moves --------------------------------------------------------------------------------------
 
 
-def shared_zone_pairs(map: Map, names: Iterable[str]) -> int:
+def shared_zone_pairs(map: ClusterMap, names: Iterable[str]) -> int:
     """The pairs of these nodes that share a zone."""
     zones = [(map.nodes[name].dc, map.nodes[name].zone) for name in names]
     return sum(zones.count(zone) - 1 for zone in zones) // 2
 
 
 def _candidate_moves(
-    map: Map, nodes: Sequence[str], goal: Sequence[str], observed: Observations | None = None
+    map: ClusterMap, nodes: Sequence[str], goal: Sequence[str], observed: Observations | None = None
 ) -> list[tuple[str, str]]:
     """The (source, target) that may come next: those that keep the group spread best.
 
@@ -310,7 +321,7 @@ def _candidate_moves(
     return [pair for pair, each in zip(pairs, costs, strict=True) if each == least]
 
 
-def remaining_moves(map: Map, group: Group) -> list[tuple[str, str]]:
+def remaining_moves(map: ClusterMap, group: GroupDescriptor) -> list[tuple[str, str]]:
     """The (source, target) of a group's moves that are not routed yet, the one under way first."""
     found = []
     if (move := group.move) and not move.undo:
@@ -324,7 +335,7 @@ def remaining_moves(map: Map, group: Group) -> list[tuple[str, str]]:
 
 
 def next_moves(
-    map: Map, observed: Observations, load: ProjectedUsage | None = None
+    map: ClusterMap, observed: Observations, load: ProjectedUsage | None = None
 ) -> list[tuple[int, str, str]]:
     """The (group, source, target) of the moves to begin now, within the policy's limit.
 
@@ -356,7 +367,7 @@ def next_moves(
             for source, target in _candidate_moves(map, nodes, group.goal, observed)
             if source not in no_source
             and target not in no_target
-            and all(debt.node != target for debt in group.debts)
+            and all(former.node != target for former in group.pending_deletes)
             and observed.has_majority(_after(nodes, source, target))
             and not (load and load.obstacle(number, target))
         ]

@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ringleader.runtime.membership.map.cluster_map import Group, Job, Map
+from ringleader.runtime.membership.map.cluster_map import AdminJob, ClusterMap, GroupDescriptor
 from ringleader.runtime.membership.planner import goal
 from ringleader.runtime.membership.planner.balance import Steps, yield_point
 from ringleader.runtime.membership.planner.goal import Goals, Observations
@@ -16,18 +16,20 @@ from ringleader.runtime.membership.planner.goal import Goals, Observations
 ENDED_JOBS_MAX: Final = 16
 
 
-def running(map: Map) -> list[Job]:
+def running(map: ClusterMap) -> list[AdminJob]:
     """Oldest first."""
     return [job for _, job in sorted(map.jobs.items()) if job.state == "running"]
 
 
-def find_or_draft(map: Map, observed: Observations, kind: str, title: str, node: str = "") -> Job:
+def find_or_draft(
+    map: ClusterMap, observed: Observations, kind: str, title: str, node: str = ""
+) -> AdminJob:
     """The running job of this title, or a new one that is not in the map yet."""
-    new = Job(max(map.jobs, default=0) + 1, kind, title, node, started_ms=observed.now_ms)
+    new = AdminJob(max(map.jobs, default=0) + 1, kind, title, node, started_ms=observed.now_ms)
     return next((job for job in running(map) if job.title == title), new)
 
 
-def waits_for(job: Job, group: Group) -> bool:
+def waits_for(job: AdminJob, group: GroupDescriptor) -> bool:
     """Whether a group has work left for a job.  A later job may have taken that work over."""
     if not group.goal and not group.move:
         return False
@@ -36,7 +38,9 @@ def waits_for(job: Job, group: Group) -> bool:
     return not job.node or (job.node in group.nodes) != (job.node in goal.planned_nodes(group))
 
 
-def assign_goals(map: Map, goals: Goals, job: Job | None, observed: Observations) -> Steps[Map]:
+def assign_goals(
+    map: ClusterMap, goals: Goals, job: AdminJob | None, observed: Observations
+) -> Steps[ClusterMap]:
     """The map with these goals.  Groups that get other nodes pass to the job, if one is given.
     It enters the map only if it has work."""
     groups = []
@@ -70,7 +74,9 @@ def assign_goals(map: Map, goals: Goals, job: Job | None, observed: Observations
     return new.with_jobs(*counted)
 
 
-def end(map: Map, job: Job, observed: Observations, *, cancelled: bool = False) -> Map:
+def end(
+    map: ClusterMap, job: AdminJob, observed: Observations, *, cancelled: bool = False
+) -> ClusterMap:
     """The map with this job over, and without those that ended long before."""
     state = "cancelled" if cancelled else "done"
     jobs = map.jobs | {job.id: replace(job, state=state, ended_ms=observed.now_ms)}

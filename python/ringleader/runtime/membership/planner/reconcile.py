@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ringleader.runtime.membership.map.cluster_map import Map
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.planner import goal, jobs
 from ringleader.runtime.membership.planner.balance import SHARDS_PER_STEP, Steps, yield_point
 from ringleader.runtime.membership.planner.goal import Goals, Observations
@@ -19,7 +19,7 @@ DELETE_TIMEOUT_MS: Final = 10_000
 REMOVED_NODES_MAX: Final = 256
 
 
-def reconcile(map: Map, observed: Observations) -> Steps[Map]:
+def reconcile(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:
     """End what is over, and find other nodes for those that are gone.  Mostly nothing changes."""
     map = _expire(map, observed.now_ms)
     if not map.policy.paused:
@@ -35,14 +35,14 @@ def reconcile(map: Map, observed: Observations) -> Steps[Map]:
     return (yield from _end_finished_jobs(map, observed))
 
 
-def _expire(map: Map, now_ms: int) -> Map:
+def _expire(map: ClusterMap, now_ms: int) -> ClusterMap:
     over = [node for node in map.nodes.values() if 0 < node.drained_until_ms <= now_ms]
     valid = {name: each for name, each in map.invitations.items() if each.expires_ms > now_ms}
     map = map.with_nodes(*(replace(node, drained_until_ms=0) for node in over))
     return replace(map, invitations=valid)
 
 
-def _repair(map: Map, observed: Observations) -> Steps[Map]:
+def _repair(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:
     lost = goal.due_for_repair(map, observed)
     leaving = map.leaving
     if not lost and not leaving and not observed.unavailable_targets():
@@ -76,7 +76,7 @@ def _repair(map: Map, observed: Observations) -> Steps[Map]:
     return map
 
 
-def _clear_reached_goals(map: Map) -> Steps[Map]:
+def _clear_reached_goals(map: ClusterMap) -> Steps[ClusterMap]:
     """Without the goals that are reached."""
     groups = []
     for at, group in enumerate(map.groups.values()):
@@ -86,15 +86,17 @@ def _clear_reached_goals(map: Map) -> Steps[Map]:
     return map.with_groups(*groups)
 
 
-def _remove_if_empty(map: Map, name: str, observed: Observations) -> Map:
+def _remove_if_empty(map: ClusterMap, name: str, observed: Observations) -> ClusterMap:
     """Without a leaving node, if it is empty.  Its former replicas are members of no group, so it
     is safe to leave their files behind."""
     if any(name in group.goal or group.on(name) for group in map.groups.values()):
         return map
     cleared = [
-        replace(group, debts=debts)
+        replace(group, pending_deletes=pending_deletes)
         for group in map.groups.values()
-        if group.debts and (debts := tuple(d for d in group.debts if d.node != name)) != group.debts
+        if group.pending_deletes
+        and (pending_deletes := tuple(d for d in group.pending_deletes if d.node != name))
+        != group.pending_deletes
     ]
     is_deleting = observed.deleting_ms.get(name, 0) < DELETE_TIMEOUT_MS
     if cleared and is_deleting and observed.down.get(name, 0) < DOWN_TIMEOUT_MS:
@@ -107,7 +109,7 @@ def _remove_if_empty(map: Map, name: str, observed: Observations) -> Map:
     )
 
 
-def _end_finished_jobs(map: Map, observed: Observations) -> Steps[Map]:
+def _end_finished_jobs(map: ClusterMap, observed: Observations) -> Steps[ClusterMap]:
     """Without the running jobs that have nothing left to do."""
     leaving = map.leaving
     for job in jobs.running(map):

@@ -9,7 +9,13 @@ from ringleader.errors import RingleaderError, nearest
 from ringleader.limits import CELL_GROUP
 from ringleader.runtime.config import names
 from ringleader.runtime.config.tables import listed
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Map, Node, is_disk_id, title
+from ringleader.runtime.membership.map.cluster_map import (
+    MAP_GROUP,
+    ClusterMap,
+    NodeDescriptor,
+    is_disk_id,
+    title,
+)
 from ringleader.runtime.membership.planner import goal
 from ringleader.runtime.membership.planner.balance import Steps, in_all, yield_point
 from ringleader.runtime.membership.planner.goal import Observations
@@ -35,7 +41,7 @@ def check_time(what: str, seconds: int | None) -> None:
         raise AdminRequestRefused(f"{what}: use a time of up to {DAYS_MAX}d")
 
 
-def existing_node(map: Map, name: str) -> Node:
+def existing_node(map: ClusterMap, name: str) -> NodeDescriptor:
     """The node of this name."""
     if name in map.nodes:
         return map.nodes[name]
@@ -46,7 +52,7 @@ def existing_node(map: Map, name: str) -> Node:
     raise AdminRequestRefused(f"{what}: the nodes are {listed(sorted(map.nodes))}")
 
 
-def check_name_and_place(node: Node) -> None:
+def check_name_and_place(node: NodeDescriptor) -> None:
     """A node's name, place and weight would be valid in a cluster file."""
     for what, value, pattern, rule in (
         ("name", node.name, names.NAME, names.NAME_RULE),
@@ -95,7 +101,7 @@ def _check_host(host: str) -> None:
         )
 
 
-def check_new_name(map: Map, name: str) -> None:
+def check_new_name(map: ClusterMap, name: str) -> None:
     """There is room for a node of this name."""
     if name in map.nodes:
         raise AdminRequestRefused(f"{name} is in the cluster already: choose another name")
@@ -111,7 +117,7 @@ def check_new_name(map: Map, name: str) -> None:
         )
 
 
-def check_address(map: Map, node: Node, but: str = "") -> None:
+def check_address(map: ClusterMap, node: NodeDescriptor, but: str = "") -> None:
     """A node's addresses are valid, and nobody else's.  It may take those of the node `but`."""
     for kind in PORTS:
         check_range(kind, getattr(node, kind), 0, 65_535)
@@ -134,7 +140,9 @@ def check_address(map: Map, node: Node, but: str = "") -> None:
             taken[port] = f"{each.name}'s {kind}"
 
 
-def check_address_is_correctable(map: Map, node: Node, observed: Observations) -> None:
+def check_address_is_correctable(
+    map: ClusterMap, node: NodeDescriptor, observed: Observations
+) -> None:
     """A node's new address can be corrected.  Only its restart will show whether it works."""
     if node.name in observed.down or node.name in observed.misplaced:
         return
@@ -142,7 +150,7 @@ def check_address_is_correctable(map: Map, node: Node, observed: Observations) -
     group = map.groups[MAP_GROUP]
     for voters in (group.nodes, goal.planned_nodes(group)):
         if 2 * len(set(voters) - {node.name, *observed.down}) <= len(voters):
-            way = "edit the cluster file" if "host" in node.filed else "replace it"
+            way = "edit the cluster file" if "host" in node.file_fields else "replace it"
             raise AdminRequestRefused(
                 f"the map has no majority without {node.name}, so a wrong address could not be "
                 f"corrected: start or add nodes, or {way}"
@@ -157,7 +165,7 @@ def check_restarted(observed: Observations) -> None:
         )
 
 
-def check_policy(map: Map, request: SetPolicy) -> None:
+def check_policy(map: ClusterMap, request: SetPolicy) -> None:
     """The values are valid."""
     by_dc = request.replicas if isinstance(request.replicas, dict) else {}
     leaders = request.leaders or ()
@@ -182,7 +190,7 @@ def check_policy(map: Map, request: SetPolicy) -> None:
         raise AdminRequestRefused(f"moved: use auto, always or never{nearest(request.moved, ways)}")
 
 
-def check_enough_nodes(map: Map) -> None:
+def check_enough_nodes(map: ClusterMap) -> None:
     """There are enough nodes for the policy."""
     nodes, policy = goal.eligible_nodes(map), map.policy
     cell = policy.cell_replicas if CELL_GROUP in map.groups else 0
@@ -200,7 +208,7 @@ def check_enough_nodes(map: Map) -> None:
             )
 
 
-def check_gone(map: Map, name: str, observed: Observations) -> None:
+def check_gone(map: ClusterMap, name: str, observed: Observations) -> None:
     """A node is down, and leaves no group of two without a replica."""
     if name not in observed.down:
         raise AdminRequestRefused(f"{name} is up: remove it without --gone, or stop it first")
@@ -217,7 +225,7 @@ def check_gone(map: Map, name: str, observed: Observations) -> None:
                 )
 
 
-def check_majorities(old: Map, new: Map, observed: Observations) -> Steps[None]:
+def check_majorities(old: ClusterMap, new: ClusterMap, observed: Observations) -> Steps[None]:
     """The groups that get other nodes can decide that, and can decide afterwards."""
     if set(goal.planned_nodes(new.groups[MAP_GROUP])) != set(
         goal.planned_nodes(old.groups[MAP_GROUP])

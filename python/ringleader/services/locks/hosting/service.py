@@ -150,7 +150,7 @@ class LockService:
         doubts = self.lock_membership.obstacles(self.peers.level.active, self.peers.abouts())
         return "; ".join(doubts) or None
 
-    def found(self, refetch: Refetch) -> bool:
+    def bootstrap(self, refetch: Refetch) -> bool:
         """Found the cell, if that has just become possible.  Raises as `LockMembership.found`."""
         if self.lock_membership.is_bootstrapped:
             return False

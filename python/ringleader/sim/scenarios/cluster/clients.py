@@ -16,8 +16,8 @@ from ringleader.runtime.groups.router import UNANSWERED, UNCERTAIN
 from ringleader.runtime.groups.routing import PENDING, Origin
 from ringleader.services.store.machine import commands
 from ringleader.sim.linearizability import Operation, RegisterModel, check
+from ringleader.sim.scenarios.cluster.checker import ClusterChecker
 from ringleader.sim.scenarios.cluster.computer import Computer, Site
-from ringleader.sim.scenarios.cluster.truth import Truth
 
 #: One in each sixteenth of the slots, so that both halves of a split have some.
 KEYS: Final = sorted({slot_of(key := b"k%d" % (7 * at)) >> 10: key for at in range(99)}.values())
@@ -27,14 +27,14 @@ POLL_US: Final = 100_000
 
 
 @dataclass(slots=True)
-class Call:
+class ClientCall:
     """An APPEND of `word`, or a GET.  `after` was sent just before it, on the same connection."""
 
-    truth: Truth
+    checker: ClusterChecker
     client: int
     key: bytes
     word: bytes
-    after: Call | None
+    after: ClientCall | None
     invoked_us: int
     returned_us: int | None = None
     reply: Any = UNCERTAIN
@@ -49,29 +49,29 @@ class Call:
 
     def resolve(self, reply: Any) -> None:
         if self.returned_us is not None:
-            self.truth.violate(15, f"{self} is answered again: {reply!r}")
-        self.reply, self.returned_us = reply, self.truth.clock.now_us
+            self.checker.violate(15, f"{self} is answered again: {reply!r}")
+        self.reply, self.returned_us = reply, self.checker.clock.now_us
 
 
-class Clients:
+class AppendClients:
     """Each client sends a few commands at once, and waits for their replies or its node's end."""
 
     def __init__(self, site: Site, count: int) -> None:
         self.site = site
         self.random = Random(f"{site.seed}:clients")
         self.think_us = self.random.choice(THINK_US)
-        self.calls: list[Call] = []
+        self.calls: list[ClientCall] = []
         self.is_stopped = False
         #: By client: the node, its boot, the connection, and the last commands.
-        self._open: dict[int, tuple[Computer, int, Origin, list[Call]]] = {}
+        self._open: dict[int, tuple[Computer, int, Origin, list[ClientCall]]] = {}
         for client in range(count):
             site.clock.after(self.random.randrange(THINK_US[0]), self._act, client)
 
-    def _waits(self, client: int) -> list[Call]:
+    def _waits(self, client: int) -> list[ClientCall]:
         node, boot, _, calls = self._open[client]
         return [it for it in calls if it.returned_us is None and node.up and node.boot == boot]
 
-    def waiting(self) -> list[Call]:
+    def waiting(self) -> list[ClientCall]:
         return [call for client in self._open for call in self._waits(client)]
 
     def _act(self, client: int) -> None:
@@ -90,23 +90,25 @@ class Clients:
     def burst(self, node: Computer, random: Random) -> None:
         self.send(-len(self.calls) - 1, node, random.choice(KEYS), [True] * 8)
 
-    def send(self, client: int, node: Computer, key: bytes, writes: list[bool]) -> list[Call]:
+    def send(self, client: int, node: Computer, key: bytes, writes: list[bool]) -> list[ClientCall]:
         """Pipeline these writes and reads of one key, a few ms apart."""
         old, site = self._open.get(client), self.site
         origin = old[2] if old and old[:2] == (node, node.boot) else Origin(0.0)
-        calls: list[Call] = []
+        calls: list[ClientCall] = []
         delay_us = 0
         for is_write in writes:
             word = b"%d " % len(self.calls) if is_write else b""
             before = calls[-1] if calls else None
-            calls.append(Call(site.truth, client, key, word, before, site.clock.now_us + delay_us))
+            calls.append(
+                ClientCall(site.checker, client, key, word, before, site.clock.now_us + delay_us)
+            )
             self.calls.append(calls[-1])
             node.later(delay_us, self._execute, node, origin, calls[-1])
             delay_us += self.random.choice((0, 300, 30_000))
         self._open[client] = node, node.boot, origin, calls
         return calls
 
-    def _execute(self, node: Computer, origin: Origin, call: Call) -> None:
+    def _execute(self, node: Computer, origin: Origin, call: ClientCall) -> None:
         args = [b"APPEND", call.key, call.word] if call.word else [b"GET", call.key]
         router = node.process.router
         number = router.shard_of_slot[slot_of(call.key)]
@@ -116,16 +118,16 @@ class Clients:
 
     def check(self, values: dict[bytes, bytes]) -> None:
         """Check all calls against the keys' last values."""
-        truth, history = self.site.truth, []
+        checker, history = self.site.checker, []
         for call in self.calls:
             if call.word:
                 value = b" " + values.get(call.key, b"")
                 times = value.split().count(call.word.strip())
                 if times not in ((0, 1) if call.reply is UNCERTAIN else (call.is_ok,)):
-                    truth.violate(15, f"{call} took effect {times} times")
+                    checker.violate(15, f"{call} took effect {times} times")
                 length = value.find(b" " + call.word) + len(call.word)
                 if call.is_ok and call.reply != length:
-                    truth.violate(13, f"{call} ends at byte {length} of {value[1:]!r}")
+                    checker.violate(13, f"{call} ends at byte {length} of {value[1:]!r}")
                 if times:
                     history.append(self._operation(call, ("append", call.word), length))
             elif call.is_ok:
@@ -139,24 +141,24 @@ class Clients:
                 and call.is_ok
                 and _end(before) > _end(call) - len(call.word)
             ):
-                truth.violate(13, f"{call} overtakes {before}")
-        truth.coverage["operations checked"] += len(history)
+                checker.violate(13, f"{call} overtakes {before}")
+        checker.coverage["operations checked"] += len(history)
         verdict = check(history, RegisterModel())
         if not verdict.ok:
-            truth.violate(13, str(verdict))
+            checker.violate(13, str(verdict))
 
-    def _check_error(self, call: Call) -> None:
+    def _check_error(self, call: ClientCall) -> None:
         site = self.site
-        site.truth.coverage[f"replies -{call.reply.text.split()[0]}"] += 1
-        is_founded = call.invoked_us > 3 * site.election_us
-        if site.is_calm and is_founded and call.reply not in (UNCERTAIN, UNANSWERED):
-            site.truth.violate(7, f"{call} is refused")
+        site.checker.coverage[f"replies -{call.reply.text.split()[0]}"] += 1
+        is_bootstrapped = call.invoked_us > 3 * site.election_us
+        if site.is_calm and is_bootstrapped and call.reply not in (UNCERTAIN, UNANSWERED):
+            site.checker.violate(7, f"{call} is refused")
 
-    def _operation(self, call: Call, what: tuple[object, ...], result: object) -> Operation:
+    def _operation(self, call: ClientCall, what: tuple[object, ...], result: object) -> Operation:
         returned_us = call.returned_us if call.is_ok else self.site.clock.now_us
         return Operation(call.client, call.key, what, result, call.invoked_us, returned_us)
 
 
-def _end(call: Call) -> int:
+def _end(call: ClientCall) -> int:
     """The length of the value after a call."""
     return int(call.reply) if call.word else len(call.reply or b"")

@@ -16,7 +16,7 @@ from ringleader.sim.disk import SimDisk
 from ringleader.sim.family import family
 from ringleader.sim.network import Network
 from ringleader.sim.profiles import Faults, Profile
-from ringleader.sim.scenarios.cluster.truth import Truth
+from ringleader.sim.scenarios.cluster.checker import ClusterChecker
 from ringleader.storage.files import Done
 
 #: For every profile: a move takes seconds anyway, and ticks are much of a run's cost.
@@ -27,7 +27,7 @@ class Site:
     """What the nodes of a run share.
 
     Attributes:
-        boot: makes a computer's `process.Process`.
+        make_process: makes a computer's `process.Process`.
         draft: the first map.
         is_calm: nothing fails in this run.
     """
@@ -38,16 +38,16 @@ class Site:
         faults: Faults,
         seed: int,
         consensus: str,
-        boot: Callable[[Computer], Any],
+        make_process: Callable[[Computer], Any],
     ) -> None:
         self.profile = profile
         self.faults = faults
         self.seed = seed
-        self.boot = boot
+        self.make_process = make_process
         self.family = family(consensus)
         self.clock = Clock()
         self.election_us = profile.election_ticks * TICK_US
-        self.truth = Truth(self.clock, self.election_us)
+        self.checker = ClusterChecker(self.clock, self.election_us)
         self.network = Network(self.clock, Random(f"{seed}:network"), profile, faults.network)
         self.nodes: dict[str, Computer] = {}
         self.draft = EMPTY
@@ -100,10 +100,10 @@ class Computer:
     crash_countdown            steps of turns until it crashes; -1: never.
     """
 
-    def __init__(self, site: Site, name: str, dc: str, kept: AgentState) -> None:
+    def __init__(self, site: Site, name: str, dc: str, saved_state: AgentState) -> None:
         self.site = site
         self.id = name
-        self.kept = self.keeping = kept
+        self.saved_state = self.saving_state = saved_state
         self.random = random = Random(f"{site.seed}:node:{name}")
         drift = site.faults.clock.drift_ppm_max
         self.clock = NodeClock(site.clock, random.randint(-drift, drift))
@@ -131,8 +131,8 @@ class Computer:
 
     def hang_for_good(self) -> None:
         """Let no sync finish any more.  The process goes on, and answers its peers."""
-        self.site.truth.note(self.id, "has a disk that hangs for good")
-        self.site.truth.coverage["disks hung for good"] += 1
+        self.site.checker.note(self.id, "has a disk that hangs for good")
+        self.site.checker.coverage["disks hung for good"] += 1
         self.disk.hangs_for_good = True
         self.disk.hang()
 
@@ -146,15 +146,15 @@ class Computer:
             return
         self.boot += 1
         try:
-            self.process = process = site.boot(self)
+            self.process = process = site.make_process(self)
         except StorageError as error:
             if not self.disk.flipped:
-                site.truth.violate(14, f"the disk of {self.id} is not damaged, but: {error}")
-            site.truth.coverage["damaged disks refused"] += 1
+                site.checker.violate(14, f"the disk of {self.id} is not damaged, but: {error}")
+            site.checker.coverage["damaged disks refused"] += 1
             self.wipe()
             self.start(self.boot)
             return
-        site.truth.note(self.id, "starts")
+        site.checker.note(self.id, "starts")
         self.up = True
         self.connect()
         self.run(process.start)
@@ -168,26 +168,30 @@ class Computer:
         if not self.up:
             return
         site = self.site
-        site.truth.note(self.id, "stops")
-        site.truth.coverage["crashes"] += 1
+        site.checker.note(self.id, "stops")
+        site.checker.coverage["crashes"] += 1
         self.up, self.crash_countdown = False, -1
         assert self.ticker is not None
         self.ticker.cancel()
         site.network.detach(self.id)
         self.disk.crash(self.power)
-        self.kept = self.keeping = self.random.choice((self.kept, self.keeping))
+        self.saved_state = self.saving_state = self.random.choice(
+            (self.saved_state, self.saving_state)
+        )
         if self.rollback is not None:
             self.rollback.undo()
         site.clock.after(down_us + 1, self.start, self.boot)
 
     def wipe(self) -> None:
         """Prepare a start with `--refetch`, with or without the old map."""
-        self.site.truth.note(self.id, "loses its disk")
-        self.site.truth.coverage["disks lost"] += 1
+        self.site.checker.note(self.id, "loses its disk")
+        self.site.checker.coverage["disks lost"] += 1
         self.disk.wipe()
         self.disk_id += "'"
-        self.wiped_epoch = self.site.truth.map.epoch
-        self.kept = self.keeping = AgentState(self.random.choice((self.kept.map, None)))
+        self.wiped_epoch = self.site.checker.map.epoch
+        self.saved_state = self.saving_state = AgentState(
+            self.random.choice((self.saved_state.map, None))
+        )
 
     def revive(self) -> None:
         """Start a node that was thought to be gone for good."""
@@ -198,7 +202,7 @@ class Computer:
         """Count one step.  Returns whether the process has crashed at it."""
         self.crash_countdown -= 1
         if self.crash_countdown < 0:
-            self.site.truth.coverage["crashes inside a turn"] += 1
+            self.site.checker.coverage["crashes inside a turn"] += 1
             self.crash(self.crash_down_us)
         return not self.up
 
@@ -216,7 +220,7 @@ class Computer:
                 raise
             except Exception as error:
                 try:
-                    self.site.truth.violate(14, f"{self.id} raises {error!r}")
+                    self.site.checker.violate(14, f"{self.id} raises {error!r}")
                 except InvariantViolation as violation:
                     raise violation from error
             self._is_busy = False

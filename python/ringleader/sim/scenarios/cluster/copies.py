@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from ringleader.runtime.datadir.addresses import AddressRecord
 from ringleader.runtime.membership.map import relocation
-from ringleader.runtime.membership.map.cluster_map import Map
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.sim.scenarios.cluster.computer import Computer, Site
 
 COPIES_PER_RUN: Final = 40
@@ -33,7 +33,7 @@ def _start(site: Site, random: Random) -> None:
     # Stopped nodes are preferred, because then no connection protects the original.
     stopped = [node for node in site.nodes.values() if not node.up and random.randrange(2)]
     source = random.choice(stopped or [*site.nodes.values()])
-    if (map := source.kept.map) is None or source.id not in map.nodes:
+    if (map := source.saved_state.map) is None or source.id not in map.nodes:
         return
     others = [node.id for node in stopped] or [name for name in map.nodes if random.randrange(2)]
     copied = [name for name in map.nodes if name == source.id or name in others]
@@ -41,10 +41,10 @@ def _start(site: Site, random: Random) -> None:
     now = relocation.addresses_of(staging.nodes.values())
     # An older release never waits, and neither does a copy that was wrongly declared as moved.
     is_reckless = random.randrange(2) == 0
-    if not is_reckless and relocation.awaited(source.id, now, AddressRecord(), map):
-        site.truth.coverage["copies that wait"] += 1
+    if not is_reckless and relocation.peers_to_await(source.id, now, AddressRecord(), map):
+        site.checker.coverage["copies that wait"] += 1
         return
-    offered = replace(staging, epoch=site.truth.map.epoch + 1)
+    offered = replace(staging, epoch=site.checker.map.epoch + 1)
     for node in site.running():
         is_dialled = node.id in map.nodes and node.id not in copied
         # Against a reckless copy, a node is safe only while it is connected to an original.
@@ -56,11 +56,11 @@ def _is_connected(node: Computer, names: Sequence[str]) -> bool:
     return any(map(node.process.wire.connected, names))
 
 
-def _offer(node: Computer, offered: Map) -> None:
+def _offer(node: Computer, offered: ClusterMap) -> None:
     """Hand a visitor's map to a node, as `runtime.membership.admin_server` does."""
     if (own := node.process.agent.map) is None:
         return
-    node.site.truth.coverage["maps of copies offered"] += 1
+    node.site.checker.coverage["maps of copies offered"] += 1
     now = relocation.addresses_of(own.nodes.values())
-    if not relocation.displaced(offered, own, now, node.process.wire.connected):
+    if not relocation.conflicting_peers(offered, own, now, node.process.wire.connected):
         node.run(node.process.agent.adopt, offered)

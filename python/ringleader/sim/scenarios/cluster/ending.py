@@ -6,19 +6,19 @@ from collections import Counter
 from collections.abc import Iterator
 
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Group, title
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, GroupDescriptor, title
+from ringleader.sim.scenarios.cluster.checker import GroupText, with_room
 from ringleader.sim.scenarios.cluster.computer import Computer, Site
-from ringleader.sim.scenarios.cluster.truth import Told, with_room
 
 
 def unfinished(site: Site) -> Iterator[str]:
     """The work that the cluster has not done yet."""
-    map = site.truth.map
+    map = site.checker.map
     if not map.epoch:
         yield "there is no map"
     for group in map.groups.values():
-        if group.move or group.goal or group.debts or group.parent is not None:
-            yield f"the map still has {Told(group)}"
+        if group.move or group.goal or group.pending_deletes or group.parent is not None:
+            yield f"the map still has {GroupText(group)}"
     for job in map.jobs.values():
         if job.state == "running":
             yield f"job {job.id} ({job.title}) still runs"
@@ -30,10 +30,10 @@ def unfinished(site: Site) -> Iterator[str]:
 
 
 def _leftovers(node: Computer) -> Iterator[str]:
-    map, process = node.site.truth.map, node.process
-    due = {number: own.life for number, it in map.groups.items() if (own := it.on(node.id))}
-    held = {number: each.life for number, each in node.kept.held.items()}
-    if node.kept.map != map:
+    map, process = node.site.checker.map, node.process
+    due = {number: own.replica_id for number, it in map.groups.items() if (own := it.on(node.id))}
+    held = {number: each.replica_id for number, each in node.saved_state.held.items()}
+    if node.saved_state.map != map:
         yield f"{node.id} has not saved epoch {map.epoch}"
     if held != due or not sorted(due) == sorted(process.drivers) == process.wal.groups:
         yield f"{node.id} should hold {due}, but has {held}, and logs of {process.wal.groups}"
@@ -41,64 +41,64 @@ def _leftovers(node: Computer) -> Iterator[str]:
 
 def restless(site: Site) -> Iterator[str]:
     """What still changes, although nothing is `unfinished` and no client writes."""
-    for group in site.truth.map.groups.values():
+    for group in site.checker.map.groups.values():
         yield from _unequal(site, group)
     for node in site.running():
-        if node.id in site.truth.map.nodes:
+        if node.id in site.checker.map.nodes:
             files = [name for name in node.disk.names() if name.endswith(".snapshot")]
             cores = [driver.core for driver in node.process.drivers.values()]
             if len(files) != sum(core.snapshot is not None for core in cores):
                 yield f"{node.id} has snapshot files of no replica among {files}"
 
 
-def _unequal(site: Site, group: Group) -> Iterator[str]:
-    truth, name = site.truth, title(group.number)
-    facts = truth.groups[group.number]
+def _unequal(site: Site, group: GroupDescriptor) -> Iterator[str]:
+    checker, name = site.checker, title(group.number)
+    record = checker.groups[group.number]
     for each in group.replicas:
-        core = facts.cores[each.member]
-        if core.last_applied != facts.commit or core.leader is None:
-            yield f"{each.member} of {name} is at {core.last_applied} of {facts.commit}, or unled"
+        core = record.cores[each.member]
+        if core.last_applied != record.commit or core.leader is None:
+            yield f"{each.member} of {name} is at {core.last_applied} of {record.commit}, or unled"
         if core.repairing:
             yield f"{each.member} of {name} still abstains"
-    drained = [node for node in group.nodes if truth.map.nodes[node].drained_until_ms]
-    if truth.leader(group.number) in drained and len(drained) < len(group.nodes):
+    drained = [node for node in group.nodes if checker.map.nodes[node].drained_until_ms]
+    if checker.leader(group.number) in drained and len(drained) < len(group.nodes):
         yield f"a drained node leads {name}"
 
 
 def check_placement(site: Site) -> None:
     """After a rebalance, the map meets its policy.  This does not ask the planner."""
-    truth, map = site.truth, site.truth.map
+    checker, map = site.checker, site.checker.map
     load = Counter(name for shard in map.shards for name in shard.nodes)
     for shard in map.shards:
         by_dc = Counter(map.nodes[name].dc for name in shard.nodes)
         if map.policy.replicas not in (len(shard.nodes), by_dc):
-            truth.violate(12, f"{Told(shard)}, but replicas is {map.policy.replicas}")
+            checker.violate(12, f"{GroupText(shard)}, but replicas is {map.policy.replicas}")
         if free := with_room(map, shard.nodes):
-            truth.violate(2, f"{Told(shard)}: the zone of {free[0]} is free")
+            checker.violate(2, f"{GroupText(shard)}: the zone of {free[0]} is free")
     group = map.groups[MAP_GROUP]
     count = sum(node.weight > 0 for node in map.nodes.values())
     if len(group.nodes) != {4: 3}.get(count, min(count, 5)):
-        truth.violate(12, f"{Told(group)}, but {count} nodes could hold it")
+        checker.violate(12, f"{GroupText(group)}, but {count} nodes could hold it")
     if free := with_room(map, group.nodes):
-        truth.violate(2, f"{Told(group)}: the zone of {free[0]} is free")
+        checker.violate(2, f"{GroupText(group)}: the zone of {free[0]} is free")
     for name, node in map.nodes.items():
         if load[name] and not node.weight:
-            truth.violate(12, f"{name} has weight 0, and {load[name]} shards")
+            checker.violate(12, f"{name} has weight 0, and {load[name]} shards")
         for other in map.nodes.values():
             is_peer = (other.dc, other.zone) == (node.dc, node.zone) and other.weight >= node.weight
             if is_peer and load[name] > load[other.name] + 1:
-                truth.violate(12, f"{name} has more than its share beside {other.name}: {load}")
+                checker.violate(12, f"{name} has more than its share beside {other.name}: {load}")
 
 
 def values(site: Site) -> dict[bytes, bytes]:
     """All keys, after a check that the replicas agree on them."""
     found: dict[bytes, bytes] = {}
-    for shard in site.truth.map.shards:
+    for shard in site.checker.map.shards:
         stores = [site.nodes[name].process.shards[shard.number].machine for name in shard.nodes]
         first, *others = (dict(store.data.items()) for store in stores)
         if any(other != first for other in others):
-            site.truth.violate(6, f"the replicas of {Told(shard)} differ")
+            site.checker.violate(6, f"the replicas of {GroupText(shard)} differ")
         if strays := [key for key in first if slot_of(key) not in shard.slots]:
-            site.truth.violate(6, f"{Told(shard)} has the keys {strays} of other shards")
+            site.checker.violate(6, f"{GroupText(shard)} has the keys {strays} of other shards")
         found |= first
     return found

@@ -13,7 +13,7 @@ from typing import Any, Final
 from ringleader.consensus.membership import NodeId
 from ringleader.runtime.datadir.replica_ids import node_of
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, title
-from ringleader.runtime.membership.report import Status
+from ringleader.runtime.membership.report import ClusterStatus
 from ringleader.runtime.monitor.state import LAGGING_S
 from ringleader.sim.scenarios.cluster.computer import Site
 
@@ -40,11 +40,11 @@ class HealthCheck:
 
     def _coordinator(self) -> Any:
         """Return the agent of the coordinator, if there is one and its map is the newest."""
-        truth = self.site.truth
-        node = self.site.nodes.get(truth.leader(MAP_GROUP))
+        checker = self.site.checker
+        node = self.site.nodes.get(checker.leader(MAP_GROUP))
         agent = node.process.agent if node and node.up else None
         is_current = (
-            agent and agent.coordinator and agent.map and agent.map.epoch == truth.map.epoch
+            agent and agent.coordinator and agent.map and agent.map.epoch == checker.map.epoch
         )
         return agent if is_current else None
 
@@ -55,19 +55,19 @@ class HealthCheck:
             yield f"the status says: {words}"
 
     def _look(self, _: None) -> None:
-        site, truth, now_us = self.site, self.site.truth, self.site.clock.now_us
+        site, checker, now_us = self.site, self.site.checker, self.site.clock.now_us
         site.clock.after(LOOK_US, self._look)
-        self._commits.appendleft((now_us, {n: it.commit for n, it in truth.groups.items()}))
+        self._commits.appendleft((now_us, {n: it.commit for n, it in checker.groups.items()}))
         for name, node in site.nodes.items():
             if name not in self._starts or self._starts[name][0] != node.boot:
                 self._starts[name] = node.boot, now_us
         before, self._faults = self._faults, {}
-        for number, facts in truth.groups.items():
-            term = max(facts.leaders, default=0)
-            for known, value in ((self._voters, facts.membership), (self._terms, term)):
+        for number, record in checker.groups.items():
+            term = max(record.leaders, default=0)
+            for known, value in ((self._voters, record.membership), (self._terms, term)):
                 if number not in known or known[number][0] != value:
                     known[number] = value, now_us
-            for id in facts.membership.voters:
+            for id in record.membership.voters:
                 fault, boot = self._fault(number, id)
                 if fault:
                     old = before.get((number, id), ("", 0, 0))
@@ -75,7 +75,7 @@ class HealthCheck:
                     self._faults[number, id] = old if is_same else (fault, boot, now_us)
         if agent := self._coordinator():
             made_us = [
-                truth.reported_us[it.boot][it.sequence - 1] for it in agent.census.up().values()
+                checker.reported_us[it.boot][it.sequence - 1] for it in agent.liveness.up().values()
             ]
             self._check(agent.status(), min(made_us, default=0) - NOTICE_US - 2 * site.election_us)
 
@@ -97,27 +97,27 @@ class HealthCheck:
     def _broken(self, number: int, since_us: int, lag_us: int) -> dict[NodeId, str]:
         """Return the voters that have had a fault since `since_us`, or that lack an entry which
         was committed before `lag_us`."""
-        facts = self.site.truth.groups[number]
+        record = self.site.checker.groups[number]
         due = next((it.get(number, 0) for at_us, it in self._commits if at_us <= lag_us), 0)
         found = {}
-        for id in facts.membership.voters:
+        for id in record.membership.voters:
             fault, _, begun_us = self._faults.get((number, id), ("", 0, 0))
             if fault:
                 # A node that has missed a split does not know what it lacks.  Only its leader does.
                 if begun_us <= (lag_us if fault == "is missing" else since_us):
                     found[id] = fault
             # A restart may have lost entries that the replica had until then.
-            elif self._starts[node_of(id)][1] <= lag_us and facts.cores[id].log.last < due:
+            elif self._starts[node_of(id)][1] <= lag_us and record.cores[id].log.last < due:
                 found[id] = f"lacks entry {due}"
         return found
 
-    def _check(self, status: Status, since_us: int) -> None:
-        truth = self.site.truth
+    def _check(self, status: ClusterStatus, since_us: int) -> None:
+        checker = self.site.checker
         safe = [node.name for node in status.nodes if not node.stop_risks]
-        truth.coverage["unhealthy" if status.problems else "healthy"] += 1
-        truth.coverage["safe to stop"] += len(safe)
-        truth.coverage["not safe to stop"] += len(status.nodes) - len(safe)
-        for number in truth.map.groups:
+        checker.coverage["unhealthy" if status.problems else "healthy"] += 1
+        checker.coverage["safe to stop"] += len(safe)
+        checker.coverage["not safe to stop"] += len(status.nodes) - len(safe)
+        for number in checker.map.groups:
             # A new leader measures lag from its election on.
             lag_us = since_us - round(LAGGING_S * 1e6)
             if max(self._terms[number][1], self._voters[number][1]) > lag_us:
@@ -126,11 +126,13 @@ class HealthCheck:
                 continue
             if not status.problems:
                 for id, fault in self._broken(number, since_us, lag_us).items():
-                    truth.violate(8, f"the status is healthy, but {id} of {title(number)} {fault}")
-            voters = truth.groups[number].membership.voters
+                    checker.violate(
+                        8, f"the status is healthy, but {id} of {title(number)} {fault}"
+                    )
+            voters = checker.groups[number].membership.voters
             broken = self._broken(number, since_us, since_us)
             for name in safe if voters else ():
                 left = [id for id in voters if id not in broken and node_of(id) != name]
                 if 2 * len(left) <= len(voters):
                     words = f"{title(number)} would have only {left} of {voters}: {broken}"
-                    truth.violate(8, f"{name} is called safe to stop, but {words}")
+                    checker.violate(8, f"{name} is called safe to stop, but {words}")

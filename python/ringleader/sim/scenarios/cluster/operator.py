@@ -15,12 +15,12 @@ from ringleader.runtime.config.layout import Layout
 from ringleader.runtime.datadir.level import NEWEST
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
-    Group,
-    Head,
-    Map,
-    Node,
+    ClusterMap,
+    GroupDescriptor,
+    MapHeader,
+    NodeDescriptor,
     Policy,
-    Replica,
+    ReplicaDescriptor,
 )
 from ringleader.runtime.membership.map.interfaces import AgentState, LocalReplica
 from ringleader.runtime.membership.moves.local_replicas import placed
@@ -55,21 +55,25 @@ class Operator:
         self._named += 1
         return f"n{self._named}"
 
-    def found(self, count: int, replicas: int) -> None:
+    def bootstrap(self, count: int, replicas: int) -> None:
         """Start the first nodes, as from a cluster file."""
         site = self.site
         nodes = [
-            Node(name := self._name(), dc, self.random.choice(ZONES), disk=_disk_of(name))
+            NodeDescriptor(name := self._name(), dc, self.random.choice(ZONES), disk=_disk_of(name))
             for dc in site.profile.nodes[:count]
         ]
         placed = [NodeConfig(it.name, it.dc, it.zone, it.name, 1, 2, 3).placed for it in nodes]
         groups = [
-            Group(it.number, tuple(map(Replica, it.replicas)), it.slots.start, it.slots.stop)
+            GroupDescriptor(
+                it.number, tuple(map(ReplicaDescriptor, it.replicas)), it.slots.start, it.slots.stop
+            )
             for it in Layout.of_nodes(placed, SHARDS, replicas).shards
         ]
-        groups.append(Group(MAP_GROUP, groups[0].replicas))
-        head = Head("simulated", b"simulated", site.family.name, NEWEST)
-        site.draft = Map(head, policy=Policy(replicas)).with_nodes(*nodes).with_groups(*groups)
+        groups.append(GroupDescriptor(MAP_GROUP, groups[0].replicas))
+        head = MapHeader("simulated", b"simulated", site.family.name, NEWEST)
+        site.draft = (
+            ClusterMap(head, policy=Policy(replicas)).with_nodes(*nodes).with_groups(*groups)
+        )
         for node in nodes:
             held = {it.number: LocalReplica(0, it.nodes) for it in groups if node.name in it.nodes}
             Computer(site, node.name, node.dc, AgentState(None, held))
@@ -78,7 +82,7 @@ class Operator:
 
     def ask(self, request: AdminRequest, then: Callable[[], None] = lambda: None) -> None:
         """Make a wish.  `then` follows if it is granted."""
-        site, truth = self.site, self.site.truth
+        site, checker = self.site, self.site.checker
         id = self._asked = self._asked + 1
         self.open[id] = request
 
@@ -86,8 +90,8 @@ class Operator:
             reply = msgspec.msgpack.decode(data, type=AdminReply)
             if reply.outcome != "later" and id in self.open:
                 del self.open[id]
-                truth.note(request, reply.outcome, reply.reason)
-                truth.coverage[f"wishes {reply.outcome}: {type(request).__name__}"] += 1
+                checker.note(request, reply.outcome, reply.reason)
+                checker.coverage[f"wishes {reply.outcome}: {type(request).__name__}"] += 1
                 if reply.outcome == "done":
                     then()
 
@@ -114,7 +118,7 @@ class Operator:
 
     def _join(self, name: str) -> None:
         def start() -> None:
-            map = self.site.truth.map
+            map = self.site.checker.map
             if name in map.nodes:
                 computer = Computer(self.site, name, map.nodes[name].dc, AgentState(map))
                 self.site.clock.after(0, computer.start, 0)
@@ -124,7 +128,7 @@ class Operator:
     def submit_random(self, random: Random) -> None:
         """Ask for anything, sensible or not."""
         site = self.site
-        map = site.truth.map if site.truth.map.epoch else site.draft
+        map = site.checker.map if site.checker.map.epoch else site.draft
         name = random.choice(sorted(map.nodes))
         has_room = self._named - len(map.removed) < NODES_MAX
         kind = random.randrange(10)
@@ -139,7 +143,7 @@ class Operator:
         else:
             self.ask(self._setting(map, name, random))
 
-    def _setting(self, map: Map, name: str, random: Random) -> AdminRequest:
+    def _setting(self, map: ClusterMap, name: str, random: Random) -> AdminRequest:
         count = random.randint(self.fewest, self.fewest + 2)
         dcs = [node.dc for node in map.nodes.values()]
         some = random.sample(dcs, count) if count <= len(dcs) else dcs[:1] * count
@@ -155,9 +159,9 @@ class Operator:
         ]
         return random.choice(wishes)
 
-    def regret(self, random: Random) -> None:
+    def cancel_or_pause(self, random: Random) -> None:
         """Cancel a job, or pause for a while."""
-        jobs = [id for id, job in self.site.truth.map.jobs.items() if job.state == "running"]
+        jobs = [id for id, job in self.site.checker.map.jobs.items() if job.state == "running"]
         if not jobs or self.site.is_healed:
             return
         if random.random() < 0.75:
@@ -166,9 +170,9 @@ class Operator:
             pause_us, resume = random.randrange(3_000_000), requests.Resume()
             self.ask(requests.Pause(), partial(self.site.clock.after, pause_us, self.ask, resume))
 
-    def tidy(self) -> None:
+    def intervene(self) -> None:
         """After the healing: do what no cluster does by itself."""
-        map, nodes = self.site.truth.map, self.site.nodes
+        map, nodes = self.site.checker.map, self.site.nodes
         self._refetch()
         self._repair_disks()
         if map.policy.paused and not self.open:
@@ -185,7 +189,7 @@ class Operator:
 
     def _give_up(self, name: str) -> None:
         """Remove a dead node that has one of two replicas.  That may need a new node first."""
-        map = self.site.truth.map
+        map = self.site.checker.map
         old = map.nodes[name]
         if goal.shortage(map.policy.replicas, goal.eligible_nodes(map, [name])):
             new = self._name()
@@ -195,7 +199,7 @@ class Operator:
 
     def _repair_disks(self) -> None:
         """Let a hung disk go on if a group has no majority without it.  No request could help."""
-        groups = self.site.truth.map.groups.values()
+        groups = self.site.checker.map.groups.values()
         for name, node in self.site.nodes.items():
             if node.disk.hangs_for_good and any(
                 group.nodes == (name,) or any(name in pair for pair in _pairs(group))
@@ -206,10 +210,10 @@ class Operator:
 
     def _refetch(self) -> None:
         """If a dead node is one of the map's two, no wish is heard.  Its name gets a new disk."""
-        group = self.site.truth.map.groups.get(MAP_GROUP)
+        group = self.site.checker.map.groups.get(MAP_GROUP)
         for name in sorted({name for pair in _pairs(group) for name in pair} if group else ()):
             node = self.site.nodes.get(name)
-            if node and node.lost and not self.site.truth.map.nodes[name].is_gone:
+            if node and node.lost and not self.site.checker.map.nodes[name].is_gone:
                 node.wipe()
                 node.revive()
 
@@ -218,7 +222,7 @@ def _disk_of(name: str) -> str:
     return name.encode().ljust(DISK_ID_BYTES, b"\0").hex()
 
 
-def _pairs(group: Group) -> list[set[str]]:
+def _pairs(group: GroupDescriptor) -> list[set[str]]:
     """The nodes of each two voters that a group may have."""
     both = {each.node for each in placed(group)}
     sets = [{*group.nodes}, both]

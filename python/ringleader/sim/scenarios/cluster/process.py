@@ -20,17 +20,17 @@ from ringleader.runtime.groups import quiescence
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.membership.agent import PERIOD_S, Agent
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Map, Step
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, MoveStep
 from ringleader.runtime.membership.map.interfaces import AgentState
 from ringleader.runtime.membership.moves import messages
-from ringleader.runtime.membership.moves.throttle import Pace
+from ringleader.runtime.membership.moves.throttle import SnapshotThrottle
 from ringleader.runtime.monitor.state import NodeState
 from ringleader.services.store.machine import commands
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.split_log import SplitLog, skip_lease_wait
 from ringleader.sim.paced import SimPacer
+from ringleader.sim.scenarios.cluster.checker import ClusterChecker
 from ringleader.sim.scenarios.cluster.computer import TICK_US, Computer
-from ringleader.sim.scenarios.cluster.truth import Truth
 from ringleader.sim.scenarios.cluster.wire import Frame, Wire
 from ringleader.sim.scenarios.store.watched import EPOCH_MS
 from ringleader.storage.record import LogIdentity
@@ -44,19 +44,19 @@ _CLAIM_TICKS: Final = 10
 class _Driver(Driver):
     """Shows the checks what an agent asks of a leader."""
 
-    truth: Truth
+    checker: ClusterChecker
     number: int
 
     def change_config(self, change: ConfChange) -> int:
         core: Any = self.core
         old = core.membership
         index = super().change_config(change)
-        self.truth.proposed(self.number, core, old, change)
+        self.checker.proposed(self.number, core, old, change)
         return index
 
     def transfer(self, to: NodeId) -> None:
         super().transfer(to)
-        self.truth.reach(self.number, Step.LEAD, self.core.id)
+        self.checker.reach(self.number, MoveStep.LEAD, self.core.id)
 
 
 class _Transport:
@@ -67,7 +67,7 @@ class _Transport:
     def send(self, messages: Sequence[Any]) -> None:
         process, number = self.process, self.number
         for each in messages:
-            if isinstance(each, SnapshotChunk) and process.pace.holds(
+            if isinstance(each, SnapshotChunk) and process.throttle.holds(
                 number, each, process.now_s()
             ):
                 continue
@@ -109,7 +109,7 @@ class Process:
     def __init__(self, computer: Computer) -> None:
         self.computer = computer
         self.site = site = computer.site
-        self.truth = site.truth
+        self.checker = site.checker
         self.name = computer.id
         self.wal = Wal(
             computer.disk,
@@ -121,7 +121,7 @@ class Process:
         )
         self.wal.load()
         self.wire = Wire(computer)
-        self.pace = Pace()
+        self.throttle = SnapshotThrottle()
         self.pacer = _Pacer(computer)
         #: The map in use, or what the cluster file says.
         self.map = site.draft
@@ -145,10 +145,10 @@ class Process:
             lambda: self.wal.failed is None,
         )
         boot = computer.random.getrandbits(62)
-        self._reported_us = self.truth.reported_us[boot] = []
+        self._reported_us = self.checker.reported_us[boot] = []
         self.agent = Agent(
             self,
-            msgspec.json.decode(msgspec.json.encode(computer.kept), type=AgentState),
+            msgspec.json.decode(msgspec.json.encode(computer.saved_state), type=AgentState),
             boot=boot,
             node_state=self._state,
             election_s=site.election_us / 1e6,
@@ -162,23 +162,23 @@ class Process:
 
     def tick(self, _: int) -> None:
         self.router.tick()
-        for number, chunk in self.pace.release(self.now_s()):
+        for number, chunk in self.throttle.release(self.now_s()):
             self.wire.frame(node_of(chunk.to)).messages.append((number, chunk))
         self._ticks += 1
         if self._ticks % _AGENT_TICKS == 0:
             if self.agent.map is None:
-                self.agent.found(self.site.draft)
+                self.agent.bootstrap(self.site.draft)
             self.agent.tick()
             if self.agent.coordinator is not None:
-                for name in self.agent.census.down(self.map):
-                    self.truth.suspected_us[name] = self.site.clock.now_us
+                for name in self.agent.liveness.down(self.map):
+                    self.checker.suspected_us[name] = self.site.clock.now_us
         if self._ticks % _CLAIM_TICKS == 0:
             self._claim()
             self.wire.give_up()
             self.wal.mark()
             for replica in [*self.shards.values()]:
                 if replica.is_quiesced:
-                    self.truth.coverage["replicas seen at rest"] += 1
+                    self.checker.coverage["replicas seen at rest"] += 1
                 else:
                     replica.poll()
                 replica.time_out_commands(PATIENCE_S)
@@ -200,20 +200,20 @@ class Process:
         for number, message in frame.messages:
             driver = self.drivers.get(number)
             if driver is not None and (core := driver.core).id == message.to:
-                facts = self.truth.groups[number]
-                facts.heard_us[core.id, sender] = now_us
+                record = self.checker.groups[number]
+                record.heard_us[core.id, sender] = now_us
                 driver.receive(message)
                 if isinstance(message, SnapshotChunk):
-                    self.truth.reach(number, Step.COPY, core.id)
-                elif facts.membership.learners and core.last_applied:
-                    self.truth.reach(number, Step.CATCH_UP, core.id)
+                    self.checker.reach(number, MoveStep.COPY, core.id)
+                elif record.membership.learners and core.last_applied:
+                    self.checker.reach(number, MoveStep.CATCH_UP, core.id)
         for data in frame.data:
             if not data.startswith(quiescence.MARK):
                 self.agent.receive(sender, data)
                 continue
             for number, replica in self.shards.items():
                 if replica.is_quiesced:
-                    self.truth.groups[number].heard_us[replica.core.id, sender] = now_us
+                    self.checker.groups[number].heard_us[replica.core.id, sender] = now_us
             self.quiescence.receive(sender, data)
         if frame.claims is not None:
             self.router.learn_claims(sender, frame.claims)
@@ -234,7 +234,7 @@ class Process:
                 self._late.add(replica)
                 computer.later(TICK_US // 2, self._flush_late, replica)
         for number, driver in self.drivers.items():
-            self.truth.after(number, driver.core)
+            self.checker.after(number, driver.core)
         if wire.frames:
             if computer.crash_countdown >= 0 and computer.burns():
                 return
@@ -265,7 +265,7 @@ class Process:
             self.drivers[number].take_snapshot()
 
     def _fail(self, _: StorageError) -> None:
-        self.truth.coverage["nodes stopped by their disk"] += 1
+        self.checker.coverage["nodes stopped by their disk"] += 1
         self._is_ending = True
 
     # --- the clock ------------------------------------------------------------------------------
@@ -294,8 +294,8 @@ class Process:
     # --- the host -------------------------------------------------------------------------------
 
     def send(self, node: str, data: bytes) -> None:
-        if b"Out" in data and type(out := messages.decode(data)) is messages.Out:
-            self.truth.groups[out.group].confirmed_out.add(member(node, out.life))
+        if b"Out" in data and type(out := messages.decode(data)) is messages.RemovalConfirmed:
+            self.checker.groups[out.group].confirmed_out.add(member(node, out.replica_id))
         if b"Order" in data[:12] and node in self.site.nodes:
             self.site.nodes[node].orders[data] = self.name
         self.wire.send_data(node, data)
@@ -303,42 +303,46 @@ class Process:
     def is_up(self, node: str) -> bool:
         return not self.wire.silent(node)
 
-    def save(self, kept: AgentState, done: Callable[[], None]) -> None:
+    def save(self, saved_state: AgentState, done: Callable[[], None]) -> None:
         def synced(error: StorageError | None) -> None:
             if error is not None:
                 self._fail(error)
             else:
-                self.computer.kept = kept
+                self.computer.saved_state = saved_state
                 done()
 
-        self.computer.keeping = kept
+        self.computer.saving_state = saved_state
         self.computer.disk.sync_names(synced)
 
-    def use_map(self, map: Map) -> None:
-        self.truth.used(self.name, map)
+    def use_map(self, map: ClusterMap) -> None:
+        self.checker.used(self.name, map)
         if map.epoch < self.map.epoch:
-            self.truth.violate(3, f"{self.name} goes back to epoch {map.epoch}")
+            self.checker.violate(3, f"{self.name} goes back to epoch {map.epoch}")
         self.map, shards = map, map.shards
         table = _table(tuple(each.slots for each in shards))
         self.router.use_map([it.nodes for it in shards], table, [it.generation for it in shards])
-        self.pace.use(map)
+        self.throttle.use(map)
         if self.name in map.removed:
-            self.truth.coverage["nodes that learn of their removal"] += 1
+            self.checker.coverage["nodes that learn of their removal"] += 1
             self._is_ending = self.computer.lost = True
 
     def start_replica(
-        self, group: int, life: int, founders: Sequence[str], machine: StateMachine | None
+        self,
+        group: int,
+        replica_id: int,
+        initial_members: Sequence[str],
+        machine: StateMachine | None,
     ) -> Driver:
         if group in self.drivers:
             running: Driver = self.drivers[group]
             return running
         site, storage = self.site, self.wal.group(group)
-        id, seed = member(self.name, life), self.computer.random.getrandbits(56)
+        id, seed = member(self.name, replica_id), self.computer.random.getrandbits(56)
         born = self._born.pop(group, None)
         recovered = born.recovered if born else storage.load()
-        core = site.family.core(id, Membership(founders), recovered, site.config, seed)
+        core = site.family.core(id, Membership(initial_members), recovered, site.config, seed)
         core.announces_loss = True
-        self.truth.started(group, core, self.computer.disk_id)
+        self.checker.started(group, core, self.computer.disk_id)
         state = self._watched(machine) if machine else born.store if born else self._store()
         driver = self.drivers[group] = _Driver(
             core,
@@ -351,7 +355,7 @@ class Process:
             patience_ticks=round(PATIENCE_S * 1e6 / TICK_US),
             pacer=self.pacer,
         )
-        driver.truth, driver.number = self.truth, group
+        driver.checker, driver.number = self.checker, group
         if machine is None:
             self.shards[group] = Replica(
                 group,
@@ -382,7 +386,7 @@ class Process:
 
         def watched(command: bytes) -> Any:
             result = execute(command)
-            self.truth.applied(self.name, machine.map)
+            self.checker.applied(self.name, machine.map)
             return result
 
         machine.execute = watched
@@ -394,7 +398,7 @@ class Process:
             self.quiescence.remove(group)
             self.router.remove(replica)
         if driver := self.drivers.pop(group, None):
-            self.truth.dropped(group, driver.core.id)
+            self.checker.dropped(group, driver.core.id)
             driver.close()
         if replica:
             replica.time_out_commands(-1.0)
@@ -406,4 +410,4 @@ class Process:
     memory = size
 
     def log(self, event: str, **fields: object) -> None:
-        self.truth.note(self.name, event, fields)
+        self.checker.note(self.name, event, fields)

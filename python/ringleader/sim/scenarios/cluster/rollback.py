@@ -41,7 +41,7 @@ class _Image:
     def __init__(self, node: Computer) -> None:
         self.node = node
         self.files = node.disk.image()
-        self.kept = node.kept
+        self.saved_state = node.saved_state
         self.disk_id = node.disk_id
 
     def load(self) -> dict[int, Recovered]:
@@ -54,7 +54,7 @@ class _Image:
 
     def revert(self) -> None:
         self.node.disk.revert(self.files)
-        self.node.kept = self.node.keeping = self.kept
+        self.node.saved_state = self.node.saving_state = self.saved_state
 
 
 class Rollback:
@@ -87,7 +87,7 @@ class Rollback:
 
     def _leader(self, number: int) -> Any:
         """Return the core that leads a group now, if it has this node's replica as a member."""
-        node = self.site.nodes.get(self.site.truth.leader(number))
+        node = self.site.nodes.get(self.site.checker.leader(number))
         driver = node.process.drivers.get(number) if node and node.up else None
         own = self.node.process.drivers.get(number)
         if driver is None or own is None or driver.failed is not None:
@@ -111,18 +111,21 @@ class Rollback:
         return bool(self._leaders)
 
     def _roll_back(self, _: None) -> None:
-        node, truth, old = self.node, self.site.truth, self._old
+        node, checker, old = self.node, self.site.checker, self._old
         if not self.is_spare(node) or node.disk.hangs or node.disk.full or node.process.wal.failed:
             return
-        if node.disk_id != old.disk_id or not old.kept.held == node.kept.held == node.keeping.held:
+        if (
+            node.disk_id != old.disk_id
+            or not old.saved_state.held == node.saved_state.held == node.saving_state.held
+        ):
             return
         self._real = _Image(node)
         if not self._is_noticeable(self._real):
             return
         self._members = {number: node.process.drivers[number].core.id for number in self._leaders}
         for number, member in self._members.items():
-            truth.groups[number].rolled_back.add(member)
-        truth.note(node.id, "is rolled back in", *map(title, self._leaders))
+            checker.groups[number].rolled_back.add(member)
+        checker.note(node.id, "is rolled back in", *map(title, self._leaders))
         node.power = False
         node.crash(0)
         old.revert()
@@ -157,8 +160,8 @@ class Rollback:
         if all(peer is not None and peer.nonce and peer.repairing for peer in peers) and all(
             node.process.drivers[number].core.repairing for number in self._leaders
         ):
-            site.truth.note(node.id, "knows of its loss")
-            site.truth.coverage["disks rolled back"] += 1
+            site.checker.note(node.id, "knows of its loss")
+            site.checker.coverage["disks rolled back"] += 1
             node.rollback = None
             node.connect()
         elif site.clock.now_us > until_us:
@@ -169,5 +172,5 @@ class Rollback:
     def undo(self) -> None:
         """Give the stopped node its real disk back.  It has promised nothing meanwhile."""
         self._real.revert()
-        self.site.truth.coverage["rollbacks undone"] += 1
+        self.site.checker.coverage["rollbacks undone"] += 1
         self.node.rollback = None

@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from random import Random
 from typing import Final
 
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Move, Step, encode
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, Move, MoveStep, encode
 from ringleader.runtime.membership.planner import requests
 from ringleader.sim import profiles
 from ringleader.sim.runner import Settings, Simulation
 from ringleader.sim.scenarios.cluster import copies, ending
-from ringleader.sim.scenarios.cluster.clients import KEYS, THINK_US, Clients
+from ringleader.sim.scenarios.cluster.clients import KEYS, THINK_US, AppendClients
 from ringleader.sim.scenarios.cluster.computer import Site
 from ringleader.sim.scenarios.cluster.faults import ClusterNemesis, fail_replica, in_role, repeat
 from ringleader.sim.scenarios.cluster.health import HealthCheck
@@ -21,27 +21,27 @@ from ringleader.sim.scenarios.cluster.operator import Operator
 from ringleader.sim.scenarios.cluster.process import Process
 
 #: For each wait of a healed cluster.  A move waits a minute for a dead target.
-PATIENCE_US: Final = 180_000_000
+TIMEOUT_US: Final = 180_000_000
 LOOK_US: Final = 250_000
 
 
-class Elastic:
+class ClusterScenario:
     """A `sim.runner.Simulation` with random wishes.  The first one always makes replicas move."""
 
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         profile, faults = profiles.profile(settings.profile), profiles.faults(settings.faults)
         self.site = site = Site(profile, faults, settings.seed, settings.consensus, Process)
-        self.clock, self.network, self.checker = site.clock, site.network, site.truth
+        self.clock, self.network, self.checker = site.clock, site.network, site.checker
         self.random = Random(f"{settings.seed}:cluster")
         self.count = settings.nodes or self.random.randint(3, len(profile.nodes))
         self.operator = Operator(site, min(self.count, self.random.choice((1, 2, 2, 3, 3, 3))))
-        self.clients = Clients(site, settings.clients)
+        self.clients = AppendClients(site, settings.clients)
         self.health = HealthCheck(site)
 
     def run(self) -> None:
         site, operator = self.site, self.operator
-        operator.found(self.count, operator.fewest)
+        operator.bootstrap(self.count, operator.fewest)
         if self.random.random() < 0.5:
             operator.replace(site.draft.shards[0].nodes[0])
         else:
@@ -54,7 +54,7 @@ class Elastic:
         if not site.is_calm:
             copies.plan(site, self.settings.end_us)
         self.clock.run(self.settings.end_us)
-        site.truth.note("all is healed")
+        site.checker.note("all is healed")
         site.is_healed = True
         nemesis.heal()
         for node in site.nodes.values():
@@ -67,14 +67,14 @@ class Elastic:
 
     def wait(self, reasons: Callable[[], Iterator[str]]) -> None:
         """Run until no reason is left."""
-        due_us = self.clock.now_us + PATIENCE_US
+        due_us = self.clock.now_us + TIMEOUT_US
         while why := next(reasons(), ""):
             if self.clock.now_us > due_us:
-                self.checker.violate(12, f"after {PATIENCE_US // 10**6} s without faults, {why}")
+                self.checker.violate(12, f"after {TIMEOUT_US // 10**6} s without faults, {why}")
             self.clock.run(self.clock.now_us + LOOK_US)
 
     def unfinished(self) -> Iterator[str]:
-        self.operator.tidy()
+        self.operator.intervene()
         yield from (f"{request} has no answer" for request in self.operator.open.values())
         yield from ending.unfinished(self.site)
 
@@ -107,19 +107,19 @@ class Elastic:
 
 
 @dataclass(frozen=True)
-class Kill:
+class KillAtStep:
     """Makes runs with one fault: a node is replaced, and at `step` of a shard's move, the node in
     `role` loses power.  The move must end without another wish."""
 
-    step: Step
+    step: MoveStep
     role: str
 
     def __call__(self, settings: Settings) -> Simulation:
         return _Killing(settings, self)
 
 
-class _Killing(Elastic):
-    def __init__(self, settings: Settings, kill: Kill) -> None:
+class _Killing(ClusterScenario):
+    def __init__(self, settings: Settings, kill: KillAtStep) -> None:
         super().__init__(settings)
         self.kill = kill
         self.site.is_calm = False
@@ -128,19 +128,19 @@ class _Killing(Elastic):
         self.checker.on_step = self._on_step
 
     def run(self) -> None:
-        site, truth = self.site, self.checker
-        self.operator.found(self.count, 3)
+        site, checker = self.site, self.checker
+        self.operator.bootstrap(self.count, 3)
         self.wait(self.unfinished)
         self.clock.run(self.clock.now_us + 2 * site.election_us)
         for node in site.running():
             for number in node.process.shards:
                 node.later(20_000 * number, node.process.take_snapshot, number)
         # The source leads some shards and not others, and if possible not the map.
-        leaders = [truth.leader(shard.number) for shard in truth.map.shards]
-        self.operator.replace(min(leaders, key=truth.leader(MAP_GROUP).__eq__))
+        leaders = [checker.leader(shard.number) for shard in checker.map.shards]
+        self.operator.replace(min(leaders, key=checker.leader(MAP_GROUP).__eq__))
         self.finish()
 
-    def _on_step(self, number: int, move: Move, step: Step) -> None:
+    def _on_step(self, number: int, move: Move, step: MoveStep) -> None:
         coverage = self.checker.coverage
         node = in_role(self.site, self.kill.role, number, move)
         if node and step == self.kill.step and number != MAP_GROUP and not coverage["kills"]:
@@ -157,14 +157,14 @@ class HungDisk:
     """
 
     is_replaced: bool = True
-    step: Step | None = None
+    step: MoveStep | None = None
     is_idle: bool = False
 
     def __call__(self, settings: Settings) -> Simulation:
         return _Hanging(settings, self)
 
 
-class _Hanging(Elastic):
+class _Hanging(ClusterScenario):
     def __init__(self, settings: Settings, plan: HungDisk) -> None:
         super().__init__(settings)
         self.plan = plan
@@ -172,22 +172,22 @@ class _Hanging(Elastic):
         self.count = max(self.count, 4)
 
     def run(self) -> None:
-        site, truth = self.site, self.checker
-        self.operator.found(self.count, 3)
+        site, checker = self.site, self.checker
+        self.operator.bootstrap(self.count, 3)
         self.wait(self.unfinished)
         self.clock.run(self.clock.now_us + 2 * site.election_us)
         if self.plan.is_idle:
             self.clients.is_stopped = True
             self.wait(self._restless)
             for each in site.running():
-                each.process.agent.member.log_bytes_max = 0
-        node = site.nodes[truth.leader(self.random.choice((0, MAP_GROUP)))]
+                each.process.agent.executor.log_bytes_max = 0
+        node = site.nodes[checker.leader(self.random.choice((0, MAP_GROUP)))]
 
-        def on_step(number: int, move: Move, step: Step) -> None:
+        def on_step(number: int, move: Move, step: MoveStep) -> None:
             if step == self.plan.step and not node.is_broken:
                 node.hang_for_good()
 
-        truth.on_step = on_step
+        checker.on_step = on_step
         if self.plan.step is None:
             node.hang_for_good()
         if self.plan.is_replaced:
@@ -197,17 +197,17 @@ class _Hanging(Elastic):
         self.finish()
 
 
-class OldOrders(Elastic):
+class OldOrders(ClusterScenario):
     """A replacement is cancelled, and the orders for its moves come again: first to leaders that
     remember a later epoch, then after a restart of all nodes."""
 
     def run(self) -> None:
-        site, truth = self.site, self.checker
+        site, checker = self.site, self.checker
         site.is_calm = False
-        self.operator.found(self.count, 3)
+        self.operator.bootstrap(self.count, 3)
         self.wait(self.unfinished)
-        truth.on_step = self._cancel
-        self.operator.replace(truth.map.shards[0].nodes[0])
+        checker.on_step = self._cancel
+        self.operator.replace(checker.map.shards[0].nodes[0])
         self.wait(self.unfinished)
         self._repeat()
         for node in site.running():
@@ -222,6 +222,6 @@ class OldOrders(Elastic):
                 repeat(node, order, 50_000 * at)
         self.clock.run(self.clock.now_us + 3 * self.site.election_us)
 
-    def _cancel(self, number: int, move: Move, step: Step) -> None:
-        if step == Step.LEARN:
+    def _cancel(self, number: int, move: Move, step: MoveStep) -> None:
+        if step == MoveStep.LEARN:
             self.operator.ask(requests.Cancel(self.checker.map.groups[number].job))

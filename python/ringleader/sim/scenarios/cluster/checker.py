@@ -16,7 +16,14 @@ from ringleader.consensus.quorum import Majority
 from ringleader.consensus.survivor import is_makeshift, written_off
 from ringleader.errors import InvariantViolation
 from ringleader.runtime.datadir.replica_ids import node_of
-from ringleader.runtime.membership.map.cluster_map import EMPTY, Group, Map, Move, Step, title
+from ringleader.runtime.membership.map.cluster_map import (
+    EMPTY,
+    ClusterMap,
+    GroupDescriptor,
+    Move,
+    MoveStep,
+    title,
+)
 from ringleader.sim.checker import STORY_EVENTS
 from ringleader.sim.clock import Clock
 
@@ -47,7 +54,7 @@ SUSPECT_US: Final = 10_000_000
 
 
 @dataclass(slots=True)
-class Facts:
+class GroupRecord:
     """One group.
 
     commit, membership  the newest that any replica knew to be committed.
@@ -70,20 +77,20 @@ class Facts:
     entered: dict[NodeId, int] = field(default_factory=dict)
     disks: dict[NodeId, str] = field(default_factory=dict)
     heard_us: dict[tuple[NodeId, NodeId], int] = field(default_factory=dict)
-    lives: set[int] = field(default_factory=set)
+    replica_ids: set[int] = field(default_factory=set)
     written_off: set[NodeId] = field(default_factory=set)
     rolled_back: set[NodeId] = field(default_factory=set)
     confirmed_out: set[NodeId] = field(default_factory=set)
-    steps: set[Step] = field(default_factory=set)
+    steps: set[MoveStep] = field(default_factory=set)
 
 
-def crowding(map: Map, names: Iterable[str]) -> int:
+def crowding(map: ClusterMap, names: Iterable[str]) -> int:
     """How many of these nodes are not the first in their zone."""
     zones = [(map.nodes[name].dc, map.nodes[name].zone) for name in names]
     return len(zones) - len(set(zones))
 
 
-def with_room(map: Map, names: tuple[str, ...]) -> list[str]:
+def with_room(map: ClusterMap, names: tuple[str, ...]) -> list[str]:
     """The nodes in free zones of the datacenters in which `names` share a zone."""
     zones = Counter((map.nodes[name].dc, map.nodes[name].zone) for name in names)
     crowded = {dc for (dc, _), count in zones.items() if count > 1}
@@ -95,7 +102,7 @@ def with_room(map: Map, names: tuple[str, ...]) -> list[str]:
     ]
 
 
-class Truth:
+class ClusterChecker:
     """Believes no agent: it looks at cores, and at what they apply.
 
     Attributes:
@@ -110,11 +117,11 @@ class Truth:
         self.clock = clock
         self.election_us = election_us
         self.map = EMPTY
-        self.groups: dict[int, Facts] = {}
+        self.groups: dict[int, GroupRecord] = {}
         self.coverage: Counter[str] = Counter()
         self.suspected_us: dict[str, int] = {}
         self.reported_us: dict[int, list[int]] = {}
-        self.on_step: Callable[[int, Move, Step], None] = lambda *_: None
+        self.on_step: Callable[[int, Move, MoveStep], None] = lambda *_: None
         self.on_leader: Callable[[int, str], None] = lambda *_: None
         self.story: deque[tuple[int, tuple[object, ...]]] = deque(maxlen=STORY_EVENTS)
         self._maps = [EMPTY]
@@ -137,27 +144,27 @@ class Truth:
         leaders = self.groups[number].leaders if number in self.groups else {}
         return node_of(leaders[max(leaders)]) if leaders else ""
 
-    def reach(self, number: int, step: Step, by: NodeId | None = None) -> None:
+    def reach(self, number: int, step: MoveStep, by: NodeId | None = None) -> None:
         """A group's move is at this step, provided that `by` is its source or target."""
         move = self.map.groups[number].move if number in self.map.groups else None
         if move is None or move.undo or step in self.groups[number].steps:
             return
-        end = move.source if step == Step.LEAD else move.target
+        end = move.source if step == MoveStep.LEAD else move.target
         if by is None or (end and end.member == by):
             self._reach(number, move, step)
 
-    def _reach(self, number: int, move: Move, step: Step) -> None:
+    def _reach(self, number: int, move: Move, step: MoveStep) -> None:
         self.groups[number].steps.add(step)
         self.coverage[f"step {step.value}: {step.name.lower().replace('_', ' ')}"] += 1
         self.on_step(number, move, step)
 
     # --- the map --------------------------------------------------------------------------------
 
-    def used(self, node: str, new: Map) -> None:
+    def used(self, node: str, new: ClusterMap) -> None:
         if new.epoch > self.map.epoch or new != self._maps[new.epoch]:
             self.violate(3, f"{node} has a map of epoch {new.epoch} that was never committed")
 
-    def applied(self, node: str, new: Map) -> None:
+    def applied(self, node: str, new: ClusterMap) -> None:
         """A replica of the map group has executed a command."""
         old = self.map
         if new.epoch != old.epoch + 1:
@@ -169,20 +176,20 @@ class Truth:
             if any(name in each.nodes and each.head.key == new.head.key for each in self._maps):
                 self.violate(9, f"{name} is removed at epoch {new.epoch}, and has the admin key")
         for number, group in new.groups.items():
-            facts = self.groups.setdefault(number, Facts())
+            record = self.groups.setdefault(number, GroupRecord())
             if number not in old.groups:
-                facts.first_epoch = new.epoch
-                facts.lives.update(each.life for each in group.replicas)
+                record.first_epoch = new.epoch
+                record.replica_ids.update(each.replica_id for each in group.replicas)
                 if old.epoch:
                     self.coverage["splits"] += 1
             elif group != old.groups[number]:
-                self.note("epoch", new.epoch, Told(group))
+                self.note("epoch", new.epoch, GroupText(group))
                 self._changed(old.groups[number], group)
         for id, job in new.jobs.items():
             if job.state != "running" and old.jobs.get(id) != job:
                 self.coverage[f"jobs {job.state}: {job.kind}"] += 1
 
-    def _changed(self, old: Group, new: Group) -> None:
+    def _changed(self, old: GroupDescriptor, new: GroupDescriptor) -> None:
         self._check_members(new.number)
         before, after = ((it.source, it.target) if it else None for it in (old.move, new.move))
         if old.move and before != after:
@@ -191,43 +198,47 @@ class Truth:
                 self.coverage["moves undone"] += 1
             else:
                 self._check_handed_over(new)
-                self._reach(new.number, old.move, Step.DELETE)
+                self._reach(new.number, old.move, MoveStep.DELETE)
         worst = max(crowding(self._maps[-2], old.goal), crowding(self.map, new.nodes))
         if set(new.goal) != set(old.goal) and crowding(self.map, new.goal) > worst:
             since_us = self.clock.now_us - SUSPECT_US
             for name in with_room(self.map, new.goal):
                 if self.suspected_us.get(name, since_us) <= since_us:
-                    self.violate(2, f"{Told(new)}: the zone of {name} is free")
+                    self.violate(2, f"{GroupText(new)}: the zone of {name} is free")
         if new.move and before != after:
             self._begun(new, new.move)
 
-    def _check_handed_over(self, group: Group) -> None:
-        facts, members = self.groups[group.number], [each.member for each in group.replicas]
-        held = {id: core.log.last for id, core in facts.cores.items()}
-        lacking = [id for id in members if held.get(id, 0) < facts.since]
-        lacking = [id for id in lacking if id not in facts.rolled_back]
+    def _check_handed_over(self, group: GroupDescriptor) -> None:
+        record, members = self.groups[group.number], [each.member for each in group.replicas]
+        held = {id: core.log.last for id, core in record.cores.items()}
+        lacking = [id for id in members if held.get(id, 0) < record.since]
+        lacking = [id for id in lacking if id not in record.rolled_back]
         if len(members) == 2:
-            lacking = [id for id in lacking if id not in facts.written_off]
+            lacking = [id for id in lacking if id not in record.written_off]
         if 2 * len(lacking) >= len(members):
-            self.violate(1, f"{Told(group)}: the move is over, but {lacking} lack {facts.since}")
+            self.violate(
+                1, f"{GroupText(group)}: the move is over, but {lacking} lack {record.since}"
+            )
 
-    def _begun(self, group: Group, move: Move) -> None:
-        map, facts = self.map, self.groups[group.number]
+    def _begun(self, group: GroupDescriptor, move: Move) -> None:
+        map, record = self.map, self.groups[group.number]
         if map.policy.paused:
-            self.violate(3, f"{Told(group)}: the move begins during a pause")
+            self.violate(3, f"{GroupText(group)}: the move begins during a pause")
         for side in ("source", "target"):
             busy = [end.node for _, each in map.moves() if (end := getattr(each, side))]
             if (own := getattr(move, side)) and busy.count(own.node) > map.policy.moves:
                 self.violate(3, f"{own.node} is the {side} of {busy.count(own.node)} moves")
         if move.target:
-            if move.target.life in facts.lives:
-                self.violate(5, f"{Told(group)}: life {move.target.life} was used before")
-            facts.lives.add(move.target.life)
+            if move.target.replica_id in record.replica_ids:
+                self.violate(
+                    5, f"{GroupText(group)}: life {move.target.replica_id} was used before"
+                )
+            record.replica_ids.add(move.target.replica_id)
             after = [each.node for each in (*group.replicas, move.target) if each != move.source]
             if crowding(map, after) > max(crowding(map, group.nodes), crowding(map, group.goal)):
-                self.violate(2, f"{Told(group)}: the move crowds a zone")
-        facts.steps.clear()
-        self.reach(group.number, Step.MAKE)
+                self.violate(2, f"{GroupText(group)}: the move crowds a zone")
+        record.steps.clear()
+        self.reach(group.number, MoveStep.MAKE)
 
     def _check_members(self, number: int) -> None:
         group, now = self.map.groups.get(number), self.groups[number].membership
@@ -237,92 +248,92 @@ class Truth:
         most = {each.member for each in (*group.replicas, move.target) if each}
         least = {each.member for each in group.replicas if each != move.source}
         if not (least <= {*now.voters} and {*now.members} <= most):
-            self.violate(3, f"the map has {Told(group)}, but the group has {now}")
+            self.violate(3, f"the map has {GroupText(group)}, but the group has {now}")
         if move.source and move.target and len(now.voters) < len(group.replicas):
-            self.violate(1, f"{Told(group)} has lost a voter: {now}")
+            self.violate(1, f"{GroupText(group)} has lost a voter: {now}")
         done = least | {each.member for each in (move.target,) if each}
         if {*now.voters} == done and not now.joint:
-            self.reach(number, Step.ROUTE)
+            self.reach(number, MoveStep.ROUTE)
 
     # --- replicas -------------------------------------------------------------------------------
 
     def started(self, number: int, core: Any, disk: str) -> None:
-        facts, id = self.groups.setdefault(number, Facts()), core.id
-        if id in facts.entered and facts.disks.get(id, disk) != disk:
+        record, id = self.groups.setdefault(number, GroupRecord()), core.id
+        if id in record.entered and record.disks.get(id, disk) != disk:
             self.violate(5, f"{id} of {title(number)} begins again on an empty disk")
         node = self.map.nodes.get(node_of(id))
-        if id in facts.written_off and node and not node.is_gone:
+        if id in record.written_off and node and not node.is_gone:
             self.violate(5, f"{id} of {title(number)} was written off, and begins")
-        facts.cores[id], facts.disks[id] = core, disk
+        record.cores[id], record.disks[id] = core, disk
 
     def after(self, number: int, core: Any) -> None:
         """An event may have changed this core."""
-        facts = self.groups[number]
-        if core.role_number == LEADER and facts.leaders.get(core.term) != core.id:
-            if (other := facts.leaders.setdefault(core.term, core.id)) != core.id:
+        record = self.groups[number]
+        if core.role_number == LEADER and record.leaders.get(core.term) != core.id:
+            if (other := record.leaders.setdefault(core.term, core.id)) != core.id:
                 self.violate(6, f"{other} and {core.id} lead {title(number)} in one term")
             self.note(core.id, "leads", title(number))
             self.coverage["elections"] += 1
             self.on_leader(number, node_of(core.id))
-        if core.losses and (intact := core.losses.keys() - facts.rolled_back):
+        if core.losses and (intact := core.losses.keys() - record.rolled_back):
             self.violate(
                 10, f"{core.id} finds that {sorted(intact)} lost entries of {title(number)}"
             )
         if core.config.quorum is not Majority:
-            facts.written_off |= written_off(core.config)
-            if core.commit > facts.commit and is_makeshift(core.quorum):
+            record.written_off |= written_off(core.config)
+            if core.commit > record.commit and is_makeshift(core.quorum):
                 self.coverage["commits of a pair's survivor"] += 1
-        if core.commit > facts.commit:
-            before, facts.commit = facts.commit, core.commit
+        if core.commit > record.commit:
+            before, record.commit = record.commit, core.commit
             now = core.membership_at(core.commit)
-            if now is not facts.membership and now.voters:
-                if facts.membership.voters not in ((), now.voters):
-                    facts.since = next(at for at, it in core.memberships if it is now) - 1
-                is_new, facts.membership = now != facts.membership, now
+            if now is not record.membership and now.voters:
+                if record.membership.voters not in ((), now.voters):
+                    record.since = next(at for at, it in core.memberships if it is now) - 1
+                is_new, record.membership = now != record.membership, now
                 if is_new:
                     self.note(title(number), "commits", now)
-                    facts.entered = dict.fromkeys(now.members, before) | facts.entered
+                    record.entered = dict.fromkeys(now.members, before) | record.entered
                     self._check_members(number)
 
     def proposed(self, number: int, core: Any, old: Membership, change: ConfChange) -> None:
         """A leader has proposed a change of membership."""
-        facts, said = self.groups[number], f"{core.id} proposes {change} in {title(number)}"
+        record, said = self.groups[number], f"{core.id} proposes {change} in {title(number)}"
         self.note(said)
         if change.learners:
-            self.reach(number, Step.LEARN)
+            self.reach(number, MoveStep.LEARN)
         voters = {*old.voters, *change.voters} - {*change.remove}
         if voters == {*old.voters}:
             return
         if len(voters) == 1:
-            facts.alone = core.id
+            record.alone = core.id
         since_us = max(0, self.clock.now_us - SILENT_ELECTIONS * self.election_us)
-        live = {id for id in voters if facts.heard_us.get((core.id, node_of(id)), 0) > since_us}
+        live = {id for id in voters if record.heard_us.get((core.id, node_of(id)), 0) > since_us}
         live.add(core.id)
         if core.id not in voters:
             self.violate(1, f"{said}: it removes itself")
         if 2 * len(live) <= len(voters) or not live.issuperset(change.voters):
             self.violate(1, f"{said}: only {sorted(live)} are live")
         for id in change.voters:
-            held, due = facts.cores[id].log.last, facts.entered.get(id, facts.commit)
-            if (not held or held + BEHIND_MAX < due) and id not in facts.rolled_back:
+            held, due = record.cores[id].log.last, record.entered.get(id, record.commit)
+            if (not held or held + BEHIND_MAX < due) and id not in record.rolled_back:
                 self.violate(1, f"{said}: {id} has {held} of {due} entries")
-        self.reach(number, Step.SWAP)
+        self.reach(number, MoveStep.SWAP)
 
     def dropped(self, number: int, id: NodeId) -> None:
-        facts = self.groups[number]
+        record = self.groups[number]
         self.note(id, "drops", title(number))
         self.coverage["replicas dropped"] += 1
-        if id in facts.membership.members:
-            self.violate(4, f"{id} drops {title(number)}, which has {facts.membership}")
-        if id not in facts.confirmed_out:
+        if id in record.membership.members:
+            self.violate(4, f"{id} drops {title(number)}, which has {record.membership}")
+        if id not in record.confirmed_out:
             self.violate(4, f"{id} drops {title(number)} without the word of a leader")
 
 
 @dataclass(slots=True)
-class Told:
+class GroupText:
     """A group of the map in words, which are made only for a failure."""
 
-    group: Group
+    group: GroupDescriptor
 
     def __str__(self) -> str:
         group = self.group
@@ -332,8 +343,8 @@ class Told:
         if move := group.move:
             ends = (each.member if each else "-" for each in (move.source, move.target))
             words += ["undo" if move.undo else move.step.name.lower(), " > ".join(ends)]
-        if group.debts:
-            words += ["debts", *(each.member for each in group.debts)]
+        if group.pending_deletes:
+            words += ["debts", *(each.member for each in group.pending_deletes)]
         if group.parent is not None:
             words.append(f"parent {group.parent}")
         return " ".join(words)
