@@ -3,7 +3,7 @@
 from random import Random
 
 import pytest
-from ringleader.sim.scenarios.cluster.truth import crowding
+from ringleader.sim.scenarios.cluster.checker import crowding
 from runtime.membership.agents import World
 
 from ringleader.runtime.membership.map.cluster_map import (
