@@ -58,7 +58,8 @@ from ringleader.runtime.membership.admin_server import AdminServer
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.moves.valve import ThrottledSender
 from ringleader.runtime.monitor import verdict
-from ringleader.runtime.monitor.health import HealthServer, LocalNodeStatus, ShardStatus, node_state
+from ringleader.runtime.monitor.health import LocalNodeStatus, ShardStatus, node_state
+from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.monitor.leaders import group_label
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.metrics import Metrics

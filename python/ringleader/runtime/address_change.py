@@ -23,7 +23,7 @@ from ringleader.runtime.membership import agent
 from ringleader.runtime.membership.map import relocation
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.map.effective import ADDRESS, config_at_start, stored_map
-from ringleader.runtime.monitor.health import HealthServer
+from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.refetch_wait import RefetchWaiter

@@ -30,7 +30,8 @@ from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
 from ringleader.runtime.membership.map.effective import config_at_start, layout_of, stored_map
-from ringleader.runtime.monitor.health import HealthServer, LocalNodeStatus, LocksStatus
+from ringleader.runtime.monitor.health import LocalNodeStatus, LocksStatus
+from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.net import tls

@@ -19,7 +19,7 @@ def run(config: Any, name: str, directory: Any, **options: Any) -> int:
 
     import hiredis
 
-    from ringleader.runtime.monitor.health import HealthServer
+    from ringleader.runtime.monitor.http_server import HealthServer
 
     if name in os.environ.get("FAKE_NODE_FAILS", "").split(","):
         print("first line\nthe reason why", flush=True)

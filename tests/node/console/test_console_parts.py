@@ -20,7 +20,7 @@ from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.membership.planner.goal import finish
-from ringleader.runtime.monitor.health import HttpRequest
+from ringleader.runtime.monitor.http_server import HttpRequest
 from ringleader.services.locks.listing import LockListing
 
 NODES = [{"name": name, "host": f"{name}.example"} for name in "abc"]

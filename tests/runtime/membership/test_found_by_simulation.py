@@ -3,7 +3,6 @@
 from random import Random
 
 import pytest
-from ringleader.sim.scenarios.cluster.checker import crowding
 from runtime.membership.agents import World
 
 from ringleader.runtime.membership.map.cluster_map import (
@@ -15,6 +14,7 @@ from ringleader.runtime.membership.map.cluster_map import (
     ReplicaDescriptor,
 )
 from ringleader.runtime.membership.planner import goal, requests
+from ringleader.sim.scenarios.cluster.checker import crowding
 
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 

@@ -16,8 +16,9 @@ from hypothesis import strategies as st
 from prometheus_client.parser import text_string_to_metric_families
 
 from ringleader.limits import HTTP_CONNECTIONS_MAX, HTTP_REQUEST_BYTES_MAX, REASONS_MAX
-from ringleader.runtime.monitor import health, logs
-from ringleader.runtime.monitor.health import HealthServer, LocalNodeStatus, probe
+from ringleader.runtime.monitor import http_server, logs
+from ringleader.runtime.monitor.health import LocalNodeStatus, probe
+from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.monitor.metrics import BUCKETS, Latencies, Metrics
 from ringleader.runtime.monitor.verdict import Severity
 
@@ -141,7 +142,7 @@ def test_any_request_is_answered_or_waits_for_more(request: bytes) -> None:
 
     async def run() -> None:
         transport = Transport()
-        connection = health._Connection(server)
+        connection = http_server._Connection(server)
         connection.connection_made(transport)
         for byte in request:
             connection.data_received(bytes([byte]))
@@ -170,7 +171,7 @@ def test_a_failing_status_fails_one_answer_only() -> None:
 
 
 def test_connections_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(health, "HTTP_SECONDS_MAX", 600)  # a slow machine must not free one
+    monkeypatch.setattr(http_server, "HTTP_SECONDS_MAX", 600)  # a slow machine must not free one
 
     async def use(port: int) -> None:
         open_ = [
@@ -210,7 +211,7 @@ def test_the_status_is_taken_once_in_a_turn() -> None:
 
 
 def test_a_connection_that_asks_nothing_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(health, "HTTP_SECONDS_MAX", 0.05)
+    monkeypatch.setattr(http_server, "HTTP_SECONDS_MAX", 0.05)
 
     async def use(port: int) -> None:
         with pytest.raises((ConnectionError, AssertionError)):

@@ -12,7 +12,7 @@ from rich.console import Console
 from ringleader.cli.cluster.status import show, state_of
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.monitor.collect import is_serving, merge_statuses, problems
-from ringleader.runtime.monitor.health import HealthServer
+from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.monitor.metrics import Metrics
 
 NODES = [{"name": name, "host": name} for name in "abc"]

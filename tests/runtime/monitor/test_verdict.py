@@ -82,7 +82,7 @@ def test_a_short_lag_prevents_a_stop_and_a_long_one_is_a_problem() -> None:
     health = judged(a=leader(behind={0: {"b": 1.0}}))
     assert (health.problem_texts("b"), safe(health)) == ([], "b")
     lags = leader(behind={0: {"b": state.LAGGING_S}})
-    assert judged(a=lags).texts("b") == ["it lags behind the leader of shard 0"]
+    assert judged(a=lags).problem_texts("b") == ["it lags behind the leader of shard 0"]
     assert [verdict.lagging(name, [lags]) for name in "abc"] == [[], [0], []]
 
 

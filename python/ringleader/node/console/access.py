@@ -9,7 +9,7 @@ from typing import Final, Literal, NamedTuple
 from urllib.parse import unquote_to_bytes
 
 from ringleader.node.console.interfaces import ConsoleHost
-from ringleader.runtime.monitor.health import HttpRequest
+from ringleader.runtime.monitor.http_server import HttpRequest
 from ringleader.runtime.net.listener import host_of, is_local_connection
 
 #: An address may guess so often at once, and then once in `GUESS_S`.

@@ -30,7 +30,7 @@ from ringleader.node.console.interfaces import ConsoleHost
 from ringleader.node.console.locks import LockLister
 from ringleader.node.console.overview import Overview
 from ringleader.node.console.tasks import CachedResult, TaskRunner, Unavailable
-from ringleader.runtime.monitor.health import JSON, HttpRequest, HttpResponse
+from ringleader.runtime.monitor.http_server import JSON, HttpRequest, HttpResponse
 
 QUERY: Final = "ringleader-query"
 KEEP_S: Final = 0.5
