@@ -158,7 +158,7 @@ def test_waits_end_though_a_fault_stays(seed: int) -> None:
 @pytest.mark.parametrize("seed", range(1, 5))
 def test_the_rules_hold_with_tiny_slices(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ringleader.services.locks.throttler.CELL_INFLIGHT_OPERATIONS", 3)
-    for module in ("service", "pieces"):
+    for module in ("cell", "pieces"):
         monkeypatch.setattr(f"ringleader.services.locks.{module}.CELL_PIECE_ITEMS", 1)
     sound(settings(seed, faults="all,pieces"))
 
