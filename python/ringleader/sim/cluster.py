@@ -603,10 +603,9 @@ class Cluster:
             ),
             self.recovery_timeout_us,
         ):
-            why = "no client is answered without" if self.leader() else "no leader has replaced"
-            self.checker.violate(
-                12, None, f"{why} {leader.id} after {self.recovery_timeout_us / 1e6:.0f} s"
-            )
+            missing = "no client was answered" if self.leader() else "no leader was elected"
+            after = f"{self.recovery_timeout_us / 1e6:.0f} s after the leader {leader.id} stopped"
+            self.checker.violate(12, None, f"{missing} in the {after}")
         self.restart(leader)
 
     def _overload(self, random: Random) -> SimNode | None:

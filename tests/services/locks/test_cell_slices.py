@@ -90,6 +90,48 @@ def test_a_copy_of_a_connect_is_dropped_while_the_first_is_in_flight(lone: Lone)
     assert log[3:] == [new]
 
 
+@pytest.mark.parametrize("first_waits", [False, True])
+def test_a_copy_of_a_connect_does_not_wait_behind_heavy_commands(
+    lone: Lone, first_waits: bool
+) -> None:
+    log: list[c.Command] = []
+    throttler = RequestThrottler(lone.machine, lambda command: log.append(command) or len(log))
+    connect = c.Open(b"a", "n1", b"secret", 4000)
+    heavy = [c.Write(90, n, (), c.Multi([c.Check(b"/", -1)] * 1000)) for n in range(4)]
+    throttler.add([*heavy, connect] if first_waits else [connect, *heavy])
+    throttler.add([connect, connect])
+    while throttler.waiting:
+        throttler.release(len(log))
+    assert (log.count(connect), len(log)) == (1, 5)
+
+
+@pytest.mark.parametrize("loss", ["new leader", "throttler is full", "replica is full"])
+def test_a_connect_that_was_dropped_can_be_sent_again(
+    lone: Lone, loss: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    log: list[c.Command] = []
+    is_full = loss == "replica is full"
+    throttler = RequestThrottler(
+        lone.machine, lambda command: 0 if is_full else log.append(command) or len(log)
+    )
+    connect = c.Open(b"a", "n1", b"secret", 4000)
+    if not is_full:
+        throttler.add([c.Write(90, 1, (), c.Multi([c.Check(b"/", -1)] * 1000))])
+    if loss == "throttler is full":
+        monkeypatch.setattr("ringleader.services.locks.throttler.SHARD_QUEUE_COMMANDS_MAX", 0)
+    throttler.add([connect])
+    if loss == "new leader":
+        throttler.clear()
+    is_full = False
+    if log:
+        throttler.release(len(log))
+    throttler.add([connect])
+    assert log.count(connect) == 1
+    throttler.release(len(log) - 1)  # the second attempt is still in flight
+    throttler.add([connect])
+    assert log.count(connect) == 1
+
+
 def test_long_listings(lone: Lone, ann: Client) -> None:
     fill(ann, 2500)
     assert ann.names("/d") == sorted(map(str, range(2500)))

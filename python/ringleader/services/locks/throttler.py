@@ -1,10 +1,12 @@
-"""Lets commands into the log no faster than short turns can apply them.
+"""Admits commands to the leader's log no faster than replicas can apply them in short turns.
 
-A replica applies all that is committed in one turn.  So the leader keeps the work in flight within
-`CELL_INFLIGHT_OPERATIONS`, or to one command.  Connections that have to wait take turns.
+A replica applies all committed entries in one turn of its event loop. So the leader has at most
+`CELL_INFLIGHT_OPERATIONS` operations in flight, or a single command that is larger. Commands that
+have to wait are admitted round robin, so one connection cannot starve the others.
 
-A node repeats an unanswered `Attach` or `Open`.  The copy is dropped while the first is in flight.
-Otherwise clients that reconnect because the log is slow would make it slower still.
+A node sends an unanswered `Open` or `Attach` again. Such a copy is dropped while the original is
+waiting or in flight. Otherwise clients that reconnect because the log is slow would make it slower
+still.
 """
 
 from __future__ import annotations
@@ -17,29 +19,50 @@ from ringleader.services.locks import commands as c
 from ringleader.services.locks.machine import CellStateMachine
 
 
+def _connect_key(command: c.Command) -> bytes:
+    """Return the bytes that identify an `Open` or `Attach`, and b"" for any other command."""
+    return c.encode(command) if type(command) in (c.Open, c.Attach) else b""
+
+
 class RequestThrottler:
-    """`enqueue` queues a command for the log, and returns its number there, or 0 if it is full."""
+    """Limits the operations that the leader has in flight, and queues the commands beyond that.
+
+    Args:
+        enqueue: queues a command for the log, and returns its sequence number. It returns 0 if the
+            log's queue is full, and the command is then lost.
+
+    Attributes:
+        waiting: the number of commands that wait for admission.
+    """
 
     def __init__(self, machine: CellStateMachine, enqueue: Callable[[c.Command], int]) -> None:
         self._machine = machine
         self._enqueue = enqueue
-        #: The number and the operations of each command in flight, and its item of `_connects`.
+        #: The sequence number, the operations and the `_connect_key` of each command in flight.
         self._in_flight: deque[tuple[int, int, bytes]] = deque()
         self._operations = 0
-        #: Each `Open` and `Attach` in flight, encoded.
+        #: The keys of all `Open` and `Attach` commands that are waiting or in flight.
         self._connects: set[bytes] = set()
-        #: The writes of each attachment, and each other kind of command, wait in a line.
+        #: The waiting commands: a queue for the writes of each attachment, and one for each other
+        #: type of command.
         self._queues: dict[object, deque[c.Command]] = {}
+        #: The keys of `_queues`, in the order in which the queues are served.
         self._order: deque[object] = deque()
         self.waiting = 0
 
     def add(self, commands: Iterable[c.Command]) -> None:
+        """Admit commands to the log, or queue them. Drop copies of a pending `Open` or `Attach`."""
         for command in commands:
+            if connect := _connect_key(command):
+                if connect in self._connects:
+                    continue
+                self._connects.add(connect)
             if self.waiting or not self._admit(command):
                 self._defer(command)
 
     def release(self, settled: int) -> None:
-        """All commands up to this number have their outcome: let others in."""
+        """Stop counting the commands up to this sequence number, which are applied or lost, and
+        admit waiting commands in their place."""
         in_flight, order = self._in_flight, self._order
         while in_flight and in_flight[0][0] <= settled:
             _, operations, connect = in_flight.popleft()
@@ -54,35 +77,39 @@ class RequestThrottler:
                 del self._queues[order.popleft()]
 
     def clear(self) -> None:
-        """Drop what waits.  Its senders repeat it for the next leader."""
+        """Drop all waiting commands. Their senders repeat them for the next leader."""
         self._queues.clear()
         self._order.clear()
         self.waiting = 0
+        self._connects = {connect for _, _, connect in self._in_flight if connect}
 
     def _defer(self, command: c.Command) -> None:
-        if self.waiting < SHARD_QUEUE_COMMANDS_MAX:
-            key = command.attachment if type(command) is c.Write else type(command)
-            if key not in self._queues:
-                self._queues[key] = deque()
-                self._order.append(key)
-            self._queues[key].append(command)
-            self.waiting += 1
+        """Queue a command that cannot be admitted yet, or drop it if too many are waiting."""
+        if self.waiting >= SHARD_QUEUE_COMMANDS_MAX:
+            self._connects.discard(_connect_key(command))
+            return
+        key = command.attachment if type(command) is c.Write else type(command)
+        if key not in self._queues:
+            self._queues[key] = deque()
+            self._order.append(key)
+        self._queues[key].append(command)
+        self.waiting += 1
 
     def _admit(self, command: c.Command) -> bool:
-        connect = c.encode(command) if type(command) in (c.Open, c.Attach) else b""
-        if connect in self._connects:
-            return True
+        """Pass a command to the log if the limit allows it. Return False if it has to wait."""
         operations = self._weigh(command)
         if self._in_flight and self._operations + operations > CELL_INFLIGHT_OPERATIONS:
             return False
         self._operations += operations
-        number = self._enqueue(command)
+        number, connect = self._enqueue(command), _connect_key(command)
+        if not number:  # the command is lost, so its next copy must get through
+            self._connects.discard(connect)
+            connect = b""
         self._in_flight.append((number, operations, connect))
-        if connect and number:
-            self._connects.add(connect)
         return True
 
     def _weigh(self, command: c.Command) -> int:
+        """Return the operations in a command. Ending a session costs one per ephemeral znode."""
         if type(command) is c.Write:
             if type(command.operation) is c.Multi:
                 return 1 + len(command.operation.parts)
