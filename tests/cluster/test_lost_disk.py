@@ -123,7 +123,7 @@ def test_one_of_two_replicas(tmp_path: Path, consensus: str, has_map: bool) -> N
         shutil.rmtree(cluster.nodes[a].directory)
         if not has_map:  # now the level has just risen, and the first map needs both
             cluster.kill(b)
-            identity.level(cluster.nodes[b].directory).rise(level.MAPPED)
+            identity.level(cluster.nodes[b].directory).raise_to(level.MAPPED)
             cluster.has_map = True
             cluster.launch(b)
         cluster.launch(a, options=["--refetch"])

@@ -74,7 +74,7 @@ class Grown:
         self.directory = directory = self.config.directory("n1")
         self.config.check_identity(directory, "n1")
         disk = bytes.fromhex(identity.update(directory, {identity.STATE: None})[identity.DISK])
-        identity.level(directory).rise(level.MAPPED)
+        identity.level(directory).raise_to(level.MAPPED)
         joined = cluster_map.NodeDescriptor(
             "n2", host="127.0.0.1", peer_port=n2.getsockname()[1], disk="ab" * 16
         )

@@ -52,7 +52,7 @@ def test_an_only_replica_begins_empty_only_by_a_map_with_the_new_disk(tmp_path: 
     config = file(3)
     config.check_identity(tmp_path, "n1")
     identity.update(tmp_path, {identity.STATE: disks.LOST})
-    identity.level(tmp_path).rise(level.MAPPED)
+    identity.level(tmp_path).raise_to(level.MAPPED)
 
     async def test() -> None:
         async with life(config, tmp_path) as node:  # it ends before it has saved the map

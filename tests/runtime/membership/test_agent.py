@@ -109,7 +109,7 @@ def test_a_replica_stays_until_its_group_confirms(world):
     )
     world.join("d", replaces="c")
     world.run(8)
-    assert len(world.up["c"].disks) == world.ask().nodes[2].pending_deletes == 3
+    assert len(world.up["c"].disks) == world.ask().nodes[2].debts == 3
     world.run(10)
     assert "c" in world.map.removed
     assert len(world.up["c"].disks) == 3

@@ -46,9 +46,9 @@ def test_the_other_fields_are_checked_too(request_, words):
         founded(file(), Add("n4", b"key"), request_)
 
 
-@pytest.mark.parametrize("field", ["disk", "yours", "founders"])
+@pytest.mark.parametrize("field", ["disk", "your_disk", "initial_disks"])
 def test_a_hello_with_a_disk_id_of_another_length_is_malformed(field):
-    fields = {field: [b"short"] if field == "founders" else b"short"}
+    fields = {field: [b"short"] if field == "initial_disks" else b"short"}
     with pytest.raises(ValueError, match="a disk id must have 16 bytes"):
         About(**fields)
 

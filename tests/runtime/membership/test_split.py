@@ -88,7 +88,7 @@ def settle(world, count):
             return False
         saved = Store()
         saved.restore(snapshot.source)
-        return (saved.slots, saved.seed) == (group.slots, None)
+        return (saved.slots, saved.child_state) == (group.slots, None)
 
     world.until(
         lambda: (
