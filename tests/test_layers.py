@@ -89,7 +89,6 @@ UPWARD = {
     ("runtime.admission", "services.locks.hosting"),
     ("runtime.agent_host", "services.store.machine"),
     ("runtime.datadir.identity", "runtime.config"),
-    ("runtime.membership.map.effective", "runtime.membership.planner"),
     ("runtime.membership.map.interfaces", "services.store"),
     ("runtime.membership.moves.coordinator", "runtime.membership"),
     ("runtime.membership.split", "services.store"),

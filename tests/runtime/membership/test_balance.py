@@ -6,8 +6,8 @@ from collections import Counter
 
 from ringleader import placement
 from ringleader.runtime.config.layout import Layout
-from ringleader.runtime.membership.map.cluster_map import NodeDescriptor
-from ringleader.runtime.membership.planner.balance import finish, in_all, ordered, placed, quotas
+from ringleader.runtime.membership.map.cluster_map import NodeDescriptor, total_replicas
+from ringleader.runtime.membership.planner.balance import finish, ordered, placed, quotas
 
 
 def cluster(rng, most):
@@ -31,7 +31,7 @@ def is_spread(nodes, names, replicas):
     """No replica could go to a datacenter or zone that has two less."""
     has = [node for node in nodes if node.name in names]
     dcs, zones = Counter(n.dc for n in has), Counter((n.dc, n.zone) for n in has)
-    if len(has) != in_all(replicas) or (isinstance(replicas, dict) and dcs != replicas):
+    if len(has) != total_replicas(replicas) or (isinstance(replicas, dict) and dcs != replicas):
         return False
     return not any(
         zones[a.dc, a.zone] > zones[b.dc, b.zone] + 1
@@ -62,7 +62,7 @@ def test_no_way_to_the_quotas_copies_less():
         held = anywhere(rng, nodes, rng.randint(1, 5))
         sets = finish(placed(nodes, held, replicas))
         names = [node.name for node in nodes]
-        every = itertools.combinations(names, in_all(replicas))
+        every = itertools.combinations(names, total_replicas(replicas))
         valid = [set(each) for each in every if is_spread(nodes, each, replicas)]
         least = {tuple(sum(name in each for each in sets) for name in names): 0}
         for had in held:

@@ -133,12 +133,13 @@ def _parsed(words: Sequence[str]) -> _Given:
 def _overrides(map: ClusterMap, earlier: Overrides, given: _Given) -> Overrides:
     """Return the earlier overrides with the given ones, after the checks of `cluster set`."""
     from ringleader.runtime.membership.map import relocation
+    from ringleader.runtime.membership.map.cluster_map import PORTS
     from ringleader.runtime.membership.planner import validate
 
     overrides = relocation.active_overrides(earlier, map)
     for name, fields in given.items():
         node = validate.existing_node(map, name)
-        for key in validate.PORTS:
+        for key in PORTS:
             validate.check_range(key, fields.get(key), int(key != "second_port"), 65_535)
         pairs = overrides.get(name, {}) | {k: (getattr(node, k), v) for k, v in fields.items()}
         overrides[name] = {key: (old, new) for key, (old, new) in pairs.items() if old != new}

@@ -10,8 +10,8 @@ from typing import Any, Final
 from ringleader.cli.rings.amounts import parse_rate
 from ringleader.errors import SettingError, nearest
 from ringleader.runtime.config.tables import listed
+from ringleader.runtime.membership.map.cluster_map import PORTS
 from ringleader.runtime.membership.planner.requests import SetNode, SetPolicy
-from ringleader.runtime.membership.planner.validate import PORTS
 
 _SECONDS: Final = {"s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400}
 

@@ -33,9 +33,9 @@ from ringleader.runtime.membership.joining import (
     decoded,
 )
 from ringleader.runtime.membership.map import cluster_map, relocation
+from ringleader.runtime.membership.map.cluster_map import PORTS
 from ringleader.runtime.membership.planner import admin_key
 from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, Join
-from ringleader.runtime.membership.planner.validate import PORTS
 from ringleader.runtime.peers import admin
 from ringleader.runtime.peers.peer import PeerNode
 from ringleader.runtime.peers.peers import Peers

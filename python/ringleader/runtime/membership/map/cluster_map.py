@@ -11,7 +11,7 @@ it is safe.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from enum import IntEnum
 from typing import Annotated, Final, Literal, TypeVar
 
@@ -27,6 +27,8 @@ from ringleader.runtime.datadir.replica_ids import REPLICA_ID_MAX
 
 #: The group that replicates the map.  Shards have the numbers below it.
 MAP_GROUP: Final = limits.SHARDS_MAX
+#: The fields of `NodeDescriptor` that are ports. These strings are stored and sent.
+PORTS: Final = ("port", "peer_port", "http_port", "locks_port", "second_port")
 
 Count = Annotated[int, Meta(ge=0)]
 Port = Annotated[int, Meta(ge=0, le=65535)]
@@ -37,6 +39,11 @@ _DISK_ID: Final = re.compile(f"[0-9a-f]{{{2 * limits.DISK_ID_BYTES}}}")
 def is_disk_id(text: str) -> bool:
     """Whether this is the id of a disk, as the map writes it."""
     return _DISK_ID.fullmatch(text) is not None
+
+
+def total_replicas(replicas: int | Mapping[str, int]) -> int:
+    """Return the number of replicas of one shard, given as a total or by datacenter."""
+    return replicas if isinstance(replicas, int) else sum(replicas.values())
 
 
 class MoveStep(IntEnum):

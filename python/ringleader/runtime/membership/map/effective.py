@@ -28,13 +28,13 @@ from ringleader.runtime.datadir import addresses, identity
 from ringleader.runtime.datadir.identity import Identity
 from ringleader.runtime.membership.map import map_file
 from ringleader.runtime.membership.map.cluster_map import (
+    PORTS,
     ClusterMap,
     GroupDescriptor,
     NodeDescriptor,
+    total_replicas,
 )
 from ringleader.runtime.membership.map.relocation import overridden
-from ringleader.runtime.membership.planner.balance import in_all
-from ringleader.runtime.membership.planner.validate import PORTS
 
 ADDRESS: Final = ("host", *PORTS)
 PLACE: Final = ("dc", "zone", "weight")
@@ -143,8 +143,8 @@ def ignored_settings(config: ClusterConfig, map: ClusterMap) -> Iterator[str]:
     cell = map.groups.get(CELL_GROUP)
     if cell and not config.locks:
         yield "locks: the cluster has a lock service: add [locks], or it has default settings here"
-    has_grown = in_all(map.policy.replicas) > 1 or differs_from_file(config, map)
-    if in_all(config.replicas) == 1 and has_grown:
+    has_grown = total_replicas(map.policy.replicas) > 1 or differs_from_file(config, map)
+    if total_replicas(config.replicas) == 1 and has_grown:
         yield (
             "replicas: start this node with `ringleader serve --dir` alone: by this file, it could "
             "take a missing disk for a new cluster"

@@ -19,7 +19,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Se
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
-from ringleader.runtime.membership.map.cluster_map import NodeDescriptor
+from ringleader.runtime.membership.map.cluster_map import NodeDescriptor, total_replicas
 
 _T = TypeVar("_T")
 #: A computation that yields about once a millisecond, and returns its result.
@@ -73,13 +73,8 @@ def quotas(
         for part, count in zip(parts, counts, strict=True):
             deal(part, count, level + 1)
 
-    deal(nodes, shards * in_all(replicas), 0)
+    deal(nodes, shards * total_replicas(replicas), 0)
     return found
-
-
-def in_all(replicas: int | Mapping[str, int]) -> int:
-    """The replicas of one shard."""
-    return replicas if isinstance(replicas, int) else sum(replicas.values())
 
 
 def _parts(nodes: Iterable[NodeDescriptor], level: int) -> list[list[NodeDescriptor]]:

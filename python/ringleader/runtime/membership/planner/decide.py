@@ -18,6 +18,7 @@ from ringleader import limits
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
+    PORTS,
     AdminJob,
     ClusterMap,
     GroupDescriptor,
@@ -25,6 +26,7 @@ from ringleader.runtime.membership.map.cluster_map import (
     NodeDescriptor,
     ReplicaDescriptor,
     title,
+    total_replicas,
 )
 from ringleader.runtime.membership.planner import (
     admin_key,
@@ -34,7 +36,7 @@ from ringleader.runtime.membership.planner import (
     requests,
     validate,
 )
-from ringleader.runtime.membership.planner.balance import Steps, in_all, yield_point
+from ringleader.runtime.membership.planner.balance import Steps, yield_point
 from ringleader.runtime.membership.planner.forecast import SPLIT_SECONDS, forecast
 from ringleader.runtime.membership.planner.goal import Observations
 from ringleader.runtime.membership.planner.requests import AdminRequest, ChangePlan
@@ -382,7 +384,7 @@ class _Draft:
             )
         validate.check_name_and_place(new)
         if len(place) < len(given):
-            for kind in validate.PORTS:
+            for kind in PORTS:
                 validate.check_range(kind, given.get(kind), int(kind != "second_port"), 65_535)
             # After `readdress`, a node may have the address that the map still gives to another.
             stale = {*self.observed.misplaced, *self.observed.down}
@@ -414,7 +416,7 @@ class _Draft:
         job = self._job("set", f"set {said}")
         if new.replicas != old.replicas:
             yield from self._balance(replace(job, before=old.replicas))
-            if (count := in_all(new.replicas)) % 2 == 0:
+            if (count := total_replicas(new.replicas)) % 2 == 0:
                 self.notes.append(f"{count} replicas survive no more lost nodes than {count - 1}")
         elif request.leaders is not None or new.cell_replicas != old.cell_replicas:
             validate.check_enough_nodes(self.map)

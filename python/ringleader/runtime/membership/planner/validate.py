@@ -11,17 +11,18 @@ from ringleader.runtime.config import names
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
+    PORTS,
     ClusterMap,
     NodeDescriptor,
     is_disk_id,
     title,
+    total_replicas,
 )
 from ringleader.runtime.membership.planner import goal
-from ringleader.runtime.membership.planner.balance import Steps, in_all, yield_point
+from ringleader.runtime.membership.planner.balance import Steps, yield_point
 from ringleader.runtime.membership.planner.goal import Observations
 from ringleader.runtime.membership.planner.requests import Describe, SetPolicy
 
-PORTS: Final = ("port", "peer_port", "http_port", "locks_port", "second_port")
 DAYS_MAX: Final = 365
 
 
@@ -177,7 +178,9 @@ def check_policy(map: ClusterMap, request: SetPolicy) -> None:
             )
     if len(set(leaders)) < len(leaders):
         raise AdminRequestRefused("leaders: a datacenter is listed twice")
-    for count in () if request.replicas is None else (*by_dc.values(), in_all(request.replicas)):
+    for count in (
+        () if request.replicas is None else (*by_dc.values(), total_replicas(request.replicas))
+    ):
         check_range("replicas", count, 1, limits.VOTERS_MAX)
     if request.cell_replicas and CELL_GROUP not in map.groups:
         raise AdminRequestRefused("lock-replicas: this cluster has no lock service")
