@@ -56,7 +56,7 @@ from ringleader.runtime.groups.routing import Topology
 from ringleader.runtime.membership import agent, standalone
 from ringleader.runtime.membership.admin_server import AdminServer
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
-from ringleader.runtime.membership.moves.valve import ThrottledSender
+from ringleader.runtime.membership.moves.throttle import ThrottledSender
 from ringleader.runtime.monitor import verdict
 from ringleader.runtime.monitor.health import LocalNodeStatus, ShardStatus, node_state
 from ringleader.runtime.monitor.http_server import HealthServer
