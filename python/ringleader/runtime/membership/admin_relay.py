@@ -12,6 +12,7 @@ import msgspec
 from msgspec.msgpack import encode
 from msgspec.structs import replace
 
+from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.membership import report
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.map.editor import SLICES_PER_TURN, map_of
@@ -21,7 +22,6 @@ from ringleader.runtime.membership.moves.leader import confirm
 from ringleader.runtime.membership.moves.liveness import NodeLiveness
 from ringleader.runtime.membership.moves.messages import AdminAnswer, AdminCall, Send
 from ringleader.runtime.membership.planner import decide
-from ringleader.runtime.membership.planner.balance import Steps
 from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, Drain
 
 Respond = Callable[[bytes], None]

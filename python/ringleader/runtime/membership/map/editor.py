@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from typing import Final, TypeAlias
 
 from ringleader.consensus.driver import Driver, Outcome
+from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.membership.map.changes import difference
 from ringleader.runtime.membership.map.cluster_map import ClusterMap, encode
 from ringleader.runtime.membership.map.machine import MapMachine
 
 #: Makes a new map of the current one.  It yields about once per ms.
-Edit: TypeAlias = Callable[[ClusterMap], Generator[None, None, ClusterMap]]
+Edit: TypeAlias = Callable[[ClusterMap], Steps[ClusterMap]]
 #: Is told whether the map now has the edit.  If not, it may still get it.
 Done: TypeAlias = Callable[[bool], None]
 
@@ -32,7 +33,7 @@ class MapEditor:
         self._driver = driver
         self._on_commit = on_commit
         self._edits: deque[tuple[Edit, Done]] = deque()
-        self._running: Generator[None, None, None] | None = None
+        self._running: Steps[None] | None = None
         self._is_proposing = False
 
     @property
@@ -54,7 +55,7 @@ class MapEditor:
             if next(self._running, True):
                 self._running = None
 
-    def _edit(self, edit: Edit, done: Done) -> Generator[None, None, None]:
+    def _edit(self, edit: Edit, done: Done) -> Steps[None]:
         def decided(outcome: Outcome) -> None:
             self._is_proposing = False
             self._on_commit(map_of(self._driver))

@@ -10,7 +10,7 @@ then sends orders that name them.  `member` and `replicas` say why.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from ringleader.consensus.driver import Driver
 from ringleader.consensus.paxos.ballot import number_of
+from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.membership import split
 from ringleader.runtime.membership.map.cluster_map import (
     ClusterMap,
@@ -151,9 +152,7 @@ class Coordinator:
                 boot = reports[move.target.node].boot
                 self._send(move.target.node, CreateReplica(number, move.target.replica_id, boot))
 
-    def _upkeep(
-        self, draft: ClusterMap | None, old: ClusterMap
-    ) -> Generator[None, None, ClusterMap]:
+    def _upkeep(self, draft: ClusterMap | None, old: ClusterMap) -> Steps[ClusterMap]:
         """Record what has happened, and begin what is due."""
         if not old.epoch:
             return draft or old
@@ -212,9 +211,7 @@ class Coordinator:
             is_same = name in before and before[name][0] == pending_deletes
             self._pending_deletes[name] = before[name] if is_same else (pending_deletes, now_s)
 
-    def _log_lack_of_room(
-        self, map: ClusterMap, load: ProjectedUsage
-    ) -> Generator[None, None, None]:
+    def _log_lack_of_room(self, map: ClusterMap, load: ProjectedUsage) -> Steps[None]:
         """Log once that moves wait for a node.  Nobody has seen the plan of a repair."""
         full: dict[str, str] = {}
         waiting = (group for group in map.groups.values() if group.goal and not group.move)

@@ -15,15 +15,14 @@ from __future__ import annotations
 
 import math
 from collections import Counter, deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
+from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.membership.map.cluster_map import NodeDescriptor, total_replicas
 
 _T = TypeVar("_T")
-#: A computation that yields about once a millisecond, and returns its result.
-Steps = Generator[None, None, _T]
 #: Shards between two yields.
 SHARDS_PER_STEP: Final = 32
 

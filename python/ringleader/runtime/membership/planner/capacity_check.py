@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.planner import goal
-from ringleader.runtime.membership.planner.balance import Steps
 from ringleader.runtime.membership.planner.capacity import (
     Capacity,
     ProjectedUsage,

@@ -7,9 +7,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.membership.map.cluster_map import AdminJob, ClusterMap, GroupDescriptor
 from ringleader.runtime.membership.planner import goal
-from ringleader.runtime.membership.planner.balance import Steps, yield_point
+from ringleader.runtime.membership.planner.balance import yield_point
 from ringleader.runtime.membership.planner.goal import Goals, Observations
 
 #: Jobs that stay in the map after their end.
