@@ -20,18 +20,18 @@ from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.router import Router
 from ringleader.runtime.membership import inspector, split
 from ringleader.runtime.membership.map import relocation
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, MoveStep
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, Move, MoveStep
 from ringleader.runtime.membership.moves import leader, steps
 from ringleader.runtime.membership.moves.leader import MoveExecutor
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
 from ringleader.runtime.membership.planner import admin_key, goal, reconcile
-from ringleader.runtime.membership.planner.requests import Split
+from ringleader.runtime.membership.planner.requests import Cancel, Split
 from ringleader.runtime.monitor import verdict
 from ringleader.sim.runner import Settings, run
-from ringleader.sim.scenarios.cluster.faults import FAILED_US, fail_replica
+from ringleader.sim.scenarios.cluster.faults import FAILED_US, fail_replica, repeat
 from ringleader.sim.scenarios.cluster.operator import SHARDS
 from ringleader.sim.scenarios.cluster.process import Process
-from ringleader.sim.scenarios.cluster.scenario import ClusterScenario, HungDisk, OldOrders
+from ringleader.sim.scenarios.cluster.scenario import ClusterScenario, HungDisk
 from ringleader.sim.scenarios.cluster.wire import Frame
 
 
@@ -111,6 +111,36 @@ class Stuck(Failing):
 
     def break_replica(self) -> None:
         self.checker.coverage["stuck"] += 1
+
+
+class OldOrders(ClusterScenario):
+    """A replacement is cancelled, and the orders for its moves come again: first to leaders that
+    remember a later epoch, then after a restart of all nodes."""
+
+    def run(self) -> None:
+        site, checker = self.site, self.checker
+        site.is_calm = False
+        self.operator.bootstrap(self.count, 3)
+        self.wait(self.unfinished)
+        checker.on_step = self._cancel
+        self.operator.replace(checker.map.shards[0].nodes[0])
+        self.wait(self.unfinished)
+        self._repeat()
+        for node in site.running():
+            node.crash(0)
+        self.clock.run(self.clock.now_us + 6 * site.election_us)
+        self._repeat()
+        self.finish()
+
+    def _repeat(self) -> None:
+        for node in self.site.running():
+            for at, order in enumerate(node.orders):
+                repeat(node, order, 50_000 * at)
+        self.clock.run(self.clock.now_us + 3 * self.site.election_us)
+
+    def _cancel(self, number: int, move: Move, step: MoveStep) -> None:
+        if step == MoveStep.LEARN:
+            self.operator.ask(Cancel(self.checker.map.groups[number].job))
 
 
 # fmt: off

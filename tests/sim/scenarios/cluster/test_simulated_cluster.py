@@ -7,7 +7,15 @@ import subprocess
 import sys
 
 import pytest
-from sim.scenarios.cluster.cluster_mutants import MUTANTS, TABLE, Failing, Lagging, Stuck, settings
+from sim.scenarios.cluster.cluster_mutants import (
+    MUTANTS,
+    TABLE,
+    Failing,
+    Lagging,
+    OldOrders,
+    Stuck,
+    settings,
+)
 from support.scale import seeds
 
 from ringleader.errors import InvariantViolation
@@ -18,7 +26,7 @@ from ringleader.sim.scenarios.cluster import ending
 from ringleader.sim.scenarios.cluster.clients import THINK_US
 from ringleader.sim.scenarios.cluster.faults import ROLES
 from ringleader.sim.scenarios.cluster.process import Process
-from ringleader.sim.scenarios.cluster.scenario import ClusterScenario, KillAtStep, OldOrders
+from ringleader.sim.scenarios.cluster.scenario import ClusterScenario, KillAtStep
 from ringleader.sim.scenarios.cluster.wire import Frame
 
 MUST_HAPPEN = (

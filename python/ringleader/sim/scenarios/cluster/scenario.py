@@ -15,7 +15,7 @@ from ringleader.sim.runner import Settings, Simulation
 from ringleader.sim.scenarios.cluster import copies, ending
 from ringleader.sim.scenarios.cluster.clients import KEYS, THINK_US, AppendClients
 from ringleader.sim.scenarios.cluster.computer import Site
-from ringleader.sim.scenarios.cluster.faults import ClusterNemesis, fail_replica, in_role, repeat
+from ringleader.sim.scenarios.cluster.faults import ClusterNemesis, fail_replica, in_role
 from ringleader.sim.scenarios.cluster.health import HealthCheck
 from ringleader.sim.scenarios.cluster.operator import Operator
 from ringleader.sim.scenarios.cluster.process import Process
@@ -195,33 +195,3 @@ class _Hanging(ClusterScenario):
         else:
             self.operator.ask(requests.Remove(node.id))
         self.finish()
-
-
-class OldOrders(ClusterScenario):
-    """A replacement is cancelled, and the orders for its moves come again: first to leaders that
-    remember a later epoch, then after a restart of all nodes."""
-
-    def run(self) -> None:
-        site, checker = self.site, self.checker
-        site.is_calm = False
-        self.operator.bootstrap(self.count, 3)
-        self.wait(self.unfinished)
-        checker.on_step = self._cancel
-        self.operator.replace(checker.map.shards[0].nodes[0])
-        self.wait(self.unfinished)
-        self._repeat()
-        for node in site.running():
-            node.crash(0)
-        self.clock.run(self.clock.now_us + 6 * site.election_us)
-        self._repeat()
-        self.finish()
-
-    def _repeat(self) -> None:
-        for node in self.site.running():
-            for at, order in enumerate(node.orders):
-                repeat(node, order, 50_000 * at)
-        self.clock.run(self.clock.now_us + 3 * self.site.election_us)
-
-    def _cancel(self, number: int, move: Move, step: MoveStep) -> None:
-        if step == MoveStep.LEARN:
-            self.operator.ask(requests.Cancel(self.checker.map.groups[number].job))
