@@ -12,7 +12,7 @@ from support.injection import changed_sources, changes_in, file_of, load, patche
 from support.mutants import Mutant, Outcome, Table, by_name
 
 from ringleader.placement import ring
-from ringleader.sim import cluster, network, runner
+from ringleader.sim import cluster, runner, world
 from ringleader.storage import wal
 
 TESTS = Path(__file__).parent
@@ -62,7 +62,7 @@ def test_only_a_changed_module_and_its_importers_are_copied() -> None:
     before = dict(sys.modules)
     copy = load(runner, changes_in(file_of(cluster), _MARK))
     assert copy.Cluster.run.__globals__["IS_CHANGED"]
-    assert copy.Cluster.run.__globals__["Network"] is network.Network
+    assert copy.Cluster.run.__globals__["World"] is world.World
     assert not hasattr(cluster, "IS_CHANGED")
     assert all(sys.modules[name] is module for name, module in before.items())
     assert sys.modules[cluster.__package__].cluster is cluster

@@ -132,7 +132,6 @@ CYCLES: list[tuple[str, str]] = [
     ),
     ("placement", "bounded located movement plan points"),
     ("sim.scenarios.store", "clients watched"),
-    ("sim", "cluster groups nemesis workload"),
 ]
 #: Whoever may look into a core or a driver: they are its users, or its tests.
 KNOW_CORES = (
@@ -154,9 +153,6 @@ LONG: dict[str, int] = {
     "python/ringleader/consensus/raft/groups.py": 1093,
     "python/ringleader/services/store/redis/server.py": 817,
     "python/ringleader/placement/partitions.py": 902,
-    "python/ringleader/sim/cluster.py": 991,
-    "python/ringleader/sim/invariants.py": 852,
-    "python/ringleader/sim/paxos_invariants.py": 975,
     "pyx/log.pyx": 1337,
 }
 C_MAY_KNOW_PYTHON = re.compile(r"Python\.h|PyObject|numpy/")

@@ -33,12 +33,12 @@ def test_run_stops_at_its_time_and_step_takes_one() -> None:
         clock.at(at_us, ran.append, at_us)
     clock.run(5)
     assert ran == [5, 5]
-    assert clock.next_us == 7
+    assert len(clock) == 2
     assert clock.step()
     assert clock.now_us == 7
     assert clock.step()
     assert not clock.step()
-    assert clock.next_us is None
+    assert len(clock) == 0
     assert ran == [5, 5, 7, 9]
 
 

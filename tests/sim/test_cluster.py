@@ -15,18 +15,10 @@ from ringleader.consensus.raft.config import Config as RaftConfig
 from ringleader.errors import InvariantViolation
 from ringleader.sim import profiles
 from ringleader.sim.cluster import Cluster
+from ringleader.sim.commands import APPEND, CAS, DELETE, SET, describe, encode
 from ringleader.sim.family import FAMILIES, few_commit
 from ringleader.sim.nemesis import schedule
-from ringleader.sim.workload import (
-    APPEND,
-    CAS,
-    DELETE,
-    SET,
-    Call,
-    KeyValueMachine,
-    describe,
-    encode,
-)
+from ringleader.sim.workload import Call, KeyValueMachine
 
 SECOND = 1_000_000
 

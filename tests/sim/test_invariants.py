@@ -23,7 +23,8 @@ from ringleader.consensus.raft.messages import (
 )
 from ringleader.consensus.ready import BytesSource, Ready, Snapshot
 from ringleader.sim.clock import Clock
-from ringleader.sim.invariants import INVARIANTS, RaftChecker, intersect
+from ringleader.sim.invariants import INVARIANTS
+from ringleader.sim.raft_checker import RaftChecker, intersect
 
 
 class Group(CheckedGroup[RaftChecker, CheckedNode]):

@@ -18,7 +18,8 @@ import pytest
 
 from ringleader import kernels
 from ringleader.consensus.raft import Config
-from ringleader.sim.cluster import Cluster, SimNode
+from ringleader.sim.cluster import Cluster
+from ringleader.sim.commands import SET, encode
 from ringleader.sim.profiles import (
     FAULTS,
     MS,
@@ -29,7 +30,7 @@ from ringleader.sim.profiles import (
     NetworkFaults,
     Profile,
 )
-from ringleader.sim.workload import SET, encode
+from ringleader.sim.world import SimNode
 
 CONFIG = Config(election_ticks=10, heartbeat_ticks=2)
 TICK_US = 10 * MS

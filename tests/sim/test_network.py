@@ -76,7 +76,9 @@ def trace(seed: int) -> str:
             world.network.heal()
         world.clock.run(world.clock.now_us + random.randrange(2000))
     world.clock.run(10**8)
-    return hashlib.sha256(repr((world.got, world.network.counters.as_dict())).encode()).hexdigest()
+    counters = world.network.counters
+    counts = {name: getattr(counters, name) for name in counters.__slots__}
+    return hashlib.sha256(repr((world.got, counts)).encode()).hexdigest()
 
 
 def test_the_same_seed_gives_the_same_run_to_the_byte() -> None:

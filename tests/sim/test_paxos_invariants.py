@@ -25,7 +25,8 @@ from ringleader.consensus.paxos.messages import (
 from ringleader.consensus.quorum import AtLeast, Flexible, Majority, QuorumSystem
 from ringleader.consensus.ready import BytesSource, Ready, Snapshot
 from ringleader.sim.clock import Clock
-from ringleader.sim.paxos_invariants import INVARIANTS, PaxosChecker
+from ringleader.sim.paxos_checker import PaxosChecker
+from ringleader.sim.paxos_invariants import INVARIANTS
 
 WINDOW = 4
 

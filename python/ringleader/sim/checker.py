@@ -13,65 +13,27 @@ import zlib
 from collections import Counter, deque
 from collections.abc import Callable, Iterable
 from functools import lru_cache
-from typing import Any, ClassVar, Generic, NamedTuple, NoReturn, TypeVar
+from typing import Any, ClassVar, Generic, NoReturn, TypeVar
 
 from ringleader.consensus.config import CoreConfig
 from ringleader.consensus.constants import MEMBERSHIP
-from ringleader.consensus.log import Block
+from ringleader.consensus.log import CONTROL_BIT, Block
 from ringleader.consensus.membership import Membership, NodeId
 from ringleader.consensus.message import ReadReply, TimeoutNow
+from ringleader.consensus.quorum import QuorumSystem
 from ringleader.consensus.ready import HardState, Ready, Snapshot
 from ringleader.consensus.repair import ABSTAINS, LossNotice
 from ringleader.errors import InvariantViolation
 from ringleader.sim.clock import Clock
+from ringleader.sim.invariants import Invariant
 
 S = TypeVar("S", bound="BaseShadow")
 
+#: Selects the term in a *word*, which is an entry's term with `CONTROL_BIT` set if the entry is a
+#: control entry.
+TERM_MASK = CONTROL_BIT - 1
 #: Number of events reported with a violation.
 STORY_EVENTS = 60
-
-
-class Invariant(NamedTuple):
-    number: int
-    name: str
-    text: str
-    source: str
-
-
-#: The invariants shared by all families. Invariants 5, 6 and 9 to 12 also share their numbers and
-#: names, but not their texts.
-COMMON: tuple[Invariant, ...] = (
-    Invariant(
-        14,
-        "composure",
-        "only documented exceptions are raised, and no message of an honest peer is rejected as "
-        "malformed",
-        "docs/design/overview.md",
-    ),
-    Invariant(
-        15,
-        "outcomes",
-        "refused commands never take effect, acknowledged ones did, and each takes effect at "
-        "most once",
-        "ringleader.consensus.driver",
-    ),
-    Invariant(
-        16,
-        "the state machine's own",
-        "the user's invariant holds after every command, snapshot and read",
-        "ringleader.sim.user; `ringleader simulate` has none",
-    ),
-)
-
-#: The last invariant of both families. Multi-Paxos has more before it, so its number differs.
-REPAIR = Invariant(
-    17,
-    "repair",
-    "a leader notices a member that lost acknowledged entries, and takes no other for one; once it "
-    "knows, that member votes only when it has them back, and accepts nothing in a term below a "
-    "vote that it forgot",
-    "ringleader.consensus.repair",
-)
 
 
 class BaseShadow:
@@ -167,6 +129,8 @@ class Checker(Generic[S]):
     ) -> None:
         self.initial = voters
         self.pre_vote = config.pre_vote
+        self._quorum = config.quorum
+        self._systems: dict[tuple[NodeId, ...], QuorumSystem] = {}
         self.describe = describe
         self.elected = elected
         self.clock = clock
@@ -290,6 +254,19 @@ class Checker(Generic[S]):
             found = self.shadows[node] = self._new_shadow(node)
         return found
 
+    # --- quorums -----------------------------------------------------------------------------
+
+    def _system(self, voters: tuple[NodeId, ...]) -> QuorumSystem:
+        """Return the quorum system of these voters, which is built and checked once."""
+        system = self._systems.get(voters)
+        if system is None:
+            system = self._systems[voters] = self._quorum(voters)
+            self._check_system(system)
+        return system
+
+    def _check_system(self, system: QuorumSystem) -> None:
+        """Check a quorum system before its first use. The default checks nothing."""
+
     # --- restarts ----------------------------------------------------------------------------
 
     def crashed(self, node: NodeId) -> None:
@@ -400,12 +377,18 @@ class Checker(Generic[S]):
             if check is not None:
                 check(s, core, message)
 
-    def _not_durable(self, s: S, message: Any) -> None:
-        self.violate(6, s.id, f"sends {message!r}; its durable term is {s.durable_term}")
+    def _check_term_durable(self, s: S, message: Any) -> None:
+        """Check that the sender's disk has confirmed the term of `message` (invariant 6)."""
+        if message.term > s.durable_term:
+            self.violate(6, s.id, f"sends {message!r}; its durable term is {s.durable_term}")
+
+    def _check_chunk(self, s: S, message: Any) -> None:
+        """Check that the chunk in `message` lies within its snapshot (invariant 10)."""
+        if message.offset + len(message.data) > message.total_bytes:
+            self.violate(10, s.id, f"sends {message!r}: the chunk exceeds the snapshot")
 
     def _sent_timeout_now(self, s: S, core: Any, message: TimeoutNow) -> None:
-        if message.term > s.durable_term:
-            self._not_durable(s, message)
+        self._check_term_durable(s, message)
         if self.leaders.get(message.term) != s.id:
             self.violate(10, s.id, f"sends {message!r} but does not lead that term")
         self.told.add((message.term, message.to))
@@ -413,8 +396,7 @@ class Checker(Generic[S]):
 
     def _sent_read_reply(self, s: S, core: Any, message: ReadReply) -> None:
         if message.index:
-            if message.term > s.durable_term:
-                self._not_durable(s, message)
+            self._check_term_durable(s, message)
             self.coverage["read indices given to followers"] += 1
 
     # --- the node's state --------------------------------------------------------------------
@@ -450,6 +432,19 @@ class Checker(Generic[S]):
         if stable >= len(durable) or stable >= len(words) or durable[stable] != words[stable]:
             self.violate(6, s.id, f"considers {self.place} {stable} durable; it is not on the disk")
 
+    def _violate_log_end(self, number: int, s: S, core: Any) -> NoReturn:
+        """Report that a core's log does not end with the last entry that it gave its disk."""
+        self.violate(
+            number,
+            s.id,
+            f"its log ends at {core.log.last}, but what it handed to the disk at {s.last}",
+        )
+
+    def _check_commit_grows(self, s: S, commit: int) -> None:
+        """Check that a node's commit index has not fallen (invariant 7)."""
+        if commit < s.commit:
+            self.violate(7, s.id, f"its commit index goes back from {s.commit} to {commit}")
+
     def after_pre_vote(self, node: NodeId, core: Any, term: int, message: Any) -> None:
         """A node received a pre-vote request while in `term`."""
         if core.term != term:
@@ -465,6 +460,11 @@ class Checker(Generic[S]):
         if index >= len(self.chain) or self.chain[index] != chain:
             self.violate(5, node, f"the snapshot at {index} is not the state after {index}")
         s.applied, s.chain = index, chain
+
+    def _check_apply_order(self, s: S, first: int, last: int) -> None:
+        """Check that a batch begins right after the last applied entry (invariant 5)."""
+        if first != s.applied + 1:
+            self.violate(5, s.id, f"applies {first}..{last} after {s.applied}")
 
     def _apply(self, s: S, first: int, last: int, items: list[tuple[int, bytes]]) -> int:
         """Compare applied commands with the committed ones, and with other nodes."""

@@ -71,11 +71,6 @@ class Clock:
         """How many events were ever scheduled."""
         return self._number
 
-    @property
-    def next_us(self) -> int | None:
-        """When the next event is due."""
-        return self._heap[0][0] if self._heap else None
-
     def at(self, at_us: int, call: Callback, argument: Any = None) -> None:
         """Run `call(argument)` at a time that has not passed."""
         assert at_us >= self.now_us, "an event in the past"

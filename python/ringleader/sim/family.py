@@ -25,9 +25,9 @@ from ringleader.consensus.raft.config import Config as RaftConfig
 from ringleader.consensus.raft.core import Raft
 from ringleader.errors import SettingError
 from ringleader.sim.checker import Checker
-from ringleader.sim.invariants import RaftChecker
-from ringleader.sim.paxos_invariants import PaxosChecker
+from ringleader.sim.paxos_checker import PaxosChecker
 from ringleader.sim.profiles import Faults, Profile
+from ringleader.sim.raft_checker import RaftChecker
 
 #: Creates a core from a node's recovered state.
 CoreFactory = Callable[[NodeId, Membership, Recovered, Any, int], Any]

@@ -15,21 +15,18 @@ from collections import deque
 from contextlib import suppress
 from dataclasses import replace
 from random import Random
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ringleader.consensus.membership import Membership, NodeId
 from ringleader.consensus.quorum import Majority
-from ringleader.consensus.raft.groups import Envelope, RaftGroups
-from ringleader.consensus.raft.messages import AppendEntries, AppendReply, Quiesce
+from ringleader.consensus.raft.groups import RaftGroups
 from ringleader.consensus.ready import Ready
 from ringleader.errors import NotLeader, ProposalRefused
+from ringleader.sim.envelope import GROUP
+from ringleader.sim.world import SimNode, World
 from ringleader.storage.memory import MemoryStorage
 
-if TYPE_CHECKING:
-    from ringleader.sim.cluster import Cluster, SimNode
-
-#: The group that clients use, and its neighbours.
-GROUP = 1
+#: The ids of the groups that run next to `GROUP`.
 NEIGHBOURS = (2, 3)
 
 
@@ -81,7 +78,7 @@ class HostedCore:
 class NeighbourGroups:
     """The other groups on a cluster's nodes. Their members are always the initial nodes."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: World) -> None:
         cluster.checker.coverage["groups with neighbours"] += 1
         self.cluster = cluster
         self.members = Membership(cluster.initial.members)
@@ -176,24 +173,3 @@ class NeighbourGroups:
                     self.propose(group)
                     return f"no command reaches node {member} in group {group}"
         return ""
-
-
-def messages_of(envelope: Envelope) -> list[Any]:
-    """The messages in an envelope that are for the watched group."""
-    sender, to = envelope.sender, envelope.to
-    found: list[Any] = []
-    for group, message in envelope.messages:
-        if group == GROUP:
-            found.append(message)
-    for group, term, prev_index, prev_term, commit, round in envelope.beats.tolist():
-        if group == GROUP:
-            found.append(
-                AppendEntries(sender, to, term, prev_index, prev_term, commit, round, None)
-            )
-    for group, term, match, round in envelope.replies.tolist():
-        if group == GROUP:
-            found.append(AppendReply(sender, to, term, match, round))
-    for group, term, index in envelope.quiesces.tolist():
-        if group == GROUP:
-            found.append(Quiesce(sender, to, term, index))
-    return found

@@ -14,15 +14,13 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from random import Random
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
 from ringleader.errors import MembershipError, NotLeader, ProposalRefused
 from ringleader.sim.profiles import Faults
 from ringleader.sim.rollback import Rollback
-
-if TYPE_CHECKING:
-    from ringleader.sim.cluster import Cluster, SimNode
+from ringleader.sim.world import SimNode, World
 
 #: Maximum number of nodes at one time, and over a whole run.
 MEMBERS_MAX = 7
@@ -86,7 +84,7 @@ def schedule(seed: int, faults: Faults, until_us: int) -> list[Decision]:
 class Nemesis:
     """Carries out the decisions of a schedule."""
 
-    def __init__(self, cluster: Cluster, decisions: Collection[Decision]) -> None:
+    def __init__(self, cluster: World, decisions: Collection[Decision]) -> None:
         self.cluster = cluster
         self.decisions = decisions
         #: Decision number -> the (sources, targets) that its active partition cuts.
@@ -313,8 +311,8 @@ class Nemesis:
         cluster = self.cluster
         nodes = [node for node in cluster.nodes.values() if node.up and not node.damaged]
         followers = [node for node in nodes if node is not cluster.leader()]
-        if followers and cluster.neighbours is None:
-            Rollback(cluster, random.choice(followers), decision.lasts_us, random)
+        if followers and not cluster.has_neighbours:
+            Rollback(cluster, self, random.choice(followers), decision.lasts_us, random)
 
     def _replace(self, lost: NodeId) -> None:
         """Ask the leader to replace a lost node, and retry until done."""

@@ -61,9 +61,6 @@ class Counters:
         #: Sent to a node that the network does not know; not counted as sent.
         self.unknown = 0
 
-    def as_dict(self) -> dict[str, int]:
-        return {name: getattr(self, name) for name in self.__slots__}
-
 
 class Link:
     """One direction between two nodes.

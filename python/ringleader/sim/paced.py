@@ -11,7 +11,8 @@ from ringleader.consensus.pacing import Cut
 from ringleader.consensus.paxos.messages import Fetch
 from ringleader.consensus.raft.messages import SnapshotReply
 from ringleader.consensus.ready import BytesSource, SnapshotSource
-from ringleader.sim.wrappers import SimMachine, SimNode
+from ringleader.sim.world import SimNode
+from ringleader.sim.wrappers import SimMachine
 
 #: A snapshot is saved and restored in about this many pieces.
 _PIECES = 5

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from ringleader.consensus.log import CONTROL_BIT, Block
+from ringleader.consensus.log import Block
 from ringleader.consensus.membership import NodeId
 from ringleader.consensus.ready import Ready
-from ringleader.sim.checker import BaseShadow
-
-_TERM = CONTROL_BIT - 1
+from ringleader.sim.checker import TERM_MASK, BaseShadow
 
 #: An entry's value: whether it is a control entry, and its payload.
 Value = tuple[bool, bytes]
@@ -90,9 +88,9 @@ class AcceptorEntries:
 
     def highest(self, slot: int) -> int:
         """The highest ballot accepted for a slot, or 0."""
-        ballot = self.words[slot] & _TERM if slot < len(self.words) else 0
+        ballot = self.words[slot] & TERM_MASK if slot < len(self.words) else 0
         if slot in self.aside:
-            ballot = max(ballot, *(word & _TERM for word in self.aside[slot]))
+            ballot = max(ballot, *(word & TERM_MASK for word in self.aside[slot]))
         return ballot
 
     def holds(self, slot: int, word: int) -> bool:

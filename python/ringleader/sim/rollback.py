@@ -12,14 +12,23 @@ a vote for its successor, or the leader crashes as soon as the node knows of its
 from __future__ import annotations
 
 from random import Random
-from typing import Any, TypeAlias
+from typing import Any, Protocol
 
+from ringleader.consensus.membership import NodeId
 from ringleader.consensus.repair import ABSTAINS, LossNotice
 from ringleader.sim.clock import Ticker
+from ringleader.sim.world import SimNode, World
 
-#: The classes of `sim.cluster`. That module imports this one.
-Cluster: TypeAlias = Any
-SimNode: TypeAlias = Any
+
+class FaultInjector(Protocol):
+    """The members of a `sim.nemesis.Nemesis` that a rollback uses."""
+
+    @property
+    def is_healed(self) -> bool:
+        """Return whether the fault phase has ended."""
+
+    def isolate(self, node: NodeId, lasts_us: int) -> None:
+        """Cut `node` off from all other nodes for `lasts_us`."""
 
 
 class _Image:
@@ -37,8 +46,11 @@ class _Image:
 class Rollback:
     """One such fault. It takes the image at once, and puts it back after `age_us`."""
 
-    def __init__(self, cluster: Cluster, node: SimNode, age_us: int, random: Random) -> None:
+    def __init__(
+        self, cluster: World, nemesis: FaultInjector, node: SimNode, age_us: int, random: Random
+    ) -> None:
         self.cluster = cluster
+        self.nemesis = nemesis
         self.node = node
         self.random = random
         self.variant = random.choice(("plain", "forgets a vote", "leader crashes"))
@@ -50,19 +62,19 @@ class Rollback:
     def _choose_leader(self, _: None) -> None:
         cluster = self.cluster
         leader = cluster.leader()
-        if leader is None or leader is self.node or cluster.nemesis.is_healed:
+        if leader is None or leader is self.node or self.nemesis.is_healed:
             return
         self.leader, self.term = leader, leader.core.term
         wait_us = 0
         if self.variant == "forgets a vote":
-            cluster.nemesis.isolate(leader.id, 10 * cluster.election_us)
+            self.nemesis.isolate(leader.id, 10 * cluster.election_us)
             wait_us = self.random.randint(2, 4) * cluster.election_us
         cluster.clock.after(wait_us, self._stop)
 
     def _stop(self, _: None) -> None:
         """Stop the node a little early, so that the others commit what it holds."""
         node, cluster = self.node, self.cluster
-        if node.up and self._leads() and not cluster.nemesis.is_healed:
+        if node.up and self._leads() and not self.nemesis.is_healed:
             node.power = False
             cluster.crash(node, cluster.election_us)
             cluster.clock.after(cluster.election_us // 3, self._roll_back)
@@ -78,7 +90,7 @@ class Rollback:
     def _is_noticeable(self) -> bool:
         """Whether the group can bear the loss, and the leader has the means to notice it."""
         node, cluster = self.node, self.cluster
-        if node.up or node.disk.full or node.disk.hangs or cluster.nemesis.is_healed:
+        if node.up or node.disk.full or node.disk.hangs or self.nemesis.is_healed:
             return False
         if not self._leads() or not cluster.may_lose(node.id):
             return False
@@ -146,7 +158,7 @@ class Rollback:
         self._real = node.rollback = None
         cluster.network.attach(node.id, self._usual_receiver)
         node.ticker = Ticker(node.clock, cluster.profile.tick_us, node.tick)
-        if self.variant == "leader crashes" and not cluster.nemesis.is_healed:
+        if self.variant == "leader crashes" and not self.nemesis.is_healed:
             cluster.crash(self.leader, 5 * cluster.election_us)
 
     def undo(self) -> None:

@@ -22,11 +22,12 @@ from ringleader.errors import InvariantViolation, SettingError
 from ringleader.sim import profiles
 from ringleader.sim.clock import Clock
 from ringleader.sim.cluster import Cluster
+from ringleader.sim.commands import describe
 from ringleader.sim.family import CoreFactory, family
 from ringleader.sim.hash_seeds import HashSeedComparison, Step, compare
 from ringleader.sim.nemesis import Decision, schedule
 from ringleader.sim.network import Network
-from ringleader.sim.workload import Scenario, describe
+from ringleader.sim.workload import Scenario
 
 SECOND = 1_000_000
 #: Runs that `shrink` may spend.

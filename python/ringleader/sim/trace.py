@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
 from typing import Any
 
 from ringleader.consensus.paxos.ballot import describe as describe_ballot
 from ringleader.consensus.paxos.ballot import round_of
 from ringleader.consensus.raft.groups import Envelope
+from ringleader.sim.commands import describe
+from ringleader.sim.envelope import messages_of
 
 
-def event_text(
-    event: tuple[Any, ...],
-    messages_of: Callable[[Envelope], Sequence[Any]],
-    describe: Callable[[bytes], str],
-) -> str:
-    """An event in words. `messages_of` opens an envelope, and `describe` shows a command."""
+def describe_event(event: tuple[Any, ...]) -> str:
+    """Return one line of text for an event of the trace."""
     now_us, kind, node, what = event
     time = f"{now_us / 1e6:12.6f}"
     if kind == "fault":
@@ -23,15 +20,15 @@ def event_text(
     if kind == "heal":
         return f"{time}  --- all is healed"
     if isinstance(what, Envelope):
-        texts = [_describe_message(message, describe) for message in messages_of(what)]
+        texts = [_describe_message(message) for message in messages_of(what)]
         said = ", ".join(texts) or "nothing for this group"
         return f"{time}  {node} <- {what.sender}: {said}"
     if kind == "receive":
-        return f"{time}  {node} <- {_describe_message(what, describe)}"
+        return f"{time}  {node} <- {_describe_message(what)}"
     return f"{time}  {node} {kind} {what}"
 
 
-def _describe_message(message: Any, describe: Callable[[bytes], str]) -> str:
+def _describe_message(message: Any) -> str:
     """Like `repr`, but shows the length of long bytes, and commands as text."""
     fields = []
     for name in message.FIELDS:

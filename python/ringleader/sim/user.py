@@ -38,11 +38,13 @@ from ringleader.consensus.membership import NodeId
 from ringleader.consensus.ready import BytesSource, SnapshotSource
 from ringleader.errors import InvariantViolation, SettingError
 from ringleader.sim import replay
-from ringleader.sim.cluster import Cluster, SimNode
+from ringleader.sim.commands import USER_COMMAND
 from ringleader.sim.hash_seeds import HashSeedComparison, compare
 from ringleader.sim.linearizability import Operation
 from ringleader.sim.runner import Failure, Report, Settings, Total, run_many, shrink
-from ringleader.sim.workload import USER_COMMAND, Client, ScenarioMachine, Workload
+from ringleader.sim.workload import Client, Workload
+from ringleader.sim.world import SimNode, World
+from ringleader.sim.wrappers import ScenarioMachine
 
 __all__ = ["Findings", "simulate"]
 
@@ -67,12 +69,12 @@ class _User(Generic[M]):
     invariant: Callable[[M], object] | None
     of_state: Callable[[M], object] | None
 
-    def machine(self, cluster: Cluster, node: NodeId) -> ScenarioMachine:
+    def machine(self, cluster: World, node: NodeId) -> ScenarioMachine:
         return _Watched(self, cluster, node)
 
     def workload(
         self,
-        cluster: Cluster,
+        cluster: World,
         seed: int,
         *,
         clients: int,
@@ -87,7 +89,7 @@ class _User(Generic[M]):
     def problem(self, history: Sequence[Operation]) -> str:
         return ""  # the log orders the commands, and reads are checked at the time they are served
 
-    def look(self, cluster: Cluster, node: NodeId, machine: M, when: str) -> None:
+    def look(self, cluster: World, node: NodeId, machine: M, when: str) -> None:
         if self.invariant is None:
             return
         try:
@@ -107,7 +109,7 @@ class _Watched(Generic[M]):
 
     __slots__ = ("chain", "cluster", "index", "inner", "node", "user")
 
-    def __init__(self, user: _User[M], cluster: Cluster, node: NodeId) -> None:
+    def __init__(self, user: _User[M], cluster: World, node: NodeId) -> None:
         self.user = user
         self.cluster = cluster
         self.node = node
@@ -165,7 +167,7 @@ class _Clients(Workload):
     def __init__(
         self,
         user: _User[Any],
-        cluster: Cluster,
+        cluster: World,
         seed: int,
         *,
         clients: int,

@@ -13,28 +13,20 @@ from __future__ import annotations
 
 import struct
 import zlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from random import Random
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
+from ringleader.consensus.log import Entries
 from ringleader.consensus.membership import NodeId
 from ringleader.consensus.ready import SnapshotSource
-from ringleader.errors import FormatError
+from ringleader.errors import FormatError, NotLeader, ProposalRefused
+from ringleader.sim.clock import Clock, Timer
+from ringleader.sim.commands import ABSENT, APPEND, CAS, COMMAND, DELETE, SET, describe, encode
 from ringleader.sim.linearizability import Operation, RegisterModel, check
+from ringleader.sim.world import SimNode, World
+from ringleader.sim.wrappers import ScenarioMachine
 
-if TYPE_CHECKING:
-    from ringleader.consensus.log import Entries
-    from ringleader.sim.clock import Clock, Timer
-    from ringleader.sim.cluster import Cluster, SimNode
-
-SET, CAS, APPEND, DELETE = b"SCAD"
-NAMES = {SET: "set", CAS: "cas", APPEND: "append", DELETE: "delete"}
-_ABSENT = 0xFFFF
-
-#: Operation, key, client, number of the command, length of the expected value (cas).
-_COMMAND = struct.Struct("<BBIIH")
-#: Header of a command of `ringleader.sim.user`: 0, client, command number.
-USER_COMMAND = struct.Struct(">BIQ")
 _SNAPSHOT = struct.Struct("<QII")  # index, chain, count of keys
 _PAIR = struct.Struct("<BI")
 #: Longer values are overwritten instead of appended to.
@@ -45,38 +37,16 @@ BURST_KEY = 200
 BURST_MAX = 60
 
 
-class ScenarioMachine(Protocol):
-    """A scenario's state machine.
-
-    index, chain    the last applied index, and the checker's CRC of all commands up to it.
-                    Snapshots include both, so a wrong state is detected on restore.
-    """
-
-    index: int
-    chain: int
-
-    def run_all(self, entries: Entries, items: Sequence[tuple[int, bytes]]) -> Sequence[Any]:
-        """Apply the commands of `entries`, listed in `items`. Return one result each."""
-        ...
-
-    def state(self) -> object:
-        """A value that is equal on all nodes that applied the same commands."""
-        ...
-
-    def snapshot(self) -> bytes: ...
-    def restore(self, source: SnapshotSource) -> None: ...
-
-
 class Scenario(Protocol):
     """The state machine and the clients of a simulated group."""
 
-    def machine(self, cluster: Cluster, node: NodeId) -> ScenarioMachine:
+    def machine(self, cluster: World, node: NodeId) -> ScenarioMachine:
         """A machine for a starting node."""
         ...
 
     def workload(
         self,
-        cluster: Cluster,
+        cluster: World,
         seed: int,
         *,
         clients: int,
@@ -101,12 +71,12 @@ class Undecided(Exception):
 class KeyValue:
     """The scenario of `ringleader simulate`: a map, whose clients' history must be linearizable."""
 
-    def machine(self, cluster: Cluster, node: NodeId) -> ScenarioMachine:
+    def machine(self, cluster: World, node: NodeId) -> ScenarioMachine:
         return KeyValueMachine(cluster.padding_bytes)
 
     def workload(
         self,
-        cluster: Cluster,
+        cluster: World,
         seed: int,
         *,
         clients: int,
@@ -123,25 +93,6 @@ class KeyValue:
         if verdict.outcome == "unknown":
             raise Undecided(str(verdict))
         return "" if verdict.ok else str(verdict)
-
-
-def encode(
-    op: int, key: int, client: int, number: int, value: bytes = b"", expected: bytes | None = None
-) -> bytes:
-    length = _ABSENT if expected is None else len(expected)
-    return _COMMAND.pack(op, key, client, number, length) + (expected or b"") + value
-
-
-def describe(command: bytes) -> str:
-    """A command as text, for a failure's trace."""
-    if command[:1] == b"\0" and len(command) >= USER_COMMAND.size:
-        _, client, number = USER_COMMAND.unpack_from(command)
-        return f"{command[USER_COMMAND.size :]!r} by {client}/{number}"
-    if len(command) < _COMMAND.size or command[0] not in NAMES:
-        return repr(command)
-    op, key, client, number, _ = _COMMAND.unpack_from(command)
-    rest = command[_COMMAND.size :].decode(errors="replace")
-    return f"{NAMES[op]}(k{key}, {rest!r}) by {client}/{number}"
 
 
 class KeyValueMachine:
@@ -168,23 +119,23 @@ class KeyValueMachine:
 
     def run(self, command: bytes) -> Any:
         """Apply one command and return its result."""
-        op, key, _, _, length = _COMMAND.unpack_from(command)
+        op, key, _, _, length = COMMAND.unpack_from(command)
         data = self.data
         if op == SET:
-            data[key] = command[_COMMAND.size :]
+            data[key] = command[COMMAND.size :]
             return None
         if op == CAS:
             expected: bytes | None = None
-            at = _COMMAND.size
-            if length != _ABSENT:
+            at = COMMAND.size
+            if length != ABSENT:
                 at += length
-                expected = command[_COMMAND.size : at]
+                expected = command[COMMAND.size : at]
             if data.get(key) != expected:
                 return False
             data[key] = command[at:]
             return True
         if op == APPEND:
-            data[key] = value = data.get(key, b"") + command[_COMMAND.size :]
+            data[key] = value = data.get(key, b"") + command[COMMAND.size :]
             return len(value)
         if op == DELETE:
             return data.pop(key, None) is not None
@@ -254,6 +205,48 @@ class Attempt:
 
     def __call__(self, outcome: Any) -> None:
         self.client.settle(self, outcome)
+
+    def propose(self, node: SimNode, command: bytes) -> None:
+        """Hand a command to the driver of `node`."""
+        self._submit(node, lambda _: node.driver.propose([command], self._callback(node)))
+
+    def read(self, node: SimNode) -> None:
+        """Ask the driver of `node` for a linearizable read."""
+
+        def read(_: None) -> None:
+            if node.leases and node.has_lease:
+                node.checker.coverage["reads under a lease"] += 1
+            node.driver.read(self._callback(node))
+
+        if node.leases:
+            node.catch_up()
+        self._submit(node, read)
+
+    def _submit(self, node: SimNode, call: Callable[[None], object]) -> None:
+        """Run `call` as an event of `node`. If the node is down, let the client retry."""
+        if not node.up:
+            self.settled = True
+            self.client.retry()
+            return
+        node.waiting[self] = None
+        try:
+            node.run(call, None)
+        except (NotLeader, ProposalRefused) as error:  # pragma: no cover
+            node.checker.violate(14, node.id, f"a driver raises {error!r} instead of an outcome")
+
+    def _callback(self, node: SimNode) -> Callable[[Any], None]:
+        """Return the driver's callback, which does nothing once the node has crashed."""
+        boot = node.boot
+
+        def settle(outcome: Any) -> None:
+            if node.boot != boot or not node.up:
+                return
+            if outcome.kind == "applied":
+                node.machine.check_whole("answers from")
+            node.waiting.pop(self, None)
+            self(outcome)
+
+        return settle
 
 
 class Client:
@@ -399,7 +392,7 @@ class Workload:
 
     def __init__(
         self,
-        cluster: Cluster,
+        cluster: World,
         seed: int,
         *,
         clients: int,
@@ -504,9 +497,9 @@ class Workload:
             pending.client.retry()
         elif command is None:
             pending.floor = self.cluster.checker.committed_last
-            node.read(pending)
+            pending.read(node)
         else:
-            node.propose(command, pending)
+            pending.propose(node, command)
 
     def answer(self, pending: Attempt, outcome: Any) -> None:
         """An operation was answered, in time or after its client gave it up."""
@@ -529,7 +522,7 @@ class Workload:
                 self.seen[operation.key] = call[1]
             elif call[0] == "delete":
                 self.seen[operation.key] = None
-            self.cluster.acknowledged(pending)
+            self.cluster.acknowledged(pending.node)
             self.cluster.checker.coverage["writes answered"] += 1
         operation.returned = self.cluster.clock.now_us
 

@@ -5,15 +5,57 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from operator import attrgetter
-from typing import Any, TypeAlias
+from typing import Any, Protocol
 
 from ringleader.consensus.driver import Recovered
 from ringleader.consensus.log import Entries
+from ringleader.consensus.membership import NodeId
 from ringleader.consensus.pacing import Pull
 from ringleader.consensus.ready import Ready, Snapshot, SnapshotSource
+from ringleader.sim.checker import Checker
+from ringleader.sim.network import Port
 
-#: A `sim.cluster.SimNode`. That module imports this one.
-SimNode: TypeAlias = Any
+
+class WrappedNode(Protocol):
+    """The members of a `sim.world.SimNode` that its wrappers use."""
+
+    id: NodeId
+    core: Any
+    checker: Checker[Any]
+    port: Port
+    crash_countdown: int
+
+    def crash_point(self) -> None:
+        """Count one step towards a scheduled crash, and crash the node if that is due."""
+
+    def run(self, call: Callable[[Any], object], argument: Any) -> None:
+        """Run `call(argument)` as an event of the node, unless the node is down."""
+
+
+class ScenarioMachine(Protocol):
+    """A scenario's state machine.
+
+    index, chain    the last applied index, and the checker's CRC of all commands up to it.
+                    Snapshots include both, so a wrong state is detected on restore.
+    """
+
+    index: int
+    chain: int
+
+    def run_all(self, entries: Entries, items: Sequence[tuple[int, bytes]]) -> Sequence[Any]:
+        """Apply the commands of `entries`, listed in `items`. Return one result each."""
+        ...
+
+    def state(self) -> object:
+        """A value that is equal on all nodes that applied the same commands."""
+        ...
+
+    def snapshot(self) -> bytes: ...
+    def restore(self, source: SnapshotSource) -> None: ...
+
+
+#: Receives the last applied index, the (index, command) pairs of a batch, and their results.
+OnApplied = Callable[[int, Sequence[tuple[int, bytes]], Sequence[Any]], None]
 
 
 class SimStorage:
@@ -21,7 +63,7 @@ class SimStorage:
 
     __slots__ = ("_confirmed", "_driver_done", "dead", "inner", "node")
 
-    def __init__(self, node: SimNode, inner: Any) -> None:
+    def __init__(self, node: WrappedNode, inner: Any) -> None:
         self.node = node
         self.inner = inner
         self.dead = False
@@ -89,7 +131,7 @@ class SimTransport:
 
     __slots__ = ("_send", "_sent", "node")
 
-    def __init__(self, node: SimNode) -> None:
+    def __init__(self, node: WrappedNode) -> None:
         self.node = node
         self._send = node.port.send
         self._sent = node.checker.sent
@@ -110,11 +152,12 @@ class SimTransport:
 class SimMachine:
     """Wraps the scenario's state machine for checks and crashes."""
 
-    __slots__ = ("inner", "is_torn", "node")
+    __slots__ = ("_on_applied", "inner", "is_torn", "node")
 
-    def __init__(self, node: SimNode) -> None:
+    def __init__(self, node: WrappedNode, inner: ScenarioMachine, on_applied: OnApplied) -> None:
         self.node = node
-        self.inner = node.cluster.scenario.machine(node.cluster, node.id)
+        self.inner = inner
+        self._on_applied = on_applied
         #: Whether a restore has begun and not ended.
         self.is_torn = False
 
@@ -124,7 +167,7 @@ class SimMachine:
 
     @property
     def index(self) -> int:
-        return int(self.inner.index)
+        return self.inner.index
 
     def apply(self, entries: Entries) -> Sequence[Any]:
         node = self.node
@@ -134,15 +177,14 @@ class SimMachine:
         inner = self.inner
         inner.chain = node.checker.applied(node.id, node.core, entries.first, entries.last, items)
         inner.index = entries.last
-        results: Sequence[Any] = inner.run_all(entries, items)
-        node.cluster.executed(entries.last, items, results)
+        results = inner.run_all(entries, items)
+        self._on_applied(entries.last, items, results)
         if node.crash_countdown >= 0:
             node.crash_point()
         return results
 
     def snapshot(self) -> bytes:
-        data: bytes = self.inner.snapshot()
-        return data
+        return self.inner.snapshot()
 
     def restore(self, source: SnapshotSource) -> None:
         self.inner.restore(source)

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 
 from ringleader.limits import CELL_CHECKPOINT_S, CELL_HEARTBEAT_S, CELL_STALL_S
 from ringleader.services.locks import commands as c
-from ringleader.sim.cluster import Cluster
 from ringleader.sim.scenarios.locks.mirror import CellMirror
+from ringleader.sim.world import World
 
 #: How much faster or slower than true time a node's clock may run.
 _DRIFT = 1.1
@@ -32,7 +32,7 @@ class ExpiryChecker:
     """`level_us` is when the cluster reaches the level that has checkpoints."""
 
     def __init__(
-        self, cluster: Cluster, mirror: CellMirror, violate: Callable[[str, str], None]
+        self, cluster: World, mirror: CellMirror, violate: Callable[[str, str], None]
     ) -> None:
         self.clock = cluster.clock
         self.mirror = mirror

@@ -11,7 +11,6 @@ from ringleader.services.locks import commands as c
 from ringleader.services.locks import holders
 from ringleader.services.locks.machine import CellStateMachine
 from ringleader.sim.clock import PPM
-from ringleader.sim.cluster import Cluster
 from ringleader.sim.scenarios.locks.expiry import ExpiryChecker
 from ringleader.sim.scenarios.locks.mirror import (
     SHARED,
@@ -22,6 +21,7 @@ from ringleader.sim.scenarios.locks.mirror import (
     parent,
 )
 from ringleader.sim.scenarios.locks.wire import ModelRequest
+from ringleader.sim.world import World
 
 #: The parts of invariant 16.  S1 to S8 are those of `ringleader.services.locks`.
 RULES: Final = {
@@ -66,7 +66,7 @@ class CellOracle:
     on_expiry   each is called with a session that has just expired.
     """
 
-    def __init__(self, cluster: Cluster, rules: Collection[str], cache_units: int) -> None:
+    def __init__(self, cluster: World, rules: Collection[str], cache_units: int) -> None:
         self.cluster = cluster
         self.clock = cluster.clock
         self.coverage = cluster.checker.coverage

@@ -25,11 +25,11 @@ from ringleader.services.locks.connection import ClientConnection
 from ringleader.services.locks.group import CellSettings
 from ringleader.services.locks.hosting.group import CellGroup, CellMachine, ignore
 from ringleader.sim.clock import PPM
-from ringleader.sim.cluster import Cluster, SimNode
+from ringleader.sim.commands import USER_COMMAND
 from ringleader.sim.scenarios.locks.expiry import ExpiryChecker
 from ringleader.sim.scenarios.locks.oracle import CellOracle
 from ringleader.sim.scenarios.locks.wire import xids
-from ringleader.sim.workload import USER_COMMAND
+from ringleader.sim.world import SimNode, World
 
 #: An idle node takes a turn this often.
 TURN_US: Final = 36_000
@@ -40,7 +40,7 @@ _SNAPSHOT: Final = struct.Struct("<QIQ")
 class CheckedCellMachine(CellMachine):
     """The real machine, as a `ScenarioMachine`.  `batch` is the index of its last batch."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: World) -> None:
         super().__init__()
         self.cluster = cluster
         self.index = self.chain = self.batch = 0

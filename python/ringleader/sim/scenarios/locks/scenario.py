@@ -26,7 +26,6 @@ from ringleader.consensus.membership import NodeId
 from ringleader.limits import CELL_CONTAINER_MS, CELL_STALL_S
 from ringleader.locks.jute import Reader
 from ringleader.services.locks import commands as c
-from ringleader.sim.cluster import Cluster, SimNode
 from ringleader.sim.linearizability import Operation, check
 from ringleader.sim.scenarios.locks.clients import KEYS, ModelClient, ProtectedService
 from ringleader.sim.scenarios.locks.library import LibraryClient
@@ -37,12 +36,13 @@ from ringleader.sim.scenarios.locks.session import ClientWorld
 from ringleader.sim.scenarios.locks.wire import ModelRequest
 from ringleader.sim.scenarios.store.watched import NodeTime
 from ringleader.sim.workload import Undecided, Workload
+from ringleader.sim.world import SimNode, World
 
 
 class CellWorkload(Workload):
     """The replicas and the clients of one run."""
 
-    def __init__(self, cluster: Cluster, seed: int, rules: Collection[str], **sizes: int) -> None:
+    def __init__(self, cluster: World, seed: int, rules: Collection[str], **sizes: int) -> None:
         self.random = Random(f"{seed}:cell")
         self.oracle = CellOracle(cluster, rules, cache_units=self.random.choice((3, 4, 8)))
         self.world = ClientWorld(self.oracle)
@@ -205,10 +205,10 @@ class CellScenario:
     #: As in a real node, groups have no witnesses, and each driver has its own core.
     plain = True
 
-    def machine(self, cluster: Cluster, node: NodeId) -> CheckedCellMachine:
+    def machine(self, cluster: World, node: NodeId) -> CheckedCellMachine:
         return CheckedCellMachine(cluster)
 
-    def workload(self, cluster: Cluster, seed: int, **sizes: int) -> Workload:
+    def workload(self, cluster: World, seed: int, **sizes: int) -> Workload:
         return CellWorkload(cluster, seed, self.rules, **sizes)
 
     def problem(self, history: Sequence[Operation]) -> str:

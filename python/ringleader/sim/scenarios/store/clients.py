@@ -20,7 +20,7 @@ from ringleader.sim.workload import Client, Workload
 
 if TYPE_CHECKING:
     from ringleader.consensus.membership import NodeId
-    from ringleader.sim.cluster import Cluster, SimNode
+    from ringleader.sim.world import SimNode, World
 
 #: States of a command.
 WAITING, DONE, REFUSED, LOST = "waiting", "done", "refused", "lost"
@@ -276,7 +276,7 @@ class Pipeline:
             return
         self.settled = True
         assert self.shard is not None
-        self.shard.node.waiting.pop(self, None)  # type: ignore[call-overload]
+        self.shard.node.waiting.pop(self, None)
         last: Position = (0, FIRST)
         for record in self.records:
             if record.state == DONE and record.position is not None and record.lag_us is None:
@@ -345,7 +345,7 @@ class ShardClient(Client):
             turn.settled = True
             self.retry()
             return
-        node.waiting[turn] = None  # type: ignore[index]
+        node.waiting[turn] = None
         turn.shard = workload.shard(node)
         if turn.shard not in self.connection:
             self.connection = {turn.shard: 0}
@@ -436,7 +436,7 @@ class ShardWorkload(Workload):
 
     def __init__(
         self,
-        cluster: Cluster,
+        cluster: World,
         seed: int,
         *,
         clients: int,

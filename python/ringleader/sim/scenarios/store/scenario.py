@@ -28,7 +28,7 @@ from ringleader.sim.workload import Undecided, Workload
 
 if TYPE_CHECKING:
     from ringleader.consensus.membership import NodeId
-    from ringleader.sim.cluster import Cluster
+    from ringleader.sim.world import World
 
 
 class StoreScenario:
@@ -37,12 +37,12 @@ class StoreScenario:
     #: As in a real node, groups have no witnesses, and each driver has its own core.
     plain = True
 
-    def machine(self, cluster: Cluster, node: NodeId) -> ShardMachine:
+    def machine(self, cluster: World, node: NodeId) -> ShardMachine:
         return ShardMachine(cluster, node)
 
     def workload(
         self,
-        cluster: Cluster,
+        cluster: World,
         seed: int,
         *,
         clients: int,

@@ -12,14 +12,14 @@ from ringleader.consensus.ready import BytesSource, SnapshotSource
 from ringleader.limits import CLOCK_SLEW, SHARD_GATHER_S
 from ringleader.runtime.groups.replica import Replica
 from ringleader.services.store.machine.store import Store, decode_batch
+from ringleader.sim.commands import USER_COMMAND
 from ringleader.sim.scenarios.store.mirror import ModelState, StoreModel
-from ringleader.sim.workload import USER_COMMAND
 
 if TYPE_CHECKING:
     from ringleader.consensus.log import Entries
     from ringleader.consensus.membership import NodeId
-    from ringleader.sim.cluster import Cluster, SimNode
     from ringleader.sim.scenarios.store.clients import CommandRecord, ShardWorkload
+    from ringleader.sim.world import SimNode, World
 
 #: Start time of the wall clocks, in ms since 1970.
 EPOCH_MS: Final = 1_750_000_000_000
@@ -37,7 +37,7 @@ class StoreOracle:
     index       the index of the last batch.
     """
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: World) -> None:
         self.cluster = cluster
         self.mirror = StoreModel()
         self.index = 0
@@ -108,11 +108,11 @@ class StoreOracle:
 
 
 class ShardMachine:
-    """One node's store.  See `sim.workload.ScenarioMachine`."""
+    """One node's store.  See `sim.wrappers.ScenarioMachine`."""
 
     __slots__ = ("batch", "chain", "cluster", "index", "node", "shard", "store")
 
-    def __init__(self, cluster: Cluster, node: NodeId) -> None:
+    def __init__(self, cluster: World, node: NodeId) -> None:
         self.cluster = cluster
         self.node = node
         self.index = 0

@@ -1,0 +1,543 @@
+"""Multi-Paxos' numbered invariants, and the checker that watches every node for them.
+
+For each slot, the checker records the value proposed in each ballot, and the nodes that accepted it
+durably. That bit mask only grows: accepting in a higher ballot does not undo a lower one. A value
+is chosen once a replication quorum of the slot's configuration stores it in one ballot, even if no
+node knows. From then on, the ledger says which value may be proposed, learned and applied there.
+
+For each node, it records the written and the confirmed entries: the ballot of each slot, in the log
+or aside. Every check takes constant time per changed, proposed or reported entry. A log is read
+again only after a restart.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from ringleader.consensus.log import Block
+from ringleader.consensus.membership import Membership, NodeId
+from ringleader.consensus.paxos.ballot import describe, number_of, owner_number
+from ringleader.consensus.paxos.config import Config
+from ringleader.consensus.paxos.messages import (
+    Accept,
+    Accepted,
+    Fetch,
+    Learn,
+    Nack,
+    Prepare,
+    Promise,
+    SnapshotPart,
+)
+from ringleader.consensus.ready import BytesSource, HardState, Ready, Snapshot
+from ringleader.consensus.repair import ABSTAINS
+from ringleader.sim.checker import TERM_MASK, read_block
+from ringleader.sim.clock import Clock
+from ringleader.sim.paxos_ledger import PaxosLedger
+from ringleader.sim.paxos_records import (
+    AcceptorEntries,
+    PaxosShadow,
+    Write,
+    nodes_in,
+)
+
+
+class PaxosChecker(PaxosLedger):
+    """See `Checker`."""
+
+    def __init__(
+        self,
+        voters: Membership,
+        clock: Clock,
+        config: Config,
+        *,
+        describe: Callable[[tuple[Any, ...]], str] = repr,
+        elected: Callable[[], None] | None = None,
+    ) -> None:
+        super().__init__(voters, clock, config, describe=describe, elected=elected)
+        #: Ballot -> the (node, process start) that prepared it.
+        self.prepared: dict[int, tuple[NodeId, int]] = {}
+        #: (ballot, receiver) -> the highest commit index in a Prepare.
+        self.asked: dict[tuple[int, NodeId], int] = {}
+        #: Ballot -> mask of the nodes that granted its probe.
+        self.would: dict[int, int] = {}
+        #: Ballots started by a leadership transfer.
+        self.transfers: set[int] = set()
+        self._sent |= {
+            Prepare: self._sent_prepare,
+            Promise: self._sent_promise,
+            Nack: self._sent_nack,
+            Accept: self._sent_accept,
+            Accepted: self._sent_accepted,
+            Fetch: self._sent_fetch,
+            Learn: self._sent_learn,
+            SnapshotPart: self._sent_snapshot_part,
+        }
+
+    def _votes(self, message: Any) -> bool:
+        return isinstance(message, Promise) or (isinstance(message, Prepare) and not message.probe)
+
+    def _acknowledges(self, message: Any) -> bool:
+        return isinstance(message, Accepted)
+
+    def _forget_campaigns(self, node: NodeId, after: int) -> None:
+        for ballot, (owner, _) in list(self.prepared.items()):
+            if ballot > after and owner == node and ballot not in self.leaders:
+                del self.prepared[ballot]
+
+    # --- restarts ----------------------------------------------------------------------------
+
+    def loaded(self, node: NodeId, log: Any, aside: Iterable[Block]) -> None:
+        memory = AcceptorEntries()
+        entries: list[tuple[int, int, bytes]] = []
+        base, last = log.base, log.last
+        memory.words = [0] * (base + 1)
+        if last > base:
+            words = log.terms.tolist()
+            memory.words += words
+            entries += [(slot, word, bytes(log[slot])) for slot, word in enumerate(words, base + 1)]
+        for block in aside:
+            for word, (slot, payload) in zip(*read_block(block), strict=True):
+                memory.aside.setdefault(slot, set()).add(word)
+                entries.append((slot, word, payload))
+        self.shadow(node).loaded = (memory, entries, base)
+
+    def started(
+        self, node: NodeId, core: Any, hard_state: HardState, snapshot: Snapshot | None, log: Any
+    ) -> None:
+        s = self.shadow(node)
+        snapshot_index = snapshot.index if snapshot is not None else 0
+        self._check_hard_state(s, hard_state, snapshot_index)
+        memory, entries, base = s.loaded
+        if base > snapshot_index or snapshot_index > self.chosen:
+            self.violate(
+                6,
+                node,
+                f"its log begins after {base} with a snapshot at {snapshot_index}; the chosen "
+                f"slots end at {self.chosen}",
+            )
+        under_way = {item for _, write in s.pending for item in write.aside}
+        for _, write in s.pending:
+            under_way.update(enumerate(write.words, write.first))
+        slots = self.slots
+        for slot, word, payload in entries:
+            ballot = word & TERM_MASK
+            if slot >= len(slots) or (
+                not slots[slot].votes.get(ballot, 0) & s.bit and (slot, word) not in under_way
+            ):
+                self.violate(
+                    6, node, f"finds slot {slot} in ballot {describe(ballot)}; it never wrote that"
+                )
+            if slots[slot].values[ballot] != (word > TERM_MASK, payload):
+                self.violate(6, node, f"finds {payload!r} in slot {slot}; it never wrote that")
+        for slot in s.durable.slots(snapshot_index):
+            if not self._remembers(memory, slot, s.durable.highest(slot)):
+                self.violate(
+                    17,
+                    node,
+                    f"had accepted slot {slot} in ballot {describe(s.durable.highest(slot))} and "
+                    f"finds {describe(memory.highest(slot))} after a restart",
+                )
+        if s.pending:
+            self.coverage["restarts with writes under way"] += 1
+            if any(not memory.holds(slot, word) for slot, word in under_way):
+                self.coverage["restarts that lost unsynced writes"] += 1
+        self._begin_boot(s, core, hard_state, snapshot_index)
+        s.durable = memory
+        s.written = memory.copy()
+        s.promise = hard_state.term
+        # They may have become durable without being confirmed.
+        self._vote(s, [(slot, word) for slot, word, _ in entries])
+        s.last = len(memory.words) - 1
+        s.commit = snapshot_index
+        self._check_committed(s, core.commit)
+
+    def died(self, node: NodeId, core: Any) -> None:
+        """Do nothing: no other node has the unsent proposals."""
+
+    # --- the disk ----------------------------------------------------------------------------
+
+    def wrote(self, node: NodeId, core: Any, ready: Ready) -> None:
+        s = self.shadows[node]
+        floor = s.promise
+        if ready.hard_state is not None:
+            if ready.hard_state.term < floor:
+                self.violate(
+                    2,
+                    node,
+                    f"promises {describe(ready.hard_state.term)} after {describe(floor)}",
+                )
+            s.promise = ready.hard_state.term
+        if ready.chunks:
+            self.coverage["snapshot chunks kept"] += 1
+        if not ready.writes:
+            return
+        write = Write(ready)
+        s.pending.append((ready, write))
+        block = ready.block
+        if block is None and ready.aside is None and ready.snapshot is None:
+            return
+        self._learn_leader(s, core)
+        for kept in ready.aside or ():
+            words, items = read_block(kept)
+            self._accept(s, core, words, items, floor)
+            write.aside += [(item[0], word) for word, item in zip(words, items, strict=True)]
+        if write.aside:
+            self.coverage["entries set aside"] += 1
+        if ready.snapshot is not None:
+            self._check_snapshot(s, 5, ready.snapshot)
+            self.coverage["snapshots installed"] += 1
+        if block is not None:
+            last = max(write.snapshot, 0 if write.snapshot else len(s.written.words) - 1)
+            if block.first > last + 1:
+                self.violate(
+                    17, node, f"writes slots from {block.first} on; its log ends at {last}"
+                )
+            if block.first <= s.commit:
+                self.violate(
+                    7, node, f"overwrites slot {block.first}; all up to {s.commit} are chosen"
+                )
+            write.first = block.first
+            write.words, items = read_block(block)
+            self._accept(s, core, write.words, items, floor)
+            aside = s.written.aside
+            if aside and any(
+                word in aside.get(item[0], ())
+                for word, item in zip(write.words, items, strict=True)
+            ):
+                self.coverage["entries back from aside"] += 1
+        s.written.put(write)
+        s.last = len(s.written.words) - 1
+
+    def _check_snapshot(self, s: PaxosShadow, number: int, snapshot: Snapshot) -> None:
+        """Check that a snapshot is at a chosen slot, and has the next slot's configuration."""
+        index, membership = snapshot.index, snapshot.membership
+        if index > self.chosen or snapshot.term < self.slots[index].ballot:
+            self.violate(number, s.id, f"{snapshot!r}: the chosen slots end at {self.chosen}")
+        latest = [found for at, found in self.configs if at <= index][-1]
+        if membership != self.config_of(index + 1) or membership != latest:
+            self.violate(8, s.id, f"{snapshot!r}: after it comes {latest!r}")
+
+    def _synced(self, s: PaxosShadow, ready: Ready, pending: Any) -> None:
+        _, write = pending
+        if ready.hard_state is not None:
+            s.durable_term, s.durable_vote = ready.hard_state.term, ready.hard_state.vote
+        durable = s.durable
+        gone = durable.put(write)
+        s.snapshot = max(s.snapshot, write.snapshot)
+        self._vote(s, write.aside)
+        self._vote(s, enumerate(write.words, write.first))
+        for slot, word in gone:
+            if slot > s.snapshot and word and not self._remembers(durable, slot, word & TERM_MASK):
+                self.violate(
+                    17,
+                    s.id,
+                    f"had accepted slot {slot} in ballot {describe(word & TERM_MASK)} and keeps "
+                    f"{describe(durable.highest(slot))}",
+                )
+
+    # --- the network -------------------------------------------------------------------------
+
+    def _sent_prepare(self, s: PaxosShadow, core: Any, message: Prepare) -> None:
+        ballot = message.term
+        if owner_number(ballot) != number_of(s.id):
+            self.violate(1, s.id, f"sends {message!r}: the ballot is not its own")
+        if message.commit > self.chosen:
+            self.violate(10, s.id, f"sends {message!r}; {self.chosen} slots are chosen")
+        if message.probe:
+            s.probe = ballot
+            self.coverage["probes asked for"] += 1
+            return
+        self._check_term_durable(s, message)
+        whom = (ballot, message.to)
+        self.asked[whom] = max(self.asked.get(whom, 0), message.commit)
+        self.coverage["prepares sent"] += 1
+        if ballot in self.prepared:
+            if self.prepared[ballot] != (s.id, s.boot):
+                self.violate(1, s.id, f"sends {message!r}: it used the ballot before a restart")
+            return
+        self.prepared[ballot] = (s.id, s.boot)
+        if message.asked_in:
+            if not any(node == s.id and term < ballot for term, node in self.told):
+                self.violate(11, s.id, f"sends {message!r}, and no leader told it to")
+            self.transfers.add(ballot)
+        elif self.pre_vote and core.role == "candidate" and core.term == ballot:
+            would = self.would.get(s.probe, 0) | s.bit
+            membership = self.config_of(message.commit + 1)
+            if membership is not None and not self._is_quorum(membership, would, elects=True):
+                self.violate(
+                    11,
+                    s.id,
+                    f"prepares {describe(ballot)}, though only {nodes_in(would)} of {membership!r} "
+                    "would have promised",
+                )
+
+    def _sent_promise(self, s: PaxosShadow, core: Any, message: Promise) -> None:
+        ballot = message.term
+        if message.probe:
+            self.would[ballot] = self.would.get(ballot, 0) | s.bit
+            self.coverage["probes granted"] += 1
+            return
+        self._check_term_durable(s, message)
+        if message.part == 0:
+            s.parts = (ballot, message.attempt, [])
+        blocks = s.parts[2]
+        if s.parts[:2] != (ballot, message.attempt):
+            self.violate(10, s.id, f"sends {message!r}; the parts before it are of another answer")
+        if message.block is not None:
+            blocks.append(message.block)
+        if message.part < message.parts - 1:
+            return
+        if message.parts > 1:
+            self.coverage["prepares answered in parts"] += 1
+        report: dict[int, int] = {}
+        slots = self.slots
+        for block in blocks:
+            for word, (slot, payload) in zip(*read_block(block), strict=True):
+                accepted = word & TERM_MASK
+                if slot >= len(slots) or not slots[slot].votes.get(accepted, 0) & s.bit:
+                    self.violate(
+                        6,
+                        s.id,
+                        f"reports slot {slot} in ballot {describe(accepted)} to "
+                        f"{describe(ballot)}; that is not durable",
+                    )
+                if slots[slot].values[accepted] != (word > TERM_MASK, payload):
+                    self.violate(
+                        10, s.id, f"reports {payload!r} in slot {slot}; it accepted another"
+                    )
+                if accepted > report.get(slot, 0):
+                    report[slot] = accepted
+        after = self.asked.get((ballot, s.id), 0)
+        for slot in s.durable.slots(after):
+            record = slots[slot]
+            highest = s.accepted_below(ballot, slot, record)
+            told = report.get(slot, 0)
+            if told < highest and (
+                record.value is None
+                or told < record.ballot
+                or record.values[told] != record.value
+                or not told
+            ):
+                # Superseded in the ballot itself: its owner has proposed there already.
+                if ballot in record.proposed:
+                    continue
+                self.violate(
+                    2,
+                    s.id,
+                    f"promises {describe(ballot)} and reports {describe(told)} for slot {slot}, "
+                    f"where it has accepted {describe(highest)}",
+                )
+        self._phase_1(ballot).add(int(s.id), report)
+
+    def _sent_nack(self, s: PaxosShadow, core: Any, message: Nack) -> None:
+        self._check_term_durable(s, message)
+        if message.commit > self.chosen:
+            self.violate(10, s.id, f"sends {message!r}; {self.chosen} slots are chosen")
+        higher = message.term > message.ballot
+        self.coverage[
+            "refused for a higher promise" if higher else "refused for what is chosen"
+        ] += 1
+
+    def _sent_accept(self, s: PaxosShadow, core: Any, message: Accept) -> None:
+        ballot = message.term
+        self._check_term_durable(s, message)
+        if self.leaders.get(ballot) != s.id:
+            self._learn_leader(s, core)
+            if self.leaders.get(ballot) != s.id:
+                self.violate(10, s.id, f"sends {message!r} without having won its phase 1")
+        if message.commit > self.chosen:
+            self.violate(7, s.id, f"sends {message!r}; {self.chosen} slots are chosen")
+        block = message.block
+        if block is None or block is s.shown:
+            return
+        for word, (slot, payload) in zip(*read_block(block), strict=True):
+            record = self.slots[slot] if slot < len(self.slots) else self._slot(s.id, slot)
+            value = (word > TERM_MASK, payload)
+            if ballot not in record.proposed:
+                self._propose(s, core, slot, ballot, value, record)
+            elif record.values[ballot] != value:
+                self.violate(
+                    1,
+                    s.id,
+                    f"proposes {payload!r} for slot {slot} in ballot {describe(ballot)}, and "
+                    f"before {record.values[ballot][1]!r}",
+                )
+        s.shown = block
+
+    def _sent_accepted(self, s: PaxosShadow, core: Any, message: Accepted) -> None:
+        ballot, first, last = message.term, message.first, message.last
+        self._check_term_durable(s, message)
+        slots = self.slots
+        if last >= len(slots):
+            self.violate(10, s.id, f"sends {message!r}; there are {len(slots) - 1} slots")
+        if last and s.claimed != (ballot, first, last):
+            # A claim usually extends the previous one.
+            of, from_first, to_last = s.claimed
+            grown = of == ballot and from_first <= first <= to_last + 1
+            for slot in range(max(first, to_last + 1) if grown else first, last + 1):
+                if not slots[slot].votes.get(ballot, 0) & s.bit and not self._has_chosen(s, slot):
+                    self.violate(6, s.id, f"sends {message!r}; slot {slot} is not durable in it")
+            s.claimed = (ballot, from_first if grown else first, max(last, to_last if grown else 0))
+        if last and first > len(s.durable.words):
+            self.coverage["accepted past a gap"] += 1
+        if message.commit and not self._has_chosen(s, message.commit):
+            self.violate(6, s.id, f"sends {message!r}; that is not durable, or not chosen")
+
+    def _sent_fetch(self, s: PaxosShadow, core: Any, message: Fetch) -> None:
+        self.coverage["entries fetched"] += 1
+
+    def _sent_learn(self, s: PaxosShadow, core: Any, message: Learn) -> None:
+        if message.commit > self.chosen:
+            self.violate(7, s.id, f"sends {message!r}; {self.chosen} slots are chosen")
+        for word, (slot, payload) in zip(*read_block(message.block), strict=True):
+            record = self.slots[slot]
+            if record.value != (word > TERM_MASK, payload) or word & TERM_MASK < record.ballot:
+                self.violate(
+                    7,
+                    s.id,
+                    f"teaches {payload!r} in slot {slot} in ballot {describe(word & TERM_MASK)}; "
+                    f"chosen is {record.value!r} in {describe(record.ballot)}",
+                )
+        self.coverage["entries learned"] += 1
+
+    def _sent_snapshot_part(self, s: PaxosShadow, core: Any, message: SnapshotPart) -> None:
+        if message.index > s.snapshot:
+            self.violate(6, s.id, f"sends {message!r}; its snapshot is at {s.snapshot}")
+        self._check_chunk(s, message)
+        if message.offset == 0:
+            membership = Membership.from_bytes(message.membership)
+            snapshot: Any = Snapshot(
+                message.index, message.ballot, membership, BytesSource(b""), message.checksum
+            )
+            self._check_snapshot(s, 10, snapshot)
+        self.coverage["snapshot chunks sent"] += 1
+
+    # --- the node's state --------------------------------------------------------------------
+
+    def after(self, node: NodeId, core: Any) -> None:
+        s = self.shadows[node]
+        term = core.term
+        if term != s.term:
+            if term < s.term:
+                self.violate(
+                    2, node, f"its promise goes back from {describe(s.term)} to {describe(term)}"
+                )
+            s.term = term
+            s.leads = 0
+            s.role = ""
+        if core.vote != s.vote:
+            s.vote = core.vote
+            if s.vote not in (None, ABSTAINS) and number_of(s.vote) != owner_number(term):
+                self.violate(1, node, f"considers {s.vote!r} the owner of {describe(term)}")
+        moved = core.commit != s.commit
+        if moved:
+            self._check_commit_grows(s, core.commit)
+        if core.role != s.role:
+            self._learn_role(s, core)
+        if core.has_ready:
+            return  # checked again once its log is handed to the disk
+        if moved:
+            self._check_committed(s, core.commit)
+        if moved or core.membership is not s.membership:
+            self._learn_membership(s, core)
+        if core.stable != s.stable:
+            self._learn_stable(s, core.stable, s.durable.words, s.written.words)
+        if core.log.last != s.last:
+            self._violate_log_end(6, s, core)
+
+    def _check_leader(self, s: PaxosShadow, core: Any) -> None:
+        ballot = core.term
+        if owner_number(ballot) != number_of(s.id):
+            self.violate(1, s.id, f"leads ballot {describe(ballot)}, which is not its own")
+        if ballot in self.leaders:
+            self.violate(1, s.id, f"leads ballot {describe(ballot)} for a second time")
+        phase_1 = self._phase_1(ballot)
+        if s.durable_term >= ballot:
+            memory = s.written
+            phase_1.add(
+                int(s.id), {slot: memory.highest(slot) for slot in memory.slots(core.commit)}
+            )
+        for slot, membership in self.configs:
+            last = core.commit + self.window
+            in_force = slot <= core.commit and (not slot or slot + self.window <= last)
+            coming = [at for at, _ in self.configs if slot < at <= core.commit]
+            replaced = any(at + self.window <= core.commit + 1 for at in coming)
+            if (
+                in_force
+                and not replaced
+                and not self._is_quorum(membership, phase_1.mask, elects=True)
+            ):
+                self.violate(
+                    3,
+                    s.id,
+                    f"leads ballot {describe(ballot)} by the promises of "
+                    f"{nodes_in(phase_1.mask)} of {membership!r}",
+                )
+        self.leaders[ballot] = s.id
+
+    def _was_told(self, s: PaxosShadow, term: int) -> bool:
+        return term in self.transfers
+
+    def _check_committed(self, s: PaxosShadow, commit: int) -> None:
+        """A node considers the slots up to `commit` chosen (invariant 7)."""
+        words = s.written.words
+        if commit > self.chosen:
+            self.violate(7, s.id, f"commits {commit}; the chosen slots end at {self.chosen}")
+        if commit >= len(words):
+            self.violate(7, s.id, f"commits {commit}; its log ends at {len(words) - 1}")
+        slots = self.slots
+        covered = max(s.commit, s.snapshot)
+        for _, write in s.pending:
+            covered = max(covered, write.snapshot)
+        for slot in range(covered + 1, commit + 1):
+            record = slots[slot]
+            stamp = words[slot] & TERM_MASK
+            if record.values.get(stamp) != record.value:
+                self.violate(
+                    7,
+                    s.id,
+                    f"commits slot {slot} and holds {record.values.get(stamp)!r}; chosen is "
+                    f"{record.value!r}",
+                )
+            if stamp < record.ballot:
+                self.violate(
+                    7,
+                    s.id,
+                    f"commits slot {slot} in ballot {describe(stamp)}, chosen in "
+                    f"{describe(record.ballot)}",
+                )
+        s.commit = commit
+        if commit > self.known:
+            self.known = commit
+
+    def _learn_membership(self, s: PaxosShadow, core: Any) -> None:
+        s.membership = membership = core.membership
+        expected = self.config_of(core.commit + 1)
+        # A joining node has no membership until it adopts one from the log.
+        unknown = not membership.voters and expected == self.initial
+        if expected != membership and not unknown:
+            self.violate(
+                8,
+                s.id,
+                f"{membership!r} is in force for slot {core.commit + 1}; chosen was {expected!r}",
+            )
+
+    # --- the state machine -------------------------------------------------------------------
+
+    def applied(
+        self, node: NodeId, core: Any, first: int, last: int, items: list[tuple[int, bytes]]
+    ) -> int:
+        s = self.shadows[node]
+        self._check_apply_order(s, first, last)
+        if last > self.chosen or last > core.commit:
+            self.violate(
+                5,
+                node,
+                f"applies {last}; its commit index is {core.commit}, the chosen slots end at "
+                f"{self.chosen}",
+            )
+        for slot in range(first, last + 1):
+            if not self._has_chosen(s, slot):
+                self.violate(6, node, f"applies {slot}, which is not durable here")
+        return self._apply(s, first, last, items)

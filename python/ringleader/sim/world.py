@@ -1,0 +1,686 @@
+"""The state that faults and clients act on: the nodes of one group, their network and the clock.
+
+Each node runs a `consensus.driver.Driver` over a core, as a real process does. `sim.wrappers` wraps
+its storage, transport and machine, so the checker sees every step and a crash can come between any
+two. `sim.cluster` adds the clients and the faults, and runs the simulation.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import struct
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+from random import Random
+from typing import Any, Protocol
+
+from ringleader.consensus.config import CoreConfig
+from ringleader.consensus.driver import Driver
+from ringleader.consensus.membership import ConfChange, Membership, NodeId
+from ringleader.consensus.quorum import Majority
+from ringleader.consensus.raft.groups import Envelope, RaftGroups
+from ringleader.consensus.ready import FoundedState
+from ringleader.errors import (
+    InvariantViolation,
+    MembershipError,
+    NotLeader,
+    ProposalRefused,
+    StorageError,
+)
+from ringleader.sim.checker import Checker
+from ringleader.sim.clock import Clock, NodeClock, Ticker
+from ringleader.sim.commands import describe
+from ringleader.sim.disk import SimDisk
+from ringleader.sim.envelope import messages_of
+from ringleader.sim.family import CoreFactory, family
+from ringleader.sim.network import Network, Port
+from ringleader.sim.profiles import DiskFaults, Faults, Profile
+from ringleader.sim.trace import describe_event
+from ringleader.sim.wrappers import SimMachine, SimStorage
+from ringleader.storage.record import LogIdentity
+from ringleader.storage.wal import GroupStorage
+
+#: After a membership change, a node may reject a correct peer's message for these reasons.
+_EXPECTED_REJECTIONS = frozenset(
+    {"vote of a non-voter", "promise of a non-voter", "refusal of a non-voter", "not a member"}
+)
+
+
+class _Crash(BaseException):
+    """Crashes the node. Not an `Exception`, so that other handlers do not catch it."""
+
+
+class Undoable(Protocol):
+    """A fault that is taken back if its node restarts, such as a `sim.rollback.Rollback`."""
+
+    def undo(self) -> None:
+        """Take the fault back while its node is down."""
+
+
+class Waiter(Protocol):
+    """A client's request that waits at a node, such as a `sim.workload.Attempt`."""
+
+    settled: bool
+    client: Any
+
+
+class Load(Protocol):
+    """The members of a `sim.workload.Workload` that faults use."""
+
+    def burst(self, node: SimNode, random: Random) -> None:
+        """Propose many commands at once on `node`, without waiting for their outcomes."""
+
+
+class SimNode:
+    """One node: its process, and the id, disk and clock that outlive crashes.
+
+    fuse        number of steps until it crashes inside an event; -1 for never.
+    lost        its disk is damaged, and it never restarts.
+    bare        it is a witness, or is joining as one, and has no state machine.
+    rollback    the fault that has put its disk back, until the node knows of that.
+    waiting     the clients' attempts that have no outcome yet.
+    """
+
+    __slots__ = (
+        "boot",
+        "busy",
+        "checker",
+        "clock",
+        "cluster",
+        "core",
+        "crash_countdown",
+        "crash_down_us",
+        "disk",
+        "driver",
+        "groups",
+        "id",
+        "is_witness",
+        "leases",
+        "lost",
+        "machine",
+        "note",
+        "number",
+        "port",
+        "power",
+        "rejected",
+        "rollback",
+        "storage",
+        "ticker",
+        "ticks",
+        "up",
+        "waiting",
+    )
+
+    def __init__(self, cluster: World, node: NodeId, dc: str, is_witness: bool = False) -> None:
+        self.cluster = cluster
+        self.is_witness = is_witness
+        if is_witness:
+            cluster.checker.mark_witness(node)
+        self.checker: Checker[Any] = cluster.checker
+        self.note = cluster.note
+        self.id = node
+        self.number = int(node)
+        profile = cluster.profile
+        drift = cluster.faults.clock.drift_ppm_max
+        random = Random(f"{cluster.seed}:node:{node}")
+        self.clock = NodeClock(cluster.clock, random.randint(-drift, drift))
+        self.disk = SimDisk(
+            cluster.clock,
+            Random(f"{cluster.seed}:disk:{node}"),
+            sync=profile.sync,
+            bytes_per_s=profile.disk_bytes_per_s,
+            faults=cluster.disk_faults,
+        )
+        self.port: Port = cluster.network.add(node, dc)
+        self.core: Any = None
+        self.driver: Any = None
+        self.machine: SimMachine = cluster.new_machine(self)
+        self.storage: Any = None
+        #: Hosts the core next to other groups. None if the driver runs it directly.
+        self.groups: RaftGroups | None = None
+        self.ticker: Ticker | None = None
+        self.leases = cluster.config.lease
+        self.up = False
+        self.lost = False
+        self.rollback: Undoable | None = None
+        self.busy = False
+        self.boot = 0
+        self.crash_countdown = -1
+        self.crash_down_us = 0
+        self.power = True
+        self.rejected = self.ticks = 0
+        self.waiting: dict[Waiter, None] = {}
+
+    @property
+    def damaged(self) -> bool:
+        """Whether the node is lost, will be once it reads damaged data, or lacks entries."""
+        return self.lost or bool(self.disk.flipped) or self.needs_repair
+
+    @property
+    def needs_repair(self) -> bool:
+        """Whether the node's disk was put back, and the node does not vote yet."""
+        return self.rollback is not None or self.checker.abstains(self.id)
+
+    # --- start and stop ----------------------------------------------------------------------
+
+    def start(self) -> None:
+        """Start the process from the data on disk."""
+        cluster = self.cluster
+        self.boot += 1
+        inner = GroupStorage(
+            self.disk,
+            LogIdentity(cluster="simulated", node=self.id),
+            segment_bytes=cluster.segment_bytes,
+            on_failure=self.fail,
+        )
+        recovered = inner.load()
+        log = recovered.log
+        hard_state = recovered.hard_state
+        snapshot = recovered.snapshot
+        self.checker.loaded(self.id, log, recovered.aside)
+        first = cluster.initial if self.id in cluster.initial.members else Membership()
+        if isinstance(hard_state, FoundedState) and self.boot % 2 == 0:
+            first = Membership()  # the initial members are on disk
+        self.core = cluster.core(
+            self.id,
+            first,
+            recovered,
+            cluster.config,
+            Random(f"{cluster.seed}:core:{self.id}:{self.boot}").getrandbits(62),
+        )
+        if hasattr(self.core, "announces_loss"):
+            self.core.announces_loss = True
+        self.rejected = 0
+        if recovered.partial is not None:
+            self.checker.coverage["snapshots resumed after a restart"] += 1
+        self.busy = True
+        self.checker.started(self.id, self.core, hard_state, snapshot, log)
+        self.machine = cluster.new_machine(self)
+        self.storage = SimStorage(self, inner)
+        self.up = True
+        self.crash_countdown = -1
+        cluster.note("start", self.id, self.boot)
+        self.driver = cluster.new_driver(self)
+        self.busy = False
+        self.ticker = Ticker(self.clock, cluster.profile.tick_us, self.tick)
+        self.checker.after(self.id, self.core)
+        cluster.on_start(self)
+
+    def stop(self) -> None:
+        """Kill the process at once."""
+        self.up = False
+        self.busy = False
+        self.crash_countdown = -1
+        self.cluster.network.detach(self.id)
+        if self.ticker is not None:
+            self.ticker.cancel()
+        self.storage.dead = True
+        self.disk.crash(self.power)
+        self.checker.crashed(self.id)
+        self.driver = self.core = self.groups = None
+        waiting, self.waiting = self.waiting, {}
+        for pending in waiting:
+            if not pending.settled:
+                pending.settled = True
+                if pending is pending.client.waiting:
+                    pending.client.lose()
+
+    def crash_point(self) -> None:
+        """Count one step towards the crash that the nemesis set."""
+        self.crash_countdown -= 1
+        if self.crash_countdown < 0:
+            self.checker.coverage["crashes inside a step"] += 1
+            raise _Crash
+
+    # --- events ------------------------------------------------------------------------------
+
+    def receive(self, message: Any) -> None:
+        """A message arrives: the hot path of the simulator."""
+        if self.leases:
+            self.catch_up()
+            if not self.up:
+                return
+        cluster = self.cluster
+        core = self.core
+        kind = type(message)
+        now_us = cluster.clock.now_us
+        cluster.trace.append((now_us, "receive", self.id, message))
+        cluster.digest_words += (now_us, self.number, cluster.kinds[kind], message.term)
+        if kind is cluster.probe and getattr(message, cluster.probe_flag):
+            self.run(self._receive_pre_vote, message)
+            return
+        self.busy = True
+        try:
+            self.driver.receive(message)
+        except BaseException as error:
+            self.raised(error)
+            return
+        self.busy = False
+        self.checker.after(self.id, core)
+        if len(core.rejected) != self.rejected or self.driver.failed:
+            self.look()
+
+    def _receive_pre_vote(self, message: Any) -> None:
+        core = self.core
+        term = core.term
+        self.driver.receive(message)
+        self.checker.after_pre_vote(self.id, core, term, message)
+
+    def receive_envelope(self, envelope: Envelope) -> None:
+        """Receive the messages for all groups of this node."""
+        if self.leases:
+            self.catch_up()
+        if not self.up:
+            return
+        cluster = self.cluster
+        now_us = cluster.clock.now_us
+        cluster.trace.append((now_us, "receive", self.id, envelope))
+        cluster.digest_words += (now_us, self.number, -2, len(envelope))
+        self.run(self.driver.receive, envelope)
+
+    def post(self) -> None:
+        """Send the messages of all groups of this node."""
+        assert self.groups is not None
+        for envelope in self.groups.take_messages().values():
+            if self.crash_countdown >= 0:
+                self.crash_point()
+            if messages := messages_of(envelope):
+                self.checker.sent(self.id, self.core, messages)
+            self.port.send((envelope,))
+
+    def run(self, call: Callable[[Any], object], argument: Any) -> None:
+        """Run a call as an event of this node, unless it is down."""
+        if not self.up:
+            return
+        if self.busy:  # nested in the current event
+            call(argument)
+            return
+        core = self.core
+        self.busy = True
+        try:
+            call(argument)
+            if self.groups is not None:
+                self.post()
+        except BaseException as error:
+            self.raised(error)
+            return
+        self.busy = False
+        self.checker.after(self.id, core)
+        if len(core.rejected) != self.rejected or self.driver.failed:
+            self.look()
+
+    def raised(self, error: BaseException) -> None:
+        """An event ended in an exception."""
+        self.busy = False
+        if isinstance(error, _Crash):
+            self.checker.died(self.id, self.core)
+            self.cluster.crash(self, self.crash_down_us)
+        elif isinstance(error, StorageError):
+            self.exit()
+        elif isinstance(error, InvariantViolation) or not isinstance(error, Exception):
+            raise error
+        else:
+            try:
+                self.checker.violate(14, self.id, f"raises {type(error).__name__}: {error}")
+            except InvariantViolation as violation:
+                raise violation from error
+
+    def look(self) -> None:
+        """Handle a rejected message or a failed disk."""
+        core = self.core
+        self.rejected = len(core.rejected)
+        if strange := set(core.rejected) - _EXPECTED_REJECTIONS:
+            self.checker.violate(
+                14, self.id, f"rejects an honest peer's message: {sorted(strange)}"
+            )
+        if self.driver.failed:
+            self.checker.coverage["nodes stopped by their disk"] += 1
+            self.exit()
+
+    def exit(self) -> None:
+        """End the process after a disk failure. The page cache survives."""
+        self.power = False
+        self.cluster.crash(self, self.cluster.disk_restart_us)
+
+    def fail(self, error: StorageError) -> None:
+        """The disk failed: stop the node after the current event."""
+        self.checker.coverage["nodes stopped by their disk"] += 1
+        boot = self.boot
+        self.cluster.clock.after(0, lambda _: self.exit() if self.boot == boot else None)
+
+    def tick(self, count: int) -> None:
+        self.run(self._tick, count)
+
+    def _tick(self, count: int) -> None:
+        self.driver.tick(count)
+        self.ticks += count
+        if self.ticks % 16 == 0:
+            self.storage.inner.mark()
+
+    @property
+    def has_lease(self) -> bool:
+        return bool(self.driver.core.has_lease)  # this core's clock is up to date
+
+    def catch_up(self) -> None:
+        """Run overdue ticks. Leases are safe only if the node's time is current."""
+        if self.ticker is not None and not self.busy:
+            self.ticker.catch_up()
+
+    # --- requests ----------------------------------------------------------------------------
+
+    def propose_all(self, commands: Sequence[bytes], done: Callable[[Any], None]) -> None:
+        """Commands that no client waits for."""
+        self.run(lambda _: self.driver.propose(commands, done), None)
+
+    def take_snapshot(self) -> None:
+        self.run(lambda _: self.driver.take_snapshot(), None)
+
+    def transfer(self, to: NodeId) -> None:
+        self.run(self._transfer, to)
+
+    def _transfer(self, to: NodeId) -> None:
+        try:
+            self.driver.transfer(to)
+            self.checker.coverage["transfers asked for"] += 1
+        except (NotLeader, MembershipError, ProposalRefused):
+            self.checker.coverage["transfers refused"] += 1
+
+    def change_config(self, change: ConfChange) -> None:
+        self.note("change", self.id, change)
+        self.run(self._change, change)
+
+    def _change(self, change: ConfChange) -> None:
+        try:
+            self.driver.change_config(change)
+        except (NotLeader, MembershipError, ProposalRefused):
+            self.checker.coverage["membership changes refused"] += 1
+
+
+class World(ABC):
+    """The nodes of a simulated group, with their clock, network, checker and digest.
+
+    The arguments are those of the subclass `sim.cluster.Cluster`, which starts the nodes. If
+    `plain` is set, the group has neither witnesses nor neighbour groups.
+    """
+
+    workload: Load
+
+    def __init__(
+        self,
+        profile: Profile,
+        faults: Faults,
+        seed: int,
+        *,
+        consensus: str,
+        core: CoreFactory | None,
+        config: CoreConfig | None,
+        plain: bool,
+        duration_us: int,
+        nodes: int | None,
+        until_us: int | None,
+    ) -> None:
+        self.profile = profile
+        self.faults = faults
+        self.seed = seed
+        self.family = family(consensus)
+        self.probe, self.probe_flag = self.family.probe, self.family.probe_flag
+        self.core = core if core is not None else self.family.core
+        #: Draws the settings of the run, and then those of the workload.
+        self._random = random = Random(f"{seed}:cluster")
+        self.config: CoreConfig = (
+            config if config is not None else self.family.draw_config(profile, faults, random)
+        )
+        #: Entries that stay in the log behind a snapshot.
+        self.keep_entries = random.choice((0, 5, 50))
+        #: Bytes of padding in a snapshot.
+        self.padding_bytes = random.choice((0, 200, 3000))
+        self.segment_bytes = random.choice((4000, 50_000, 2**20))
+        self.duration_us = duration_us
+        self.until_us = duration_us if until_us is None else min(until_us, duration_us)
+        self.clock = Clock()
+        dcs = profile.nodes[: nodes or len(profile.nodes)]
+        self.has_witnesses = (
+            self.family.witnesses
+            and not plain
+            and self._draws("witnesses", faults.groups.witness_rate)
+        )
+        voters = range(1, len(dcs) + 1)
+        some = Random(f"{seed}:witnesses")
+        count = some.randint(1, max(1, len(voters) - 2)) if self.has_witnesses else 0
+        self.initial = Membership(voters, witnesses=some.sample(voters, min(count, len(dcs) - 1)))
+        self.checker: Checker[Any] = self.family.checker(
+            self.initial,
+            self.clock,
+            self.config,
+            describe=describe_event,
+            elected=self._elected,
+        )
+        if self.initial.witnesses:
+            self.checker.coverage["groups with witnesses"] += 1
+        if self.config.quorum is not Majority:
+            self.checker.coverage["groups with flexible quorums"] += 1
+        #: Each is called once, after the next election.
+        self.on_leader: list[Callable[[None], None]] = []
+        self.on_start: Callable[[SimNode], None] = lambda _: None
+        self.trace = self.checker.trace
+        self.digest_words: list[int] = []
+        self._digest = hashlib.blake2b(digest_size=16)
+        self.kinds = {kind: number for number, kind in enumerate(self.family.messages)}
+        #: Command -> its result, and when the first node applied it.
+        self.results: dict[bytes, tuple[Any, int]] = {}
+        self._executed = 0
+        self.quiet_disk = DiskFaults()
+        # Only the nemesis flips durable bits, so that a quorum stays intact.
+        self.disk_faults = replace(faults.disk, flip_synced_rate=0.0)
+        self.network = Network(self.clock, Random(f"{seed}:network"), profile, faults.network)
+        self.nodes: dict[NodeId, SimNode] = {}
+        #: The members that clients know.
+        self.members = self._with_data(self.initial)
+        election_us = self.config.election_ticks * profile.tick_us
+        self.election_us = self.disk_restart_us = election_us
+        #: Time limit for a healed group to make progress.
+        self.recovery_timeout_us = 10_000_000 + 60 * election_us
+        is_shared = self._draws("neighbours", faults.groups.shared_rate)
+        #: Whether each node runs the group in a `RaftGroups`, next to other groups.
+        self.has_neighbours = is_shared and self.family.shared and not plain and core is None
+
+    def _draws(self, what: str, rate: float) -> bool:
+        """Draw whether this run has the feature `what`."""
+        return rate > 0 and Random(f"{self.seed}:has {what}").random() < rate
+
+    @abstractmethod
+    def new_machine(self, node: SimNode) -> SimMachine:
+        """Create an empty state machine for `node`."""
+
+    @abstractmethod
+    def new_driver(self, node: SimNode) -> Driver:
+        """Attach a starting node to the network, and create the driver of its core."""
+
+    # --- nodes -------------------------------------------------------------------------------
+
+    def crash(self, node: SimNode, down_us: int) -> None:
+        if not node.up:
+            return
+        self.note("crash", node.id, "power" if node.power else "process")
+        self.checker.coverage["crashes"] += 1
+        node.stop()
+        self._restart_later(node, down_us)
+
+    def _restart_later(self, node: SimNode, down_us: int) -> None:
+        boot = node.boot
+        self.clock.after(
+            down_us + 1,
+            lambda _: self.restart(node) if not node.up and node.boot == boot else None,
+        )
+
+    def restart(self, node: SimNode) -> None:
+        if node.lost or node.up:
+            return
+        if node.disk.hangs:  # the node would hang reading its log
+            self._restart_later(node, self.disk_restart_us)
+            return
+        if node.rollback is not None:
+            node.rollback.undo()
+        try:
+            node.start()
+            self.checker.coverage["restarts"] += 1
+        except StorageError as error:
+            if node.up:  # the disk failed during startup
+                node.exit()
+                return
+            if node.disk.full:
+                self.checker.coverage["nodes stopped by their disk"] += 1
+                self._restart_later(node, self.disk_restart_us)
+                return
+            if not node.disk.flipped:
+                self.checker.violate(6, node.id, f"its disk is not damaged, but: {error}")
+            node.lost = True
+            node.up = False
+            self.note("lost", node.id, str(error))
+            self.checker.coverage["damaged disks refused"] += 1
+
+    def lose(self, node: SimNode) -> None:
+        """Erase the node's disk, and mark the node lost."""
+        self.note("loses its disk", node.id, None)
+        self.checker.coverage["disks lost"] += 1
+        if node.up:
+            node.stop()
+        node.disk.wipe()
+        node.lost = True
+
+    def join(self, node: NodeId, is_witness: bool = False) -> None:
+        """Start a new node, with no membership and no data."""
+        dcs = self.profile.nodes
+        joined = self.nodes[node] = SimNode(self, node, dcs[int(node) % len(dcs)], is_witness)
+        for other in self.nodes.values():
+            if other.groups is not None:
+                other.groups.add_peer(node)
+        joined.start()
+
+    def fresh_ids(self, count: int) -> list[NodeId]:
+        first = len(self.nodes) + 1
+        return list(range(first, first + count))
+
+    def leader(self) -> SimNode | None:
+        """The leader of the highest term, if it is up."""
+        found: SimNode | None = None
+        for node in self.nodes.values():
+            if (
+                node.up
+                and node.core.role == "leader"
+                and (found is None or node.core.term > found.core.term)
+            ):
+                found = node
+        return found
+
+    def _elected(self) -> None:
+        for call in self.on_leader:
+            self.clock.after(0, call)
+        self.on_leader.clear()
+
+    def _known_members(self) -> tuple[NodeId, ...]:
+        leader = self.leader()
+        if leader is None:
+            return self.members
+        return self._with_data(leader.core.membership)
+
+    def _with_data(self, membership: Membership) -> tuple[NodeId, ...]:
+        """The members that clients can use."""
+        return tuple(node for node in membership.members if not membership.is_witness(node))
+
+    def may_lose(self, node: NodeId) -> bool:
+        """Whether every active configuration keeps its quorums and a possible leader without
+        `node`."""
+        if any(other.needs_repair for other in self.nodes.values()):
+            return False  # a repair needs an answer from every voter
+        in_force = [other.core.membership for other in self.nodes.values() if other.up]
+        return all(
+            self._keeps_quorum(each, node)
+            and self.checker.has_successor(self._left((*each.voters, *each.outgoing), node))
+            for each in (*in_force, *self.checker.configurations(), self.initial)
+            if each.members
+        )
+
+    def may_become(self, membership: Membership) -> bool:
+        """Whether a configuration has its quorums without the lost nodes."""
+        return self._keeps_quorum(membership, None)
+
+    def _left(self, voters: Iterable[NodeId], node: NodeId | None) -> list[NodeId]:
+        """The voters with intact disks, except `node`."""
+        return [
+            voter
+            for voter in voters
+            if voter != node and not (voter in self.nodes and self.nodes[voter].damaged)
+        ]
+
+    def _keeps_quorum(self, membership: Membership, node: NodeId | None) -> bool:
+        for voters in (membership.voters, membership.outgoing):
+            left = self._left(voters, node)
+            if len(left) == len(voters):
+                continue
+            system = self.config.quorum(voters)
+            if not (system.can_elect(left) and system.has_quorum(left)):
+                return False
+            if all(membership.is_witness(voter) for voter in left):
+                return False
+        return True
+
+    # --- reports from clients and machines ----------------------------------------------------
+
+    def acknowledged(self, node: NodeId) -> None:
+        """A write was answered: from now on every read sees it."""
+        index = self.nodes[node].machine.index
+        self.checker.acknowledge(index)
+        if self.config.lease:
+            self._check_leases(index)
+
+    def _check_leases(self, index: int) -> None:
+        """A lease holder may serve reads at once, so it must know the write at `index` (invariant
+        9). This check needs no client to read at that moment."""
+        for node in self.nodes.values():
+            if not node.up or node.busy or node.core.role != "leader":
+                continue
+            if node.core.commit < index and node.has_lease:
+                node.catch_up()
+                if node.up and node.core.commit < index and node.has_lease:
+                    self.checker.violate(
+                        9,
+                        node.id,
+                        f"holds a lease at commit index {node.core.commit}, and a write at {index} "
+                        "is acknowledged",
+                    )
+
+    def executed(
+        self, last: int, items: Sequence[tuple[int, bytes]], results: Sequence[Any]
+    ) -> None:
+        """Record the results of commands up to `last`, from the first node to apply them."""
+        if last <= self._executed:
+            return
+        known = self.results
+        now_us = self.clock.now_us
+        for (index, command), result in zip(items, results, strict=True):
+            if index > self._executed:
+                if command in known:
+                    self.checker.violate(
+                        15, None, f"{describe(command)} is committed twice, again at {index}"
+                    )
+                known[command] = result, now_us
+        self._executed = last
+
+    def note(self, kind: str, node: NodeId, what: Any) -> None:
+        """Add an event other than a message to the trace and the digest."""
+        now_us = self.clock.now_us
+        self.trace.append((now_us, kind, node, what))
+        self.digest_words += (now_us, int(node), len(kind), -1)
+
+    def _feed(self) -> None:
+        words = self.digest_words
+        if words:
+            self._digest.update(struct.pack(f"<{len(words)}q", *words))
+            words.clear()
+
+    def digest(self) -> str:
+        """A hash of all events so far. The same seed gives the same hash on every machine."""
+        self._feed()
+        return self._digest.hexdigest()
