@@ -44,9 +44,9 @@ class NodeObserver:
         self.turns = SlowTurns(logger, config.tick_ms / 1000)
         self.space = DiskMonitor(logger)
         self._shards = config.layout.of(peers.name)
-        patience_s = ELECTIONS_QUIET * config.election_ms / 1000
+        warn_after_s = ELECTIONS_QUIET * config.election_ms / 1000
         self._leaders = LeaderChangeLogger(
-            config.groups_of(peers.name), logger, self._absence, patience_s
+            config.groups_of(peers.name), logger, self._absence, warn_after_s
         )
         self._own_absence = ""
         # As last logged.

@@ -33,7 +33,7 @@ class LeaderChangeLogger:
 
     Args:
         absence: why a node cannot lead or vote, such as "is stopping"; or "".
-        patience_s: a longer election gets a warning.
+        warn_after_s: a longer election gets a warning.
     """
 
     def __init__(
@@ -41,12 +41,12 @@ class LeaderChangeLogger:
         specs: Iterable[ShardLayout],
         logger: Logger,
         absence: Callable[[str], str],
-        patience_s: float,
+        warn_after_s: float,
     ) -> None:
         self._groups: dict[int, _Group] = {}
         self._logger = logger
         self._absence = absence
-        self._patience_s = patience_s
+        self._warn_after_s = warn_after_s
         self.use(specs)
 
     def use(self, specs: Iterable[ShardLayout]) -> None:
@@ -95,7 +95,7 @@ class LeaderChangeLogger:
         if group.lost_s is None:
             group.lost_s = now_s
             return ("election", {"why": self._why_replaced(group.leader)}) if group.leader else None
-        if group.is_warned or now_s - group.lost_s < self._patience_s:
+        if group.is_warned or now_s - group.lost_s < self._warn_after_s:
             return None
         group.is_warned = True
         absent = [f"{it} {why}" for it in sorted(group.spec.replicas) if (why := self._absence(it))]

@@ -41,12 +41,12 @@ class _Round(NamedTuple):
 class _PendingCommands:
     """One connection's commands that have not run yet, and how long they have made no progress."""
 
-    __slots__ = ("commands", "patience_s", "since_s")
+    __slots__ = ("commands", "retry_s", "since_s")
 
     def __init__(self) -> None:
         self.commands: deque[c.Open | c.Attach | c.Write] = deque()
         self.since_s: float | None = None
-        self.patience_s = 0.0
+        self.retry_s = 0.0
 
 
 class Forwarder:
@@ -153,12 +153,12 @@ class Forwarder:
         self._has_clients = has_clients
         for client, pending in list(self._pending.items()):
             if pending.since_s is None:
-                pending.since_s, pending.patience_s = now_s, _RETRY * election_s
-            elif now_s - pending.since_s > self.settings.patience_s:
+                pending.since_s, pending.retry_s = now_s, _RETRY * election_s
+            elif now_s - pending.since_s > self.settings.request_timeout_s:
                 # S5 is not enough: a sole replica confirms news even while its disk hangs.
                 client.close("limits.patience_ms")
-            elif now_s - pending.since_s >= pending.patience_s:
-                pending.patience_s *= 2  # an overloaded leader must not get ever more copies
+            elif now_s - pending.since_s >= pending.retry_s:
+                pending.retry_s *= 2  # an overloaded leader must not get ever more copies
                 self._outbox += pending.commands
         oldest_s = now_s - _GIVE_UP * election_s
         self._rounds = {n: each for n, each in self._rounds.items() if each.sent_s > oldest_s}

@@ -19,7 +19,7 @@ class CellSettings:
         name, replicas: this node, and all nodes of the cell.
         bounds: in force while this node leads.
         election_s: the group's election timeout; waits for the leader are multiples of it.
-        patience_s: a connection is closed if the log takes none of its commands for so long.
+        request_timeout_s: a connection is closed if the log takes none of its commands for so long.
         clients_bytes_max: the memory for all connections; watches may take a part of it.
         password: what a connection must show as the user "default"; b"": none.
         super_password: of the user "super", whom no ACL restricts; b"": no such user.
@@ -34,7 +34,7 @@ class CellSettings:
     replicas: tuple[str, ...]
     bounds: Bounds = field(default_factory=Bounds)
     election_s: float = 0.15
-    patience_s: float = 5.0
+    request_timeout_s: float = 5.0
     timeout_ms_min: int = 2_000
     timeout_ms_max: int = 60_000
     watches_max: int = 100_000

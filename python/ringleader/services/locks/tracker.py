@@ -108,10 +108,10 @@ class SessionTracker:
         """Repeat a command ever more rarely.  Copies would clog a slow log, so that clients could
         not attach, and still more sessions would expire."""
         known, self._proposed_s = self._proposed_s, {}
-        patience_s = self.settings.election_s / 2
+        retry_s = self.settings.election_s / 2
         for command in due:
             first_s, last_s = known.get(key := c.encode(command), (now_s, now_s))
-            if key not in known or now_s - last_s > last_s - first_s + patience_s:
+            if key not in known or now_s - last_s > last_s - first_s + retry_s:
                 last_s = now_s
                 self.group.propose([command])
             self._proposed_s[key] = first_s, last_s

@@ -252,7 +252,7 @@ MUTANTS = {
         "S7", ClientConnection._start, "request.round > self._synced", "self._synced < 0"),
     "sync-does-nothing": Mutant(HISTORY, reads.needs_sync, "op == Op.SYNC or ", "", "network"),
     "write-waits-for-ever": Mutant(
-        "S8", Forwarder.poll, "> self.settings.patience_s", "> 1e9", "none", hang_the_disk),
+        "S8", Forwarder.poll, "> self.settings.request_timeout_s", "> 1e9", "none", hang_the_disk),
     "C1-restore-forgets-caches": Mutant("cache", CellStateMachine._load, "in session.caches", "in ()"),
     "C2-one-path-only": Mutant("cache", ClientConnection.invalidate, "in changes", "in changes[:1]"),
     "C2-old-confirmation-counts": Mutant("cache", Caches.is_over, ">= hold.zxid", "> 0"),

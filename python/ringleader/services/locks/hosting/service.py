@@ -171,7 +171,7 @@ class LockService:
             replicas=tuple(self.lock_membership.replicas),
             bounds=Bounds(*(getattr(locks, name) for name in Bounds.__struct_fields__)),
             election_s=self.config.election_ms / 1000,
-            patience_s=self.config.limits.patience_ms / 1000,
+            request_timeout_s=self.config.limits.patience_ms / 1000,
             timeout_ms_min=locks.timeout_ms_min,
             timeout_ms_max=locks.timeout_ms_max,
             watches_max=locks.watches_max,

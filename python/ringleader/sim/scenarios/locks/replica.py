@@ -151,7 +151,7 @@ class CellReplica:
             bounds=c.Bounds(cache_ms=oracle.mirror.cache_ms),
             election_s=cluster.election_us / 1e6,
             # Half of the runs wait long: a new connection would hide a command that was lost.
-            patience_s=(20 if cluster.seed % 4 < 2 else 2000) * oracle.unit_us / 1e6,
+            request_timeout_s=(20 if cluster.seed % 4 < 2 else 2000) * oracle.unit_us / 1e6,
             timeout_ms_min=1,
             level=lambda: CELL_CHECKPOINT_LEVEL - (oracle.clock.now_us < oracle.expiry.level_us),
             random=self.random.randbytes,
@@ -290,7 +290,7 @@ class Socket:
             return
         oracle, settings = self.replica.oracle, self.replica.cell.settings
         self._waited_us += TURN_US
-        write_s = settings.patience_s + oracle.mirror.cache_ms / 1000
+        write_s = settings.request_timeout_s + oracle.mirror.cache_ms / 1000
         most_s = (
             max(write_s, self.connection.timeout_ms / 1000) if self._owed[0] else CELL_HANDSHAKE_S
         )
