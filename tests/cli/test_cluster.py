@@ -507,7 +507,8 @@ def test_the_status_of_the_lock_service(tmp_path: Path) -> None:
 def test_reads_are_timed_in_each_datacenter(
     cluster: tuple[local.LocalCluster, Path],
 ) -> None:
-    from ringleader.cli.cluster.up import ReadProbes, _view
+    from ringleader.cli.cluster.read_probes import ReadProbes
+    from ringleader.cli.cluster.up import _view
 
     running, _ = cluster
 

@@ -13,9 +13,9 @@ import pytest
 from click.testing import Result
 
 from ringleader import HashRing
-from ringleader.cli.cluster import demo, demo_cluster
-from ringleader.cli.cluster.demo import file_paths
+from ringleader.cli.cluster import demo, demo_cluster, demo_placement
 from ringleader.cli.cluster.demo_clients import TimedWrite, Timeline
+from ringleader.cli.cluster.demo_placement import file_paths
 from ringleader.node import local
 
 Run = Callable[..., Result]
@@ -150,32 +150,32 @@ def test_movement_counts_what_moved() -> None:
     after.add_node("a")
     keys = [f"key {i}" for i in range(5000)]
     expected = sum(before[key] != after[key] for key in keys)
-    moved = demo.movement(before, after, "a", keys)
-    assert moved == demo.Moved(expected, 0, pytest.approx(5000 / 3))
+    moved = demo_placement.movement(before, after, "a", keys)
+    assert moved == demo_placement.Moved(expected, 0, pytest.approx(5000 / 3))
     # A ring of another seed moves keys between the old nodes as well.
     other = HashRing(["a", "b", "d"], seed=1)
-    assert demo.movement(before, other, "a", keys).between_old == sum(
+    assert demo_placement.movement(before, other, "a", keys).between_old == sum(
         before[key] != other[key] and other[key] != "a" for key in keys
     )
 
 
 def test_the_rivals_are_rings() -> None:
     """They find what their own definition says, so that what is timed is real work."""
-    ring = demo.demo_ring()
+    ring = demo_placement.demo_ring()
     keys = np.arange(100_000, dtype=np.uint64)
     out = np.empty(len(keys), np.uint32)
-    demo.NumpyRing(ring).lookup(keys, out)
+    demo_placement.NumpyRing(ring).lookup(keys, out)
     tokens, owners = ring.tokens.tolist(), ring.token_owners.tolist()
-    hashes = demo.splitmix64(keys).tolist()
+    hashes = demo_placement.splitmix64(keys).tolist()
     # Reference values of splitmix64 seeded with 0: its first output is the finalizer of 0.
     assert hashes[0] == 0xE220A8397B1DCDAF
     for at in range(0, len(keys), 997):
         first = next((i for i, token in enumerate(tokens) if token >= hashes[at]), 0)
         assert out[at] == owners[first]
-    python = demo.PythonRing(ring.names, ring.vnodes)
+    python = demo_placement.PythonRing(ring.names, ring.vnodes)
     counts = dict.fromkeys(ring.names, 0)
     for at in range(5000):
         counts[python[b"%d" % at]] += 1
     assert min(counts.values()) > 200
-    moved = demo.modulo_movement(12, 13, keys) / len(keys)
+    moved = demo_placement.modulo_movement(12, 13, keys) / len(keys)
     assert moved == pytest.approx(12 / 13, abs=0.01)

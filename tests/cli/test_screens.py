@@ -108,7 +108,11 @@ def test_every_command_has_a_bar_at_hand() -> None:
     def has_bar(command: click.Command) -> bool:
         assert command.callback is not None
         file = Path(inspect.getfile(inspect.unwrap(command.callback)))
-        shared = {"cluster.py": "admin_client.py", "fork.py": "backup.py"}
+        shared = {
+            "cluster.py": "admin_client.py",
+            "demo.py": "demo_placement.py",
+            "fork.py": "backup.py",
+        }
         file = file.with_name(shared.get(file.name, file.name))
         names = ast.walk(ast.parse(file.read_text("utf-8")))
         return any(isinstance(name, ast.Name) and name.id == "working" for name in names)

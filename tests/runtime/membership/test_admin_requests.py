@@ -25,7 +25,7 @@ from ringleader.runtime.membership.map.cluster_map import (
     ReplicaDescriptor,
 )
 from ringleader.runtime.membership.map.machine import MapMachine
-from ringleader.runtime.membership.planner import goal, jobs
+from ringleader.runtime.membership.planner import goal, jobs, move_order
 from ringleader.runtime.membership.planner import requests as ask
 from ringleader.runtime.membership.planner.decide import INVITATION_MS, AdminRequestRefused, decide
 from ringleader.runtime.membership.planner.goal import Observations, finish
@@ -80,7 +80,7 @@ class Cluster:
 
     def begin(self):
         self.commit(finish(reconcile(self.map, self.observed)))
-        for number, source, target in goal.next_moves(self.map, self.observed):
+        for number, source, target in move_order.next_moves(self.map, self.observed):
             assert target not in self.down
             self.commit(self.map.with_new_move(number, source, target, self.now))
         for side in ("source", "target"):
@@ -137,7 +137,7 @@ def test_three_to_six_to_the_other_three_never_crowds_a_zone():
     for _ in range(20):
         cluster.step()
         assert not any(
-            goal.shared_zone_pairs(cluster.map, shard.nodes) for shard in cluster.map.shards
+            move_order.shared_zone_pairs(cluster.map, shard.nodes) for shard in cluster.map.shards
         )
     assert sorted(cluster.map.removed) == ["n1", "n2", "n3"]
     assert not jobs.running(cluster.map)
@@ -383,5 +383,5 @@ def test_leaders_can_be_set_again_after_a_cancel():
 def test_a_shard_that_shrinks_drops_its_dead_replica_first_even_if_zones_suffer():
     cluster = Cluster(zones="aab", shards=1)
     map = cluster.map.with_groups(replace(cluster.map.groups[0], goal=("n1",)))
-    assert goal.next_moves(map, Observations(1)) == [(0, "n2", "")]
-    assert goal.next_moves(map, Observations(1, {"n3": HOUR})) == [(0, "n3", "")]
+    assert move_order.next_moves(map, Observations(1)) == [(0, "n2", "")]
+    assert move_order.next_moves(map, Observations(1, {"n3": HOUR})) == [(0, "n3", "")]

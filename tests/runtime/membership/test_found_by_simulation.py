@@ -13,7 +13,7 @@ from ringleader.runtime.membership.map.cluster_map import (
     NodeDescriptor,
     ReplicaDescriptor,
 )
-from ringleader.runtime.membership.planner import goal, requests
+from ringleader.runtime.membership.planner import move_order, requests
 from ringleader.sim.scenarios.cluster.checker import crowding
 
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
@@ -57,7 +57,7 @@ def test_the_way_to_a_goal_crowds_no_zone_to_even_out_datacenters():
     group = GroupDescriptor(
         MAP_GROUP, tuple(ReplicaDescriptor(name) for name in "13524"), goal=tuple("13567")
     )
-    assert goal.remaining_moves(map, group) == [("4", "7"), ("2", "6")]
+    assert move_order.remaining_moves(map, group) == [("4", "7"), ("2", "6")]
 
 
 def test_no_way_to_any_goal_crowds_a_zone():
@@ -69,7 +69,7 @@ def test_no_way_to_any_goal_crowds_a_zone():
         map = EMPTY.with_nodes(*nodes)
         now, due = (random.sample(sorted(map.nodes), random.randint(1, 5)) for _ in range(2))
         group = GroupDescriptor(0, tuple(ReplicaDescriptor(name) for name in now), goal=tuple(due))
-        for source, target in goal.remaining_moves(map, group):
+        for source, target in move_order.remaining_moves(map, group):
             most = max(crowding(map, now), crowding(map, due))
             now = [name for name in (*now, target) if name not in ("", source)]
             assert crowding(map, now) <= most

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from rich.console import Console, RenderableType
 
     from ringleader.cli.cluster.first_start import StartAttempt
-    from ringleader.cli.cluster.resp import RespConnection
+    from ringleader.cli.cluster.read_probes import ReadProbes
     from ringleader.node.local import LocalCluster
     from ringleader.runtime.config.cluster import ClusterConfig
 
@@ -36,9 +36,6 @@ START_SECONDS = 60.0
 REFRESH_SECONDS = 1.0
 #: The most lines that are shown of a node's log, or of the reasons why a cluster is not ready.
 LINES_MAX = 6
-#: Keys that are read to measure latency, and never written.  They are in different shards.
-PROBES = tuple(f"ringleader:probe:{number}".encode() for number in range(5))
-PROBE_SECONDS = 3.0
 
 
 class _Names(click.ParamType[tuple[str, ...]]):
@@ -256,6 +253,7 @@ async def _watch(
     from rich.live import Live
 
     from ringleader.cli.cluster.finding import current_config
+    from ringleader.cli.cluster.read_probes import ReadProbes
     from ringleader.runtime.monitor.collect import collect_status, is_serving
 
     told: set[str] = set()
@@ -380,83 +378,3 @@ def _ms(value: float | None) -> str:
     if value is None:
         return "-"
     return f"{value:.2f} ms" if value < 10 else f"{value:.0f} ms"
-
-
-class ReadProbes:
-    """Measures the latency of reads through a node in each datacenter.
-
-    Attributes:
-        times: by datacenter, the median latency in ms of READONLY and of linearizable reads; None
-            if there was no answer.
-    """
-
-    def __init__(self, config: ClusterConfig) -> None:
-        from ringleader.cli.cluster.resp import tls
-
-        self.config = config
-        self._tls = tls(config.tls.ca if config.tls.clients else None)
-        self._open: dict[tuple[str, bool], RespConnection] = {}
-        self.times: dict[str, tuple[float | None, float | None]] = {}
-
-    async def run(self) -> None:
-        """Measure once, all datacenters at the same time."""
-        dcs = self.config.dcs
-        found = await asyncio.gather(*(self._of(dc) for dc in dcs))
-        self.times = dict(zip(dcs, found, strict=True))
-
-    async def _of(self, dc: str) -> tuple[float | None, float | None]:
-        stale, strong = await asyncio.gather(self._measured(dc, True), self._measured(dc, False))
-        return stale, strong
-
-    async def _measured(self, dc: str, stale: bool) -> float | None:
-        from ringleader.cli.cluster.resp import RespConnection, RespError
-
-        connection = self._open.pop((dc, stale), None)
-        try:
-            async with asyncio.timeout(PROBE_SECONDS):
-                if connection is None:
-                    connection = await self._connected(dc, stale)
-                times = []
-                for key in PROBES:
-                    begun = time.perf_counter()
-                    await connection.call(b"GET", key)
-                    times.append((time.perf_counter() - begun) * 1e3)
-        except (OSError, RespError):
-            if connection is not None:
-                connection.close()
-            return None
-        except BaseException:
-            if connection is not None:
-                connection.close()
-            raise
-        assert isinstance(connection, RespConnection)
-        self._open[dc, stale] = connection
-        return median(times)
-
-    async def _connected(self, dc: str, stale: bool) -> RespConnection:
-        from ringleader.cli.cluster.resp import RespConnection
-
-        last: OSError = OSError("no node")
-        for node in self.config.nodes:
-            if node.dc == dc:
-                try:
-                    made = await RespConnection.open(
-                        node.host,
-                        node.port,
-                        password=self.config.password,
-                        tls=self._tls,
-                    )
-                except OSError as error:
-                    last = error
-                    continue
-                if stale:
-                    await made.call(b"READONLY")
-                return made
-        raise last
-
-    async def close(self) -> None:
-        """Close the connections."""
-        for connection in self._open.values():
-            connection.close()
-        self._open.clear()
-        await asyncio.sleep(0)

@@ -24,7 +24,7 @@ from ringleader.runtime.membership.moves.liveness import NodeLiveness
 from ringleader.runtime.membership.moves.local_replicas import placed
 from ringleader.runtime.membership.moves.messages import NodeReport
 from ringleader.runtime.membership.moves.progress import STUCK_S, MoveProgress, TrackedMove
-from ringleader.runtime.membership.planner import goal, jobs
+from ringleader.runtime.membership.planner import goal, jobs, move_order
 from ringleader.runtime.membership.planner.balance import yield_point
 from ringleader.runtime.membership.planner.capacity import ProjectedUsage, current_usage
 from ringleader.runtime.membership.planner.forecast import seconds_after_copy
@@ -261,7 +261,7 @@ class _Tally:
             self.held.update(group.nodes)
             self.wanted.update(goal.planned_nodes(group))
         self.debts.update(debt.node for debt in group.pending_deletes)
-        left = goal.remaining_moves(self.map, group)
+        left = move_order.remaining_moves(self.map, group)
         self.moves_left[group.job] += len(left)
         self.bytes_left[group.job] += sum(size for _, target in left if target)
         if group.move:

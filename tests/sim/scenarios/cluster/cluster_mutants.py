@@ -24,7 +24,7 @@ from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap,
 from ringleader.runtime.membership.moves import leader, steps
 from ringleader.runtime.membership.moves.leader import MoveExecutor
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
-from ringleader.runtime.membership.planner import admin_key, goal, reconcile
+from ringleader.runtime.membership.planner import admin_key, goal, move_order, reconcile
 from ringleader.runtime.membership.planner.requests import Cancel, Split
 from ringleader.runtime.monitor import verdict
 from ringleader.sim.runner import Settings, run
@@ -162,7 +162,7 @@ MUTANTS = {
     "routed-before-the-swap": Mutant(
         "3", steps.next_step, "NextStep(MoveStep.CATCH_UP,", "NextStep(MoveStep.ROUTE,"),
     "undo-leaves-the-learner": Mutant("3", steps._undo, "if coming and", "if False and"),
-    "no-limit-on-moves": Mutant("3", goal.next_moves, "map.policy.moves", "64"),
+    "no-limit-on-moves": Mutant("3", move_order.next_moves, "map.policy.moves", "64"),
     "delete-without-asking": Mutant(
         "4", LocalReplicas.send_notices, "self._tell(RemovalQuery(number, held.replica_id))",
         "self.remove(RemovalConfirmed(number, held.replica_id))"),

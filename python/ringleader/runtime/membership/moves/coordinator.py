@@ -41,7 +41,7 @@ from ringleader.runtime.membership.moves.messages import (
     WriteOff,
 )
 from ringleader.runtime.membership.moves.progress import STUCK_S, MoveProgress
-from ringleader.runtime.membership.planner import admin_key, goal, reconcile
+from ringleader.runtime.membership.planner import admin_key, goal, move_order, reconcile
 from ringleader.runtime.membership.planner.balance import yield_point
 from ringleader.runtime.membership.planner.capacity import ProjectedUsage, current_usage
 
@@ -195,7 +195,7 @@ class Coordinator:
             free = map.with_groups(*(replace(group, goal=()) for group in waiting))
             load = yield from current_usage(observed.capacity, map)
             yield from self._log_lack_of_room(map, load)
-            map = self._begun(map, goal.next_moves(free, observed, load))
+            map = self._begun(map, move_order.next_moves(free, observed, load))
         return map
 
     def _note_pending_deletes(self, map: ClusterMap, now_s: float) -> None:

@@ -34,6 +34,7 @@ from ringleader.runtime.membership.planner import (
     capacity_check,
     goal,
     jobs,
+    move_order,
     requests,
     validate,
 )
@@ -333,7 +334,9 @@ class _Draft:
             before = goal.planned_nodes(group)
             goals[number] = after = tuple(new.name if n == old.name else n for n in before)
             twice = after.count(new.name) > 1
-            if twice or goal.shared_zone_pairs(map, after) > goal.shared_zone_pairs(map, before):
+            if twice or move_order.shared_zone_pairs(map, after) > move_order.shared_zone_pairs(
+                map, before
+            ):
                 if number < MAP_GROUP:
                     who = new.name if twice else f"the zone of {new.name}"
                     raise AdminRequestRefused(f"{who} holds {title(number)} already: {instead}")

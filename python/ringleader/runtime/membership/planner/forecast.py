@@ -9,7 +9,7 @@ from typing import Final
 
 from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, GroupDescriptor
-from ringleader.runtime.membership.planner import goal
+from ringleader.runtime.membership.planner import goal, move_order
 from ringleader.runtime.membership.planner.balance import yield_point
 from ringleader.runtime.membership.planner.goal import Observations
 from ringleader.runtime.membership.planner.requests import ChangePlan, FaultTolerance, PlannedMove
@@ -35,7 +35,7 @@ def forecast(old: ClusterMap, new: ClusterMap, observed: Observations) -> Steps[
     sent: Counter[str] = Counter()
     turns: Counter[tuple[str, str]] = Counter()
     for at, (number, group) in enumerate(sorted(new.groups.items())):
-        pairs = goal.remaining_moves(new, group)
+        pairs = move_order.remaining_moves(new, group)
         longest = max(longest, len(pairs))
         for source, target in pairs:
             size = observed.sizes.get(number, 0) if target else 0

@@ -25,7 +25,6 @@ from ringleader.runtime.membership.planner.balance import finish as finish
 from ringleader.runtime.membership.planner.balance import ordered, placed, yield_point
 from ringleader.runtime.membership.planner.capacity import (
     Capacity,
-    ProjectedUsage,
     current_usage,
     projected_usage,
 )
@@ -34,8 +33,6 @@ from ringleader.runtime.membership.planner.capacity import (
 TARGET_TIMEOUT_MS: Final = 60_000
 #: Voters of the map group, and of the cell unless the policy says otherwise.
 SERVICE_REPLICAS: Final = 5
-#: Bounds the work of one turn.  Further moves begin in the next.
-MOVES_BEGUN_MAX: Final = 32
 
 #: The nodes that should hold each group, preferred leaders first.
 Goals = dict[int, tuple[str, ...]]
@@ -108,7 +105,9 @@ def nodes_after_move(group: GroupDescriptor) -> tuple[str, ...]:
     move = group.move
     if move is None or move.undo:
         return group.nodes
-    return _after(group.nodes, *(each.node if each else "" for each in (move.source, move.target)))
+    return with_swap(
+        group.nodes, *(each.node if each else "" for each in (move.source, move.target))
+    )
 
 
 def planned_nodes(group: GroupDescriptor) -> tuple[str, ...]:
@@ -116,12 +115,9 @@ def planned_nodes(group: GroupDescriptor) -> tuple[str, ...]:
     return group.goal or nodes_after_move(group)
 
 
-def _after(nodes: Sequence[str], source: str, target: str) -> tuple[str, ...]:
+def with_swap(nodes: Sequence[str], source: str, target: str) -> tuple[str, ...]:
     swapped = [target if name == source else name for name in (*nodes, "")]
     return tuple([name for name in swapped if name])
-
-
-# --- goals --------------------------------------------------------------------------------------
 
 
 def balanced_goals(map: ClusterMap, observed: Observations) -> Steps[Goals]:
@@ -239,7 +235,7 @@ def with_replacements(map: ClusterMap, goals: Goals, observed: Observations) -> 
                 rest = [map.nodes[other] for other in found[number] if other != name]
                 receiver = _best_replacement(able or room, rest, group.nodes, load, observed)
                 planned.add(number, receiver)
-                found[number] = _after(found[number], name, receiver)
+                found[number] = with_swap(found[number], name, receiver)
                 load[receiver] += number < MAP_GROUP
         yield from yield_point(at)
     return found
@@ -276,111 +272,3 @@ def with_goal(group: GroupDescriptor, goal: tuple[str, ...], job: int) -> GroupD
         replicas, goal = tuple(sorted(replicas, key=lambda each: goal.index(each.node))), ()
     job = job if goal or move else 0
     return replace(group, replicas=replicas, goal=goal, job=job, move=move)
-
-
-# --- moves --------------------------------------------------------------------------------------
-
-
-def shared_zone_pairs(map: ClusterMap, names: Iterable[str]) -> int:
-    """The pairs of these nodes that share a zone."""
-    zones = [(map.nodes[name].dc, map.nodes[name].zone) for name in names]
-    return sum(zones.count(zone) - 1 for zone in zones) // 2
-
-
-def _candidate_moves(
-    map: ClusterMap, nodes: Sequence[str], goal: Sequence[str], observed: Observations | None = None
-) -> list[tuple[str, str]]:
-    """The (source, target) that may come next: those that keep the group spread best.
-
-    With `observed`, a group that only shrinks chooses among the moves that leave it a majority.
-    """
-    sources = [name for name in nodes if name not in goal] or [""]
-    targets = [name for name in goal if name not in nodes] or [""]
-    if len(nodes) == 2 and (gone := [name for name in sources if name and map.nodes[name].is_gone]):
-        sources = gone  # with it, no other pair would have a majority
-        targets += [""] * (len(goal) < 2 and all(targets))
-    pairs = [(source, target) for source in sources for target in targets if source or target]
-    if observed and not any(targets):
-        pairs = [pair for pair in pairs if observed.has_majority(_after(nodes, *pair))]
-    if len(pairs) < 2:
-        return pairs
-
-    def doubles(names: Sequence[str]) -> int:
-        return len(names) - len({(map.nodes[name].dc, map.nodes[name].zone) for name in names})
-
-    def cost(source: str, target: str) -> tuple[bool, int, int]:
-        after = _after(nodes, source, target)
-        dcs = [map.nodes[name].dc for name in after]
-        surplus = sum(max(0, dcs.count(dc) - due.count(dc)) for dc in set(dcs))
-        return doubles(after) > most, surplus, shared_zone_pairs(map, after)
-
-    # Some move always keeps within this bound, but maybe not one that evens out the datacenters.
-    most = max(doubles(nodes), doubles(goal))
-    due = [map.nodes[name].dc for name in goal]
-    costs = [cost(*pair) for pair in pairs]
-    least = min(costs)
-    return [pair for pair, each in zip(pairs, costs, strict=True) if each == least]
-
-
-def remaining_moves(map: ClusterMap, group: GroupDescriptor) -> list[tuple[str, str]]:
-    """The (source, target) of a group's moves that are not routed yet, the one under way first."""
-    found = []
-    if (move := group.move) and not move.undo:
-        source, target = (each.node if each else "" for each in (move.source, move.target))
-        found.append((source, target))
-    nodes = nodes_after_move(group) if group.goal else ()
-    while group.goal and (pairs := _candidate_moves(map, nodes, group.goal)):
-        found.append(pairs[0])
-        nodes = _after(nodes, *pairs[0])
-    return found
-
-
-def next_moves(
-    map: ClusterMap, observed: Observations, load: ProjectedUsage | None = None
-) -> list[tuple[int, str, str]]:
-    """The (group, source, target) of the moves to begin now, within the policy's limit.
-
-    Groups that are a voter short come first, then those on leaving nodes.  With a `load`, a move
-    waits while its target has no room, and the moves that begin are added to it.
-    """
-    if map.policy.paused:
-        return []
-    most, splitting = map.policy.moves, map.splitting
-    giving = Counter(move.source.node for _, move in map.moves() if move.source)
-    taking = Counter(move.target.node for _, move in map.moves() if move.target)
-    down, leaving = set(observed.down), map.leaving
-    no_source = {name for name in giving if giving[name] >= most}
-    no_target = {name for name in taking if taking[name] >= most} | down
-    waiting = sorted(
-        (down.isdisjoint(nodes := group.nodes), leaving.isdisjoint(nodes), number, nodes)
-        for number, group in map.groups.items()
-        if group.goal and not group.move and number not in splitting
-    )
-    found = []
-    for *_, number, nodes in waiting:
-        group = map.groups[number]
-        if (targets := set(group.goal).difference(nodes)) and targets <= no_target:
-            continue
-        if (sources := set(nodes).difference(group.goal)) and sources <= no_source:
-            continue
-        pairs = [
-            (source, target)
-            for source, target in _candidate_moves(map, nodes, group.goal, observed)
-            if source not in no_source
-            and target not in no_target
-            and all(former.node != target for former in group.pending_deletes)
-            and observed.has_majority(_after(nodes, source, target))
-            and not (load and load.obstacle(number, target))
-        ]
-        if pairs and has_quorum(map, nodes, observed):
-            source, target = min(pairs, key=lambda pair: pair[0] not in down)
-            found.append((number, source, target))
-            if load:
-                load.add(number, target)
-            for name, busy, full in ((source, giving, no_source), (target, taking, no_target)):
-                busy[name] += 1
-                if name and busy[name] >= most:
-                    full.add(name)
-            if len(found) == MOVES_BEGUN_MAX:
-                break
-    return found

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.membership.map.cluster_map import AdminJob, ClusterMap, GroupDescriptor
-from ringleader.runtime.membership.planner import goal
+from ringleader.runtime.membership.planner import goal, move_order
 from ringleader.runtime.membership.planner.balance import yield_point
 from ringleader.runtime.membership.planner.goal import Goals, Observations
 
@@ -60,7 +60,7 @@ def assign_goals(
     size: Counter[int] = Counter()
     for at, changed in enumerate(groups):
         for sign, group in ((-1, map.groups[changed.number]), (1, changed)):
-            for _, target in goal.remaining_moves(map, group):
+            for _, target in move_order.remaining_moves(map, group):
                 moves[group.job] += sign
                 size[group.job] += sign * bool(target) * observed.sizes.get(group.number, 0)
         yield from yield_point(at, 8)

@@ -1,0 +1,87 @@
+"""Measures the read latencies that `ringleader up` shows for each datacenter."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from statistics import median
+
+from ringleader.cli.cluster.resp import RespConnection, RespError, tls
+from ringleader.runtime.config.cluster import ClusterConfig
+
+#: Keys that are read to measure latency, and never written.  They are in different shards.
+PROBES = tuple(f"ringleader:probe:{number}".encode() for number in range(5))
+PROBE_SECONDS = 3.0
+
+
+class ReadProbes:
+    """Measures the latency of reads through a node in each datacenter.
+
+    Attributes:
+        times: by datacenter, the median latency in ms of READONLY and of linearizable reads; None
+            if there was no answer.
+    """
+
+    def __init__(self, config: ClusterConfig) -> None:
+        self.config = config
+        self._tls = tls(config.tls.ca if config.tls.clients else None)
+        self._open: dict[tuple[str, bool], RespConnection] = {}
+        self.times: dict[str, tuple[float | None, float | None]] = {}
+
+    async def run(self) -> None:
+        """Measure once, all datacenters at the same time."""
+        dcs = self.config.dcs
+        found = await asyncio.gather(*(self._of(dc) for dc in dcs))
+        self.times = dict(zip(dcs, found, strict=True))
+
+    async def _of(self, dc: str) -> tuple[float | None, float | None]:
+        stale, strong = await asyncio.gather(self._measured(dc, True), self._measured(dc, False))
+        return stale, strong
+
+    async def _measured(self, dc: str, stale: bool) -> float | None:
+        connection = self._open.pop((dc, stale), None)
+        try:
+            async with asyncio.timeout(PROBE_SECONDS):
+                if connection is None:
+                    connection = await self._connected(dc, stale)
+                times = []
+                for key in PROBES:
+                    begun = time.perf_counter()
+                    await connection.call(b"GET", key)
+                    times.append((time.perf_counter() - begun) * 1e3)
+        except (OSError, RespError):
+            if connection is not None:
+                connection.close()
+            return None
+        except BaseException:
+            if connection is not None:
+                connection.close()
+            raise
+        self._open[dc, stale] = connection
+        return median(times)
+
+    async def _connected(self, dc: str, stale: bool) -> RespConnection:
+        last: OSError = OSError("no node")
+        for node in self.config.nodes:
+            if node.dc == dc:
+                try:
+                    made = await RespConnection.open(
+                        node.host,
+                        node.port,
+                        password=self.config.password,
+                        tls=self._tls,
+                    )
+                except OSError as error:
+                    last = error
+                    continue
+                if stale:
+                    await made.call(b"READONLY")
+                return made
+        raise last
+
+    async def close(self) -> None:
+        """Close the connections."""
+        for connection in self._open.values():
+            connection.close()
+        self._open.clear()
+        await asyncio.sleep(0)
