@@ -125,13 +125,7 @@ OUTSIDE: dict[str, set[str]] = {
 }
 #: Modules that import each other, if only in functions or for type checkers.  None may be added.
 CYCLES: list[tuple[str, str]] = [
-    (
-        "services.store.redis",
-        "commands.cluster commands.connection dispatch commands.keyspace commands.scripts "
-        "commands.server state session commands.transactions",
-    ),
     ("placement", "bounded located movement plan points"),
-    ("sim.scenarios.store", "clients watched"),
 ]
 #: Whoever may look into a core or a driver: they are its users, or its tests.
 KNOW_CORES = (
@@ -151,7 +145,6 @@ LONG: dict[str, int] = {
     "python/ringleader/consensus/quorum.py": 812,
     "python/ringleader/consensus/raft/core.py": 1301,
     "python/ringleader/consensus/raft/groups.py": 1093,
-    "python/ringleader/services/store/redis/server.py": 817,
     "python/ringleader/placement/partitions.py": 902,
     "pyx/log.pyx": 1337,
 }

@@ -123,7 +123,7 @@ def info(
     }
 
 
-def clients(state: ServerState) -> dict[str, Any]:
+def clients(state: ServerState[Any]) -> dict[str, Any]:
     """The counters of clients, for the node's status."""
     return {
         "connected": len(state.sessions),

@@ -22,6 +22,7 @@ from ringleader.runtime.groups.router import UNCERTAIN, Router
 from ringleader.runtime.groups.routing import PENDING, Origin
 from ringleader.runtime.peers.codec import PeerResponse
 from ringleader.services.store.machine import internal
+from ringleader.services.store.redis.commands.table import TABLE
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.state import ServerState
 
@@ -944,7 +945,7 @@ def test_waits_of_clients_that_have_gone_are_dropped(group: NodeGroup) -> None:
 
 def test_a_session_that_is_closed_waits_for_nothing(group: NodeGroup) -> None:
     cluster: Any = group["a"]
-    session = RedisSession(ServerState(group["a"].router, cluster), lambda session: None)
+    session = RedisSession(ServerState(group["a"].router, cluster, TABLE), lambda session: None)
     session.receive(b"SET k v\r\n")
     group.settle()
     session.drain()

@@ -16,6 +16,7 @@ from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.config.slots import SLOTS, slot_of
 from ringleader.services.store.machine import split_entries
 from ringleader.services.store.redis import cursors
+from ringleader.services.store.redis.commands.table import TABLE
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.state import ServerState
 
@@ -29,7 +30,9 @@ class Client:
     def __init__(self, group: NodeGroup, name: str) -> None:
         cluster: Any = SimpleNamespace(name=name, level=SimpleNamespace(active=4))
         self.group = group
-        self.session = RedisSession(ServerState(group[name].router, cluster), lambda session: None)
+        self.session = RedisSession(
+            ServerState(group[name].router, cluster, TABLE), lambda session: None
+        )
 
     def send(self, *lines: str) -> None:
         for words in map(str.split, lines):

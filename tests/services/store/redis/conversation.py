@@ -8,6 +8,7 @@ import hiredis
 from services.store.redis.fake_router import FakeRouter
 from support.resp import encoded
 
+from ringleader.services.store.redis.commands.table import TABLE
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.state import ServerState
 
@@ -34,8 +35,8 @@ class Talk:
         self.router = router if router is not None else FakeRouter()
         self.woken: list[RedisSession] = []
         state = settings.pop("state", None)
-        self.state: ServerState = (
-            state if state is not None else ServerState(self.router, self.router, **settings)
+        self.state: ServerState[RedisSession] = (
+            state if state is not None else ServerState(self.router, self.router, TABLE, **settings)
         )
         self.session = RedisSession(self.state, self.woken.append, "10.0.0.1:1000", "10.0.0.9:6379")
         self.state.sessions[self.session.id] = self.session

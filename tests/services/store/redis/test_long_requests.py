@@ -20,6 +20,7 @@ from ringleader.runtime.base import replies
 from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.base.streams import ListingStream, bytes_of
 from ringleader.runtime.datadir.level import Level
+from ringleader.services.store.redis.commands.table import TABLE
 from ringleader.services.store.redis.server import ClientSettings, RedisConnection, RedisServer
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.state import ServerState
@@ -43,7 +44,7 @@ class Client:
     def __init__(self, group: NodeGroup, name: str, **settings: Any) -> None:
         self.group = group
         node = SimpleNamespace(name=name, level=Level(3))
-        state = ServerState(group[name].router, node, **settings)
+        state = ServerState(group[name].router, node, TABLE, **settings)
         self.session = RedisSession(state, lambda session: None)
         self.writes: list[bytes] = []
 

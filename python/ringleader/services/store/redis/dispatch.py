@@ -7,19 +7,26 @@ be split or translated first (MGET over several shards, EXEC).
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, final
+from typing import Any, Final, Generic, NamedTuple, Protocol, TypeAlias, TypeVar, final
 
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
 from ringleader.runtime.groups.routing import Gather, ReplyWaiter
 from ringleader.services.store.machine.commands import COMMANDS, DataCommand
 from ringleader.services.store.redis.requests import Oversized
 
-if TYPE_CHECKING:
-    from ringleader.services.store.redis.session import RedisSession
+#: The type of the session on which commands run. `RedisSession` imports this module.
+S = TypeVar("S")
+Run: TypeAlias = Callable[[S, list[bytes], ReplyWaiter], Reply]
+Translate: TypeAlias = Callable[[list[bytes], int], tuple[DataCommand, list[bytes]]]
 
-Run: TypeAlias = "Callable[[RedisSession, list[bytes], ReplyWaiter], Reply]"
-Translate: TypeAlias = "Callable[[list[bytes], int], tuple[DataCommand, list[bytes]]]"
-Planner: TypeAlias = "Callable[[RedisSession, list[bytes]], FanOut | None]"
+
+class ShardExecutor(Protocol):
+    """The part of a `RedisSession` that sends data commands to shards."""
+
+    def execute(
+        self, command: DataCommand, args: list[bytes], shard: int, waiter: ReplyWaiter, among: int
+    ) -> Reply:
+        """Execute a data command on a shard, and return the reply or PENDING."""
 
 
 class FanOut(NamedTuple):
@@ -32,7 +39,7 @@ class FanOut(NamedTuple):
 
     def run(
         self,
-        session: RedisSession,
+        session: ShardExecutor,
         waiter: ReplyWaiter,
         known: tuple[int, Reply] = (-1, None),
         among: int = 0,
@@ -50,7 +57,7 @@ class FanOut(NamedTuple):
 
 
 @final
-class LocalCommand:
+class LocalCommand(Generic[S]):
     """A command that a session answers.
 
     Attributes:
@@ -87,11 +94,11 @@ class LocalCommand:
         self,
         name: str,
         arity: int,
-        run: Run,
+        run: Run[S],
         flags: str = "",
         command: DataCommand | None = None,
         translate: Translate | None = None,
-        plan: Planner | None = None,
+        plan: Callable[[S, list[bytes]], FanOut | None] | None = None,
     ) -> None:
         kinds = set(flags.split())
         self.name = name.encode()
@@ -133,7 +140,7 @@ class LocalCommand:
 
 #: (The data command or None; the number of arguments for the single-key fast path, or -1; the
 #: `LocalCommand` for all other cases, or None to route by the keys.)
-Entry: TypeAlias = tuple[Any, int, LocalCommand | None]
+Entry: TypeAlias = tuple[Any, int, LocalCommand[Any] | None]
 
 
 def wrong_arity(name: bytes) -> CommandError:
@@ -162,7 +169,7 @@ def unknown_subcommand(args: list[bytes]) -> CommandError:
     return CommandError(f"ERR unknown subcommand '{given}'. Try {name} HELP.")
 
 
-def build_table(local_commands: Iterable[LocalCommand]) -> dict[bytes, Entry]:
+def build_table(local_commands: Iterable[LocalCommand[Any]]) -> dict[bytes, Entry]:
     """All commands by their names, in upper and in lower case."""
     table: dict[bytes, Entry] = {}
     for command in COMMANDS.values():
@@ -179,7 +186,7 @@ def build_table(local_commands: Iterable[LocalCommand]) -> dict[bytes, Entry]:
     return table
 
 
-class Subcommands:
+class Subcommands(Generic[S]):
     """A command such as CLIENT or CLUSTER, whose second argument names a subcommand.
 
     Args:
@@ -188,7 +195,9 @@ class Subcommands:
         lines: the text of HELP.
     """
 
-    def __init__(self, name: str, table: dict[str, tuple[int, Run]], lines: Iterable[str]) -> None:
+    def __init__(
+        self, name: str, table: dict[str, tuple[int, Run[S]]], lines: Iterable[str]
+    ) -> None:
         self.name = name
         self.table: Final = {key.encode(): value for key, value in table.items()}
         self._help = [
@@ -198,7 +207,7 @@ class Subcommands:
             "    Print this help.",
         ]
 
-    def run(self, session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    def run(self, session: S, args: list[bytes], waiter: ReplyWaiter) -> Reply:
         """Run the subcommand that the second argument names.
 
         Raises:

@@ -26,7 +26,7 @@ import contextlib
 import ssl
 import traceback
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Final, Protocol, cast, final
 
@@ -47,12 +47,12 @@ from ringleader.limits import (
     CLIENT_UNANSWERED_MAX,
     CLIENT_UNAUTHENTICATED_MAX,
     CLIENTS_BYTES_MAX,
-    CLIENTS_CHECKED_PER_TURN,
     CLIENTS_MAX,
-    CLIENTS_OVER_LIMIT_CHECK_SECONDS,
 )
 from ringleader.runtime.groups.routing import ClusterInfo, CommandRouter
 from ringleader.runtime.net.listener import TlsListener, is_local_connection, keep_alive
+from ringleader.services.store.redis.commands.table import TABLE
+from ringleader.services.store.redis.memory_limiter import ClientMemoryLimiter, pop_for_turn
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.state import ServerState
@@ -315,7 +315,7 @@ class RedisConnection(asyncio.Protocol):
             return 0
         return self.session.waiting_bytes + self._transport.get_write_buffer_size()
 
-    def crowd_out(self) -> None:
+    def evict_for_memory(self) -> None:
         """Close this client: all together use too much memory, and it is among the largest."""
         session = self.session
         if session is not None:
@@ -444,118 +444,6 @@ class _PreAuthReader(asyncio.BufferedProtocol):
 
 
 @final
-class ClientMemoryLimiter:
-    """Bounds the memory that a server holds for all its clients.
-
-    *Working* bytes are freed when commands are answered.  So above the limit, clients that hold
-    more than their share are paused.  *Waiting* bytes depend on the client: incomplete commands and
-    transactions, and unread replies.  If these then exceed half of the limit, the clients with the
-    most are closed, as with Redis's maxmemory-clients.  CLIENT NO-EVICT ON puts a client last.  The
-    commands of a closed client count for `command_timeout_s`.
-    """
-
-    def __init__(self, server: RedisServer) -> None:
-        self._server = server
-        self._limit_bytes = server.settings.clients_bytes_max
-        #: Total traffic at the last check.
-        self._seen_bytes = 0
-        self._is_crowded = False
-        self._timer: asyncio.TimerHandle | None = None
-        #: Connections still to be checked; None: no check is in progress.
-        self._rest: deque[RedisConnection] | None = None
-        #: Clients that hold memory: (evictable, waiting bytes, working bytes, connection).
-        self._held: list[tuple[bool, int, int, RedisConnection]] = []
-        #: Commands of closed clients: (when they stop counting, bytes); and their total.
-        self._left: deque[tuple[float, int]] = deque()
-        self._left_bytes = 0
-
-    def leave(self, unanswered_bytes: int) -> None:
-        """Count the unanswered commands of a closed client."""
-        if unanswered_bytes:
-            until_s = self._server.loop.time() + self._server.settings.command_timeout_s
-            self._left.append((until_s, unanswered_bytes))
-            self._left_bytes += unanswered_bytes
-
-    @property
-    def is_due(self) -> bool:
-        """Whether there was much traffic since the last check, or the counters were reset."""
-        state = self._server.state
-        bytes_since = state.bytes_in + state.bytes_out - self._seen_bytes
-        return not 0 <= bytes_since < self._limit_bytes // 16
-
-    def look(self) -> None:
-        """Check all clients, some in each turn, then enforce the limit."""
-        self._stop_timer()
-        if self._rest is None:
-            server = self._server
-            self._seen_bytes = server.state.bytes_in + server.state.bytes_out
-            self._rest = deque(server.connections.values())
-            self._held.clear()
-            self._go_on()
-
-    def _go_on(self) -> None:
-        if self._rest is None:
-            return
-        for connection in _some_of(self._rest):
-            session = connection.session
-            if session is not None:
-                waiting_bytes, working_bytes = connection.waiting_bytes, session.working_bytes
-                if waiting_bytes or working_bytes or session.is_throttled:
-                    self._held.append((session.evictable, waiting_bytes, working_bytes, connection))
-        if self._rest:
-            self._server.loop.call_soon(self._go_on)
-            return
-        self._rest = None
-        self._judge()
-
-    def _judge(self) -> None:
-        """Pause, resume or close clients after a check.  O(clients that hold memory)."""
-        server, limit_bytes, held = self._server, self._limit_bytes, self._held
-        now_s = server.loop.time()
-        while self._left and self._left[0][0] <= now_s:
-            self._left_bytes -= self._left.popleft()[1]
-        waiting_sum = sum(each[1] for each in held)
-        held_bytes = self._left_bytes + waiting_sum + sum(each[2] for each in held)
-        server.state.held_bytes = held_bytes
-        was_crowded = self._is_crowded
-        self._is_crowded = held_bytes > (limit_bytes * 3 // 4 if was_crowded else limit_bytes)
-        if self._is_crowded:
-            if not was_crowded:
-                server.say("clients use too much memory", held_bytes=held_bytes)
-            held.sort(key=_most_first)
-            for _, waiting_bytes, _, connection in held:
-                if waiting_sum <= limit_bytes // 2:
-                    break
-                if not waiting_bytes:
-                    continue  # NO-EVICT clients may follow
-                waiting_sum -= waiting_bytes
-                connection.crowd_out()
-            share_bytes = max(0, limit_bytes - self._left_bytes) // (len(server.connections) or 1)
-            for _, waiting_bytes, working_bytes, connection in held:
-                connection.set_throttled(working_bytes + waiting_bytes > share_bytes)
-            self._timer = server.loop.call_later(CLIENTS_OVER_LIMIT_CHECK_SECONDS, self.look)
-        elif was_crowded:
-            server.say("client memory is below the limit again", held_bytes=held_bytes)
-            for *_, connection in held:
-                connection.set_throttled(False)
-        held.clear()
-
-    def stop(self) -> None:
-        """Cancel the current and the scheduled check."""
-        self._rest = None
-        self._stop_timer()
-
-    def _stop_timer(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
-
-
-def _most_first(held: tuple[bool, int, int, RedisConnection]) -> tuple[bool, int]:
-    return not held[0], -held[1]
-
-
-@final
 class RedisServer:
     """Serves clients of a node.
 
@@ -579,9 +467,10 @@ class RedisServer:
     ) -> None:
         self.settings = settings
         self.logger = logger
-        self.state = ServerState(
+        self.state: ServerState[RedisSession] = ServerState(
             router,
             cluster,
+            TABLE,
             password=settings.password or None,
             second_password=settings.second_password,
             limits=settings.requests,
@@ -603,7 +492,9 @@ class RedisServer:
         self._long: deque[RedisConnection] = deque()
         self._goes_on = False
         self._door_buffer = memoryview(bytearray(CLIENT_PREAUTH_READ_BYTES))
-        self._memory = ClientMemoryLimiter(self)
+        self._memory = ClientMemoryLimiter(
+            self, settings.clients_bytes_max, settings.command_timeout_s
+        )
         self._sweeps_count = 0
         self._woken: list[RedisConnection] = []
         self._listeners: list[asyncio.Server | TlsListener] = []
@@ -788,16 +679,10 @@ class RedisServer:
     def _check(self, rest: deque[RedisConnection]) -> None:
         """Close connections that have timed out, checking some in each turn."""
         now_s = self.loop.time()
-        for connection in _some_of(rest):
+        for connection in pop_for_turn(rest):
             connection.check(now_s)
         if rest:
             self.loop.call_soon(self._check, rest)
-
-
-def _some_of(rest: deque[RedisConnection]) -> Iterator[RedisConnection]:
-    """Pop the connections to check in one turn."""
-    for _ in range(min(len(rest), CLIENTS_CHECKED_PER_TURN)):
-        yield rest.popleft()
 
 
 def _address(name: Any) -> str:

@@ -32,24 +32,19 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, final
+from typing import Final, final
 
 from ringleader.errors import MisuseError
 from ringleader.limits import (
     CLIENT_OUTPUT_TURN_BYTES,
-    CLIENT_READS_BYTES_TARGET,
-    CLIENT_READS_FIRST,
-    CLIENT_READS_MAX,
-    CLIENT_READS_MIN,
     CLIENT_STEP_COMMANDS,
     CLIENT_UNANSWERED_BYTES_MAX,
     SLOWLOG_SECONDS,
 )
 from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError, encode
 from ringleader.runtime.base.scheduler import Job
-from ringleader.runtime.base.streams import room_after
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter, execute_deferred
+from ringleader.runtime.groups.routing import PENDING, ReplyWaiter, execute_deferred
 from ringleader.services.store.machine.commands import DataCommand, check_sizes, has_arity, keys_of
 from ringleader.services.store.machine.cross_shard import CROSSSLOT
 from ringleader.services.store.redis.dispatch import (
@@ -58,24 +53,18 @@ from ringleader.services.store.redis.dispatch import (
     unknown_command,
     wrong_arity,
 )
-from ringleader.services.store.redis.requests import RequestParser
+from ringleader.services.store.redis.reply_queue import SHORT_BYTES, ReplyQueue
+from ringleader.services.store.redis.state import ServerState
 from ringleader.services.store.redis.waiters import (
     BLOCKED,
     NO_REPLY,
-    LongReply,
     MutedSlot,
     ReplySlot,
 )
 
-if TYPE_CHECKING:
-    from ringleader.services.store.redis.commands.transactions import Transaction
-    from ringleader.services.store.redis.state import ServerState
-
-
 _new = object.__new__
 _CRLF: Final = b"\r\n"
-_HEADS: Final = [b"$%d\r\n" % size for size in range(1025)]
-_SHORT: Final = len(_HEADS)
+_HEADS: Final = [b"$%d\r\n" % size for size in range(SHORT_BYTES)]
 _MANY: Final = frozenset((list, dict))
 #: The "commands" in a browser's HTTP request to this port, in upper case.
 _HTTP: Final = frozenset({b"POST", b"HOST:"})
@@ -84,7 +73,7 @@ NOAUTH: Final = ReplyError("NOAUTH Authentication required.")
 
 
 @final
-class RedisSession:
+class RedisSession(ReplyQueue):
     """One connection.
 
     Args:
@@ -110,7 +99,6 @@ class RedisSession:
     """
 
     __slots__ = (
-        "_answered_count",
         "_backlog",
         "_backlog_bytes",
         "_begin_writes",
@@ -120,106 +108,50 @@ class RedisSession:
         "_gate",
         "_is_blocked",
         "_large",
-        "_out",
-        "_out_bytes",
-        "_parser",
-        "_pending",
-        "_reads_left",
-        "_reads_max",
         "_shards",
         "_spare",
         "_table",
         "_unanswered_bytes",
-        "address",
-        "blocked_output",
         "closing",
-        "created_s",
-        "evictable",
-        "flow_bytes",
-        "id",
-        "is_authenticated",
-        "is_awake",
         "is_full",
-        "is_plain",
         "is_second",
         "is_throttled",
-        "last_command",
-        "last_s",
-        "library",
-        "library_version",
-        "local_address",
-        "name",
-        "origin",
-        "protocol",
-        "replying",
-        "skips_next",
-        "state",
         "taken_count",
-        "touches",
-        "transaction",
-        "wake",
-        "watched",
-        "watches_in_flight",
     )
+
+    state: ServerState[RedisSession]
 
     def __init__(
         self,
-        state: ServerState,
+        state: ServerState[RedisSession],
         wake: Callable[[RedisSession], None],
         address: str = "",
         local_address: str = "",
     ) -> None:
-        self.state = state
-        self.wake = wake
-        self.address = address
-        self.local_address = local_address
+        super().__init__(state, wake, address, local_address)
         self.is_second = local_address.endswith(f":{state.second_port}")
         self._gate = state.redirects.second if self.is_second else state.redirects.first
-        self.id = state.new_id()
-        self._parser = RequestParser(state.limits)
         self._table: dict[bytes, Entry] = state.table
         self._execute = state.router.execute
         self._begin_writes = state.router.begin_writes
         self._shards = state.router.shard_of_slot
-        self._pending: deque[ReplySlot] = deque()
+        #: The slot for the next command, which is reused until a reply has to wait in it.
         self._spare = ReplySlot(self)
-        self._out: list[bytes] = []
-        self._out_bytes = self.flow_bytes = 0
         self._backlog: deque[list[bytes]] = deque()
-        #: Size of the chunks of input that the backlog came from.
+        #: The size of the chunks of input that the backlog came from.
         self._backlog_bytes = 0
-        #: For each unanswered chunk: (`_answered_count` when it is done, its size).
+        #: For each unanswered chunk of input: `_answered_count` when it is done, and its size.
         self._chunks: deque[tuple[int, int]] = deque()
         self._unanswered_bytes = 0
-        self._answered_count = 0
-        #: The limit of reads in flight, and how many more may begin now.
-        self._reads_max = self._reads_left = CLIENT_READS_FIRST
-        #: The first command of the backlog waits for the commands in flight.
+        #: True if the first command of the backlog waits for the commands in flight.
         self._is_blocked = False
-        #: One of the current commands may have a key that is too long.
+        #: True if one of the current commands may have a key that is too long.
         self._large = False
-        self.origin = Origin(state.lag_max_s)
-        self.protocol = 2
-        self.transaction: Transaction | None = None
-        self.watched: dict[bytes, int] = {}
-        self.watches_in_flight = 0
-        self.replying = True
-        self.skips_next = False
-        self.is_awake = False
         self.is_full = False
         self.is_throttled = False
-        self.blocked_output = False
         self.closing = False
         self._ending = False
         self.taken_count = 0
-        self.created_s = self.last_s = state.clock_s()
-        self.last_command = b""
-        self.name = b""
-        self.library = b""
-        self.library_version = b""
-        self.evictable = True
-        self.touches = True
-        self._forget_user()
 
     # --- called by the transport ----------------------------------------------------------------
 
@@ -328,13 +260,6 @@ class RedisSession:
             self._go_on()
             self._count_taken(held - parser.buffered_bytes)
 
-    def take(self) -> bytes:
-        """Remove and return the encoded replies."""
-        data = b"".join(self._out)
-        self._out.clear()
-        self._out_bytes = 0
-        return data
-
     def set_throttled(self, is_throttled: bool) -> None:
         """Pause this client because it holds more than its share of memory, or resume it."""
         self.is_throttled = is_throttled
@@ -357,10 +282,6 @@ class RedisSession:
         self._out.clear()
         self.transaction = None
         self.watched = {}
-
-    @property
-    def has_output(self) -> bool:
-        return bool(self._out)
 
     @property
     def can_resume(self) -> bool:
@@ -488,7 +409,7 @@ class RedisSession:
                     reply = execute(origin, command, args, shards[slot_of(args[1])], spare)
                     if reply.__class__ is bytes and not pending:
                         size = len(reply)
-                        if size < _SHORT:
+                        if size < SHORT_BYTES:
                             out += (_HEADS[size], reply, _CRLF)
                             continue
                     elif reply is PENDING:
@@ -529,7 +450,7 @@ class RedisSession:
                 spare.reply = reply
                 pending.append(spare)
                 spare = ReplySlot(self)
-                if reply.__class__ is bytes and len(reply) < _SHORT and not is_slow:
+                if reply.__class__ is bytes and len(reply) < SHORT_BYTES and not is_slow:
                     continue
                 self._reads_left -= 1  # it is held like the reply to a forwarded read
             else:
@@ -551,78 +472,6 @@ class RedisSession:
         left += remaining
         stats.count(commands[: -len(left)] if left else commands, stats.clock_s() - began_s)
         return [] if self.closing else left
-
-    def _answer(self) -> None:
-        """Encode the ready replies at the front of the queue, up to the output limit."""
-        pending = self._pending
-        if not pending:
-            return
-        out = self._out
-        protocol = self.protocol
-        count = len(pending)
-        bytes_before = self._out_bytes
-        while pending and not self.blocked_output:
-            reply = pending[0].reply
-            if reply is PENDING:
-                break
-            pending.popleft()
-            if reply is OK:
-                out.append(b"+OK\r\n")
-            elif reply is not NO_REPLY and not self._encode(reply, protocol):
-                break
-        answered = count - len(pending)
-        if answered:
-            self._answered_count += answered
-            self._pace(answered, self._out_bytes - bytes_before)
-
-    def _pace(self, answered: int, size: int) -> None:
-        """Adjust the limit of reads in flight, after `answered` replies of `size` bytes."""
-        if not size and self._reads_left == CLIENT_READS_MAX:
-            return  # the limit is at its highest, and stays there
-        if self.origin.is_paused and self._pending:
-            return
-        self.origin.is_paused = False
-        aim = CLIENT_READS_BYTES_TARGET * answered // (size + 1)
-        widest = min(self._reads_max + answered, aim, CLIENT_READS_MAX)
-        self._reads_max = max(widest, CLIENT_READS_MIN)
-        left = self._reads_left + answered if self._pending else self._reads_max
-        self._reads_left = min(left, self._reads_max)
-
-    def _put(self, reply: Reply) -> None:
-        """Queue a reply after those of all commands in flight."""
-        if self._pending:
-            waiter = ReplySlot(self)
-            waiter.reply = reply
-            self._pending.append(waiter)
-        else:
-            self._encode(reply, self.protocol)
-
-    def _encode(self, reply: Reply, protocol: int) -> bool:
-        """Append the next reply's bytes, counting long ones.  False: enough for this turn."""
-        out = self._out
-        kind = reply.__class__
-        if reply is None or kind is str or kind is int:
-            encode(reply, protocol, out)
-            return True
-        start = len(out)
-        if kind is bytes or (kind is not LongReply and room_after(reply) >= 0):
-            encode(reply, protocol, out)
-            size = len(reply) if kind is bytes else sum(map(len, out[start:]))
-            if size <= CLIENT_OUTPUT_TURN_BYTES:
-                self._out_bytes += size
-                is_over = len(out) - start > _SHORT and self.state.turn.is_over()
-                return self._out_bytes <= CLIENT_OUTPUT_TURN_BYTES and not is_over
-            del out[start:]
-        try:
-            if rest := (reply if kind is LongReply else LongReply(self, reply, protocol)).pour(out):
-                self._pending.appendleft(rest)
-                self._reads_left = 0
-        except CommandError:  # RESP cannot take back half a reply
-            self.state.failed_connections += 1
-            self._pending.clear()
-            self.finish()
-        self._out_bytes += sum(map(len, out[start:]))
-        return False
 
     # --- all other commands ---------------------------------------------------------------------
 
@@ -666,7 +515,7 @@ class RedisSession:
     def _begin(
         self,
         command: DataCommand | None,
-        local: LocalCommand | None,
+        local: LocalCommand[RedisSession] | None,
         args: list[bytes],
         waiter: ReplyWaiter,
     ) -> Reply:
@@ -743,59 +592,6 @@ class RedisSession:
         return PENDING
 
     # --- state ----------------------------------------------------------------------------------
-
-    def authenticated(self) -> None:
-        """The client has given the password."""
-        self.is_authenticated = self._parser.trusted = True
-        self.state.unauthenticated.pop(self.id, None)
-        self.settle_plain()
-
-    def _forget_user(self) -> None:
-        """The client has to authenticate, if there is a password."""
-        self.is_authenticated = self._parser.trusted = not self.state.has_password
-        if not self.is_authenticated:
-            self.state.unauthenticated.setdefault(self.id, self)
-        self.settle_plain()
-
-    def settle_plain(self) -> None:
-        """Recompute `is_plain`.  Call it after changing any of its inputs."""
-        self.is_plain = (
-            self.is_authenticated
-            and self.transaction is None
-            and self.replying
-            and not self.skips_next
-        )
-
-    def reset(self) -> None:
-        """Back to the state of a new connection (RESET)."""
-        self.transaction = None
-        self.watched = {}
-        self.replying = True
-        self.skips_next = False
-        self.protocol = 2
-        self.origin.readonly = False
-        self.origin.lag_max_s = self.state.lag_max_s
-        self.name = b""
-        self.evictable = self.touches = True
-        self._forget_user()
-
-    def speak(self) -> None:
-        """CLIENT REPLY ON."""
-        self.replying = True
-        self.skips_next = False
-        self.settle_plain()
-
-    def mute(self) -> Reply:
-        """CLIENT REPLY OFF: no reply to this command, nor to any later one."""
-        self.replying = False
-        self.settle_plain()
-        return NO_REPLY
-
-    def skip_next(self) -> Reply:
-        """CLIENT REPLY SKIP: no reply to this command, nor to the next."""
-        self.skips_next = self.replying
-        self.settle_plain()
-        return NO_REPLY
 
     def kill(self) -> None:
         """Close from outside (CLIENT KILL).  Commands in flight are not answered."""

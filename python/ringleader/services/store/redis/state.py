@@ -6,7 +6,7 @@ import hashlib
 import hmac
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final, Generic, Protocol, TypeVar
 
 from ringleader.limits import (
     CLIENT_OUTPUT_BYTES_MAX,
@@ -18,36 +18,23 @@ from ringleader.limits import (
 from ringleader.runtime.config.password import plain
 from ringleader.runtime.groups.routing import ClusterInfo, CommandRouter
 from ringleader.services.store.redis import stats
-from ringleader.services.store.redis.commands import cluster as cluster_commands
-from ringleader.services.store.redis.commands import (
-    connection,
-    keyspace,
-    scripts,
-    server,
-    transactions,
-)
-from ringleader.services.store.redis.dispatch import Entry, build_table
+from ringleader.services.store.redis.dispatch import Entry
 from ringleader.services.store.redis.redirects import Redirects
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.turn import TurnBudget
 
-if TYPE_CHECKING:
-    from ringleader.services.store.redis.session import RedisSession
-
 #: The Redis release whose commands and replies the node has.  Clients choose their commands by it.
 REDIS_VERSION: Final = "7.2.4"
 
-#: All commands, by name in upper and in lower case; the same for every node.
-TABLE: Final[dict[bytes, Entry]] = build_table(
-    [
-        *connection.COMMANDS,
-        *server.COMMANDS,
-        *cluster_commands.COMMANDS,
-        *keyspace.COMMANDS,
-        *transactions.COMMANDS,
-        *scripts.COMMANDS,
-    ]
-)
+
+class CountedSession(Protocol):
+    """The part of a `RedisSession` that the server's counters read."""
+
+    taken_count: int
+
+
+#: The type of the server's sessions. `RedisSession` imports this module.
+S = TypeVar("S", bound=CountedSession)
 
 
 def _digest(password: bytes) -> bytes:
@@ -55,12 +42,13 @@ def _digest(password: bytes) -> bytes:
     return hashlib.sha256(plain(password)).digest()
 
 
-class ServerState:
+class ServerState(Generic[S]):
     """The shared state of a node's client connections.
 
     Args:
         router: executes data commands.
         cluster: the source for INFO and CLUSTER.
+        table: all commands by name, which is `commands.table.TABLE`.
         password: the password of the user "default"; None: no authentication.
         second_password: is accepted too.
         limits: the limits of one command.
@@ -85,6 +73,7 @@ class ServerState:
         self,
         router: CommandRouter,
         cluster: ClusterInfo,
+        table: dict[bytes, Entry],
         *,
         password: str | None = None,
         second_password: str = "",
@@ -117,13 +106,13 @@ class ServerState:
         self.clock_s = clock_s
         self._warn = warn
         self._warned_s = 0.0
-        self.table = TABLE
+        self.table = table
         self.version = REDIS_VERSION
         self.started_s = clock_s()
-        self.sessions: dict[int, RedisSession] = {}
-        self.unauthenticated: dict[int, RedisSession] = {}
+        self.sessions: dict[int, S] = {}
+        self.unauthenticated: dict[int, S] = {}
         self.held_bytes = 0
-        self.stats = stats.CommandStats(TABLE, clock_s)
+        self.stats = stats.CommandStats(table, clock_s)
         self.reset_counts()
         self._last_id = 0
 

@@ -32,7 +32,7 @@ from ringleader.sim.paced import SimPacer
 from ringleader.sim.scenarios.cluster.checker import ClusterChecker
 from ringleader.sim.scenarios.cluster.computer import TICK_US, Computer
 from ringleader.sim.scenarios.cluster.wire import Frame, Wire
-from ringleader.sim.scenarios.store.watched import EPOCH_MS
+from ringleader.sim.scenarios.store.replica import EPOCH_MS
 from ringleader.storage.record import LogIdentity
 from ringleader.storage.wal import Wal
 

@@ -34,7 +34,7 @@ from ringleader.sim.scenarios.locks.oracle import RULES, CellOracle
 from ringleader.sim.scenarios.locks.replica import CellReplica, CheckedCellMachine
 from ringleader.sim.scenarios.locks.session import ClientWorld
 from ringleader.sim.scenarios.locks.wire import ModelRequest
-from ringleader.sim.scenarios.store.watched import NodeTime
+from ringleader.sim.scenarios.store.replica import NodeTime
 from ringleader.sim.workload import Undecided, Workload
 from ringleader.sim.world import SimNode, World
 

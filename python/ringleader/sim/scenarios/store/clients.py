@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
-from ringleader.runtime.base.replies import NULL_ARRAY, ReplyError
+from ringleader.runtime.base.replies import NULL_ARRAY
 from ringleader.runtime.groups.replica import BUSY
 from ringleader.runtime.groups.routing import PENDING
 from ringleader.services.store.machine.commands import find
@@ -15,15 +15,20 @@ from ringleader.sim.clock import PPM
 from ringleader.sim.linearizability import Operation
 from ringleader.sim.profiles import ClockFaults
 from ringleader.sim.scenarios.store.mirror import FIRST, LAST, Position, plain
-from ringleader.sim.scenarios.store.watched import NodeTime, StoreOracle, WatchedShard
+from ringleader.sim.scenarios.store.replica import (
+    DONE,
+    LOST,
+    WAITING,
+    CommandRecord,
+    NodeTime,
+    StoreOracle,
+    WatchedShard,
+)
 from ringleader.sim.workload import Client, Workload
 
 if TYPE_CHECKING:
     from ringleader.consensus.membership import NodeId
     from ringleader.sim.world import SimNode, World
-
-#: States of a command.
-WAITING, DONE, REFUSED, LOST = "waiting", "done", "refused", "lost"
 
 #: Mean time between jumps of any wall clock, and the largest usual jump.
 JUMP_EVERY_US: Final = 1_000_000
@@ -37,140 +42,6 @@ STOP_EVERY_US: Final = 2_000_000
 
 BURST_MAX: Final = 60
 COMMANDS_MAX: Final = 6
-
-
-class CommandRecord:
-    """One command sent to a shard. It also serves as the command's waiter.
-
-    call        its form in a history: name and arguments without the key, or an EXEC's commands.
-    state       the outcome that its client has seen.
-    position    where it took effect, or None if it is not known to have. For a read served directly
-                from a store, the end of that store's last batch.
-    truth       the mirror's reply.
-    lag_us      allowed staleness by the node's clock, or None for a linearizable command.
-    floor       the commit index when it began.
-    """
-
-    __slots__ = (
-        "applied_us",
-        "args",
-        "call",
-        "floor",
-        "invoked_us",
-        "lag_us",
-        "position",
-        "reply",
-        "returned_us",
-        "shard",
-        "state",
-        "truth",
-        "turn",
-        "watches",
-    )
-
-    def __init__(
-        self,
-        shard: WatchedShard,
-        args: list[bytes],
-        turn: Pipeline | None = None,
-        watches: Sequence[CommandRecord] = (),
-        call: tuple[Any, ...] = (),
-        lag_us: int | None = None,
-    ) -> None:
-        self.shard = shard
-        self.args = args
-        self.turn = turn
-        self.watches = watches
-        self.call = call or tuple(args[:1] + args[2:])
-        self.lag_us = lag_us
-        self.state = WAITING
-        self.reply: Any = None
-        self.truth: Any = None
-        self.position: Position | None = None
-        self.invoked_us = shard.workload.cluster.clock.now_us
-        self.returned_us: int | None = None
-        self.applied_us = 0
-        self.floor = shard.workload.cluster.checker.committed_last
-        shard.unanswered[self] = None
-
-    def __repr__(self) -> str:
-        args = self.args[:1] if self.args[0] == b"EXEC" else self.args
-        inner = [b"[%s]" % b" ".join(args) for args in self.call[1:]] if len(args) == 1 else []
-        return " ".join(word.decode() for word in [*args, *inner])
-
-    @property
-    def name(self) -> bytes:
-        return self.args[0]
-
-    @property
-    def is_write(self) -> bool:
-        command = find(self.name)
-        assert command is not None
-        return command.is_write
-
-    def watched(self) -> list[tuple[bytes, Position]]:
-        """The keys that an EXEC watches, each with the position of its WATCH."""
-        found = []
-        for record in self.watches:
-            assert record.position is not None
-            found += [(key, record.position) for key in record.args[1:]]
-        return found
-
-    def violate(self, number: int, text: str) -> None:
-        self.shard.violate(number, f"{self} {text}")
-
-    # --- outcomes ------------------------------------------------------------------------------
-
-    def take_effect(self, position: Position, now_us: int) -> None:
-        """Note that the first node applies the command."""
-        if self.position is not None:
-            self.violate(15, f"takes effect at {position}, but already did at {self.position}")
-        if self.state == REFUSED:
-            self.violate(15, f"was refused, but takes effect at {position}")
-        self.position = position
-        self.applied_us = now_us
-
-    def _end(self, state: str) -> bool:
-        shard = self.shard
-        if not shard.lives:
-            return False
-        if self.state != WAITING:
-            self.violate(15, f"is {state} now, but was {self.state} before")
-        self.state = state
-        del shard.unanswered[self]
-        workload = shard.workload
-        self.returned_us = workload.cluster.clock.now_us
-        workload.cluster.note(state, shard.node.id, self)
-        return True
-
-    def refuse(self) -> None:
-        """Note that the command did not take effect, and never will."""
-        if self._end(REFUSED):
-            if self.position is not None:
-                self.violate(15, f"is refused, but took effect at {self.position}")
-            self._over()
-
-    def lose(self) -> None:
-        """Note that the outcome is unknown."""
-        if self._end(LOST):
-            self._over()
-
-    def resolve(self, reply: Any) -> None:
-        """Note the command's reply."""
-        shard = self.shard
-        if isinstance(reply, ReplyError) and reply.text.startswith(("TRYAGAIN", "STALE")):
-            shard.workload.cluster.checker.coverage[f"answers {reply.text.split()[0]}"] += 1
-            self.refuse()
-            return
-        if self._end(DONE):
-            self.reply = reply
-            shard.workload.answered(self)
-            self._over()
-
-    def _over(self) -> None:
-        if self.turn is not None:
-            self.turn.missing -= 1
-            self.turn.look()
 
 
 class Pipeline:

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING
 from ringleader.sim.linearizability import Operation, check
 from ringleader.sim.scenarios.store.clients import ShardWorkload
 from ringleader.sim.scenarios.store.mirror import KeyModel
-from ringleader.sim.scenarios.store.watched import ShardMachine
+from ringleader.sim.scenarios.store.replica import ShardMachine
 from ringleader.sim.workload import Undecided, Workload
 
 if TYPE_CHECKING:

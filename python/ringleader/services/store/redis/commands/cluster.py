@@ -22,7 +22,7 @@ import hashlib
 from collections.abc import Sequence
 from dataclasses import replace
 from operator import itemgetter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ringleader.runtime.base.replies import OK, CommandError, Reply
 from ringleader.runtime.config.slots import SLOTS, slot_of
@@ -30,9 +30,7 @@ from ringleader.runtime.groups.routing import NodeView, ReplyWaiter, ShardView, 
 from ringleader.services.store.machine.commands import INTERNAL
 from ringleader.services.store.redis.commands.connection import integer
 from ringleader.services.store.redis.dispatch import FanOut, LocalCommand, Subcommands, wrong_arity
-
-if TYPE_CHECKING:
-    from ringleader.services.store.redis.session import RedisSession
+from ringleader.services.store.redis.session import RedisSession
 
 #: Redis's offset of the bus port; used if a node's peer port is unknown.
 _BUS_OFFSET: Final = 10_000

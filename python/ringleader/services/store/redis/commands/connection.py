@@ -6,15 +6,13 @@ Semantics and error texts are those of Redis 7 (https://redis.io/docs/latest/com
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ringleader.limits import CLIENT_NAME_BYTES_MAX
 from ringleader.runtime.base.replies import OK, CommandError, Reply
 from ringleader.runtime.groups.routing import ReplyWaiter
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands, wrong_arity
-
-if TYPE_CHECKING:
-    from ringleader.services.store.redis.session import RedisSession
+from ringleader.services.store.redis.session import RedisSession
 
 SYNTAX: Final = "ERR syntax error"
 NOT_INTEGER: Final = "ERR value is not an integer or out of range"

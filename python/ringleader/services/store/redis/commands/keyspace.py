@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ringleader.limits import FAN_OUT_ARGS_MAX, SCHEDULER_STEP_ITEMS
 from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
@@ -26,9 +26,7 @@ from ringleader.services.store.machine.cross_shard import by_shard, error_of, me
 from ringleader.services.store.machine.generic import parse_cursor
 from ringleader.services.store.redis import cursors
 from ringleader.services.store.redis.dispatch import FanOut, LocalCommand, Run, wrong_arity
-
-if TYPE_CHECKING:
-    from ringleader.services.store.redis.session import RedisSession
+from ringleader.services.store.redis.session import RedisSession
 
 
 def _long(
@@ -100,7 +98,7 @@ def _in_waves(
     return replies
 
 
-def _splitter(name: bytes) -> Run:
+def _splitter(name: bytes) -> Run[RedisSession]:
     """The function that splits a command with several keys by shard."""
     command = DATA[name]
     step = command.step
@@ -179,14 +177,14 @@ def scan(session: RedisSession, args: list[bytes]) -> FanOut:
 
 def _planned(
     name: str, arity: int, plan: Callable[[RedisSession, list[bytes]], FanOut], flags: str
-) -> LocalCommand:
+) -> LocalCommand[RedisSession]:
     def run(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
         return plan(session, args).run(session, waiter)
 
     return LocalCommand(name, arity, run, f"{flags} alone", plan=plan)
 
 
-def _split(name: str, flags: str) -> LocalCommand:
+def _split(name: str, flags: str) -> LocalCommand[RedisSession]:
     command = DATA[name.encode()]
     return LocalCommand(name, command.arity, _splitter(command.name), flags, command)
 

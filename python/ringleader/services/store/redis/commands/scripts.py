@@ -8,16 +8,14 @@ SHA1, and mapped to commands of the store.  They need not be loaded first.
 from __future__ import annotations
 
 import hashlib
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
 from ringleader.runtime.groups.routing import MappedWaiter, ReplyWaiter
 from ringleader.services.store.machine.commands import INTERNAL, KNOWN, DataCommand
 from ringleader.services.store.redis.commands.connection import integer
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands
-
-if TYPE_CHECKING:
-    from ringleader.services.store.redis.session import RedisSession
+from ringleader.services.store.redis.session import RedisSession
 
 #: SHA1 -> the equivalent command, and the number of the script's arguments after its key.
 SCRIPTS: Final[dict[bytes, tuple[DataCommand, int]]] = {

@@ -10,7 +10,7 @@ import os
 import platform
 from collections.abc import Mapping
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from ringleader.limits import SLOWLOG_ENTRIES, SLOWLOG_SECONDS
 from ringleader.runtime.base.replies import OK, CommandError, Reply
@@ -21,19 +21,17 @@ from ringleader.services.store.machine.numbers import parse_int
 from ringleader.services.store.redis.commands.connection import text_of
 from ringleader.services.store.redis.commands.scripts import eval_keys
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands, wrong_arity
-
-if TYPE_CHECKING:
-    from ringleader.services.store.redis.session import RedisSession
-    from ringleader.services.store.redis.state import ServerState
+from ringleader.services.store.redis.session import RedisSession
+from ringleader.services.store.redis.state import ServerState
 
 # --- COMMAND -----------------------------------------------------------------------------------
 
 
-def _names(state: ServerState) -> list[bytes]:
+def _names(state: ServerState[RedisSession]) -> list[bytes]:
     return [name for name in state.table if name.isupper()]
 
 
-def _described(state: ServerState, name: bytes) -> Reply:
+def _described(state: ServerState[RedisSession], name: bytes) -> Reply:
     """The reply of COMMAND INFO for one command."""
     entry = state.table.get(name.upper())
     if entry is None:
@@ -157,7 +155,7 @@ _COMMAND: Final = Subcommands(
 _EVERYTHING: Final = {"all", "everything", "default"}
 
 
-def _sections(state: ServerState) -> dict[str, dict[str, Any]]:
+def _sections(state: ServerState[RedisSession]) -> dict[str, dict[str, Any]]:
     now_s = state.clock_s()
     uptime_s = int(now_s - state.started_s)
     cluster = state.cluster
@@ -234,7 +232,7 @@ def _shown(value: Any) -> str:
 # --- CONFIG ------------------------------------------------------------------------------------
 
 
-def _settings(state: ServerState) -> dict[bytes, bytes]:
+def _settings(state: ServerState[RedisSession]) -> dict[bytes, bytes]:
     """The settings for CONFIG GET, under Redis's names."""
     settings = {
         "appendfsync": "always",

@@ -15,7 +15,7 @@ from collections import deque
 from collections.abc import Iterable
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ringleader.limits import (
     CLIENT_OUTPUT_PAUSE_BYTES,
@@ -41,10 +41,8 @@ from ringleader.services.store.machine.cross_shard import CROSSSLOT, SPLIT_MEANW
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.redis.commands.connection import wait_in_transaction
 from ringleader.services.store.redis.dispatch import FanOut, LocalCommand, wrong_arity
+from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.waiters import BLOCKED
-
-if TYPE_CHECKING:
-    from ringleader.services.store.redis.session import RedisSession
 
 _EXEC: Final = INTERNAL[b"EXEC"]
 _WATCH: Final = INTERNAL[b"WATCH"]
@@ -86,7 +84,7 @@ class Transaction:
         #: Commands for the shard.
         self._data: list[list[bytes]] = []
         #: All commands in order: a local one, or None for the next one of `_data`.
-        self._order: list[tuple[LocalCommand, list[bytes]] | None] = []
+        self._order: list[tuple[LocalCommand[RedisSession], list[bytes]] | None] = []
         #: The slots of `_data`.  Their shard may be split before EXEC.
         self._slots: set[int] = set()
         self._is_alone = False
@@ -101,7 +99,10 @@ class Transaction:
         return self._bytes
 
     def queue(
-        self, command: DataCommand | None, local: LocalCommand | None, args: list[bytes]
+        self,
+        command: DataCommand | None,
+        local: LocalCommand[RedisSession] | None,
+        args: list[bytes],
     ) -> Reply:
         """Queue a command whose arity was checked.
 
@@ -168,7 +169,9 @@ class Transaction:
         left = iter(replies)
         return [self._local(*queued, waiter) if queued else next(left) for queued in self._order]
 
-    def _local(self, local: LocalCommand, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    def _local(
+        self, local: LocalCommand[RedisSession], args: list[bytes], waiter: ReplyWaiter
+    ) -> Reply:
         if local.run is unwatch:  # EXEC has already cleared the watches
             return OK
         run = wait_in_transaction if local.name == b"WAIT" else local.run
@@ -229,7 +232,9 @@ class Transaction:
                 size += held_bytes(reply)
         return merged if len(merged) == len(self._order) else too_large(size, most)
 
-    def _plan(self, local: LocalCommand, args: list[bytes]) -> FanOut | ReplyError | None:
+    def _plan(
+        self, local: LocalCommand[RedisSession], args: list[bytes]
+    ) -> FanOut | ReplyError | None:
         try:
             return local.plan(self._session, args) if local.plan else None
         except CommandError as error:

@@ -1,0 +1,161 @@
+"""The settings of one Redis connection, which its client changes with commands."""
+
+from __future__ import annotations
+
+from typing import Any, Protocol
+
+from ringleader.runtime.base.replies import Reply
+from ringleader.runtime.groups.routing import Origin, ReplyWaiter
+from ringleader.services.store.machine.commands import DataCommand
+from ringleader.services.store.redis.dispatch import LocalCommand
+from ringleader.services.store.redis.requests import RequestParser
+from ringleader.services.store.redis.state import ServerState
+from ringleader.services.store.redis.waiters import NO_REPLY
+
+
+class OpenTransaction(Protocol):
+    """The commands queued since MULTI. `commands.transactions.Transaction` implements this.
+
+    Attributes:
+        failed: True if a command was refused, so that EXEC will be refused too.
+    """
+
+    failed: bool
+
+    @property
+    def command_count(self) -> int:
+        """Return the number of queued commands."""
+
+    @property
+    def held_bytes(self) -> int:
+        """Return the memory that the queued commands use."""
+
+    def queue(
+        self, command: DataCommand | None, local: LocalCommand[Any] | None, args: list[bytes]
+    ) -> Reply:
+        """Add a command to the transaction, and return QUEUED."""
+
+    def execute(self, waiter: ReplyWaiter) -> Reply:
+        """Run the queued commands, and return their replies, PENDING or BLOCKED."""
+
+
+class ClientState:
+    """One connection's authentication, protocol, reply mode, transaction and names.
+
+    This is the first base class of `RedisSession`.
+
+    Attributes:
+        state: the state that all connections of the node share.
+        id: the number that CLIENT ID returns. It is unique while the node runs.
+        protocol: the version of RESP, 2 or 3.
+        origin: the router's record of this connection, which has its READONLY settings.
+        is_authenticated: True if the client has given the password, or needs none.
+        is_plain: True if commands may take the fast path; see `settle_plain`.
+        transaction: the open MULTI, or None.
+        watched: the watched keys, each with the version that its WATCH returned.
+        watches_in_flight: the number of WATCH commands that are not answered yet.
+        replying: False after CLIENT REPLY OFF.
+        skips_next: True if the next reply is left out, after CLIENT REPLY SKIP.
+        evictable, touches: False after CLIENT NO-EVICT ON, and after CLIENT NO-TOUCH ON.
+        created_s, last_s: when the connection was opened, and when it last received bytes.
+    """
+
+    __slots__ = (
+        "_parser",
+        "address",
+        "created_s",
+        "evictable",
+        "id",
+        "is_authenticated",
+        "is_plain",
+        "last_command",
+        "last_s",
+        "library",
+        "library_version",
+        "local_address",
+        "name",
+        "origin",
+        "protocol",
+        "replying",
+        "skips_next",
+        "state",
+        "touches",
+        "transaction",
+        "watched",
+        "watches_in_flight",
+    )
+
+    def __init__(self, state: ServerState[Any], address: str, local_address: str) -> None:
+        self.state = state
+        self.address = address
+        self.local_address = local_address
+        self.id = state.new_id()
+        self._parser = RequestParser(state.limits)
+        self.origin = Origin(state.lag_max_s)
+        self.protocol = 2
+        self.transaction: OpenTransaction | None = None
+        self.watched: dict[bytes, int] = {}
+        self.watches_in_flight = 0
+        self.replying = True
+        self.skips_next = False
+        self.created_s = self.last_s = state.clock_s()
+        self.last_command = b""
+        self.name = b""
+        self.library = b""
+        self.library_version = b""
+        self.evictable = True
+        self.touches = True
+        self._forget_user()
+
+    def authenticated(self) -> None:
+        """The client has given the password."""
+        self.is_authenticated = self._parser.trusted = True
+        self.state.unauthenticated.pop(self.id, None)
+        self.settle_plain()
+
+    def _forget_user(self) -> None:
+        """The client has to authenticate, if there is a password."""
+        self.is_authenticated = self._parser.trusted = not self.state.has_password
+        if not self.is_authenticated:
+            self.state.unauthenticated.setdefault(self.id, self)
+        self.settle_plain()
+
+    def settle_plain(self) -> None:
+        """Recompute `is_plain`.  Call it after changing any of its inputs."""
+        self.is_plain = (
+            self.is_authenticated
+            and self.transaction is None
+            and self.replying
+            and not self.skips_next
+        )
+
+    def reset(self) -> None:
+        """Back to the state of a new connection (RESET)."""
+        self.transaction = None
+        self.watched = {}
+        self.replying = True
+        self.skips_next = False
+        self.protocol = 2
+        self.origin.readonly = False
+        self.origin.lag_max_s = self.state.lag_max_s
+        self.name = b""
+        self.evictable = self.touches = True
+        self._forget_user()
+
+    def speak(self) -> None:
+        """CLIENT REPLY ON."""
+        self.replying = True
+        self.skips_next = False
+        self.settle_plain()
+
+    def mute(self) -> Reply:
+        """CLIENT REPLY OFF: no reply to this command, nor to any later one."""
+        self.replying = False
+        self.settle_plain()
+        return NO_REPLY
+
+    def skip_next(self) -> Reply:
+        """CLIENT REPLY SKIP: no reply to this command, nor to the next."""
+        self.skips_next = self.replying
+        self.settle_plain()
+        return NO_REPLY

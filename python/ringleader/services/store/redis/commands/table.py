@@ -1,0 +1,27 @@
+"""The table of all commands that Redis clients can send."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ringleader.services.store.redis.commands import (
+    cluster,
+    connection,
+    keyspace,
+    scripts,
+    server,
+    transactions,
+)
+from ringleader.services.store.redis.dispatch import Entry, build_table
+
+#: All commands, by name in upper and in lower case; the same for every node.
+TABLE: Final[dict[bytes, Entry]] = build_table(
+    [
+        *connection.COMMANDS,
+        *server.COMMANDS,
+        *cluster.COMMANDS,
+        *keyspace.COMMANDS,
+        *transactions.COMMANDS,
+        *scripts.COMMANDS,
+    ]
+)

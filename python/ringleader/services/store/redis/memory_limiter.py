@@ -1,0 +1,163 @@
+"""Bounds the memory that a node holds for all its Redis clients together."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Iterator, Mapping
+from typing import Any, Protocol, TypeVar, final
+
+from ringleader.limits import CLIENTS_CHECKED_PER_TURN, CLIENTS_OVER_LIMIT_CHECK_SECONDS
+from ringleader.services.store.redis.session import RedisSession
+from ringleader.services.store.redis.state import ServerState
+
+_T = TypeVar("_T")
+
+
+class LimitedConnection(Protocol):
+    """The part of a `RedisConnection` that the memory limiter uses."""
+
+    session: RedisSession | None
+
+    @property
+    def waiting_bytes(self) -> int:
+        """Return the bytes that are held until the client sends more input, or reads replies."""
+
+    def evict_for_memory(self) -> None:
+        """Close the connection, because all clients together use too much memory."""
+
+    def set_throttled(self, is_throttled: bool) -> None:
+        """Pause or resume reading from the client."""
+
+
+class LimitedServer(Protocol):
+    """The part of a `RedisServer` that the memory limiter uses."""
+
+    loop: asyncio.AbstractEventLoop
+    state: ServerState[RedisSession]
+
+    @property
+    def connections(self) -> Mapping[int, LimitedConnection]:
+        """Return the open connections by their ids."""
+
+    def say(self, event: str, **fields: Any) -> None:
+        """Write a line to the node's log."""
+
+
+@final
+class ClientMemoryLimiter:
+    """Bounds the memory that a server holds for all its clients.
+
+    *Working* bytes are freed when commands are answered.  So above the limit, clients that hold
+    more than their share are paused.  *Waiting* bytes depend on the client: incomplete commands and
+    transactions, and unread replies.  If these then exceed half of the limit, the clients with the
+    most are closed, as with Redis's maxmemory-clients.  CLIENT NO-EVICT ON puts a client last.  The
+    commands of a closed client count for `command_timeout_s`.
+    """
+
+    def __init__(self, server: LimitedServer, limit_bytes: int, command_timeout_s: float) -> None:
+        self._server = server
+        self._limit_bytes = limit_bytes
+        self._command_timeout_s = command_timeout_s
+        #: Total traffic at the last check.
+        self._seen_bytes = 0
+        self._is_crowded = False
+        self._timer: asyncio.TimerHandle | None = None
+        #: Connections still to be checked; None: no check is in progress.
+        self._rest: deque[LimitedConnection] | None = None
+        #: Clients that hold memory: (evictable, waiting bytes, working bytes, connection).
+        self._held: list[tuple[bool, int, int, LimitedConnection]] = []
+        #: Commands of closed clients: (when they stop counting, bytes); and their total.
+        self._left: deque[tuple[float, int]] = deque()
+        self._left_bytes = 0
+
+    def leave(self, unanswered_bytes: int) -> None:
+        """Count the unanswered commands of a closed client."""
+        if unanswered_bytes:
+            until_s = self._server.loop.time() + self._command_timeout_s
+            self._left.append((until_s, unanswered_bytes))
+            self._left_bytes += unanswered_bytes
+
+    @property
+    def is_due(self) -> bool:
+        """Whether there was much traffic since the last check, or the counters were reset."""
+        state = self._server.state
+        bytes_since = state.bytes_in + state.bytes_out - self._seen_bytes
+        return not 0 <= bytes_since < self._limit_bytes // 16
+
+    def look(self) -> None:
+        """Check all clients, some in each turn, then enforce the limit."""
+        self._stop_timer()
+        if self._rest is None:
+            server = self._server
+            self._seen_bytes = server.state.bytes_in + server.state.bytes_out
+            self._rest = deque(server.connections.values())
+            self._held.clear()
+            self._go_on()
+
+    def _go_on(self) -> None:
+        if self._rest is None:
+            return
+        for connection in pop_for_turn(self._rest):
+            session = connection.session
+            if session is not None:
+                waiting_bytes, working_bytes = connection.waiting_bytes, session.working_bytes
+                if waiting_bytes or working_bytes or session.is_throttled:
+                    self._held.append((session.evictable, waiting_bytes, working_bytes, connection))
+        if self._rest:
+            self._server.loop.call_soon(self._go_on)
+            return
+        self._rest = None
+        self._judge()
+
+    def _judge(self) -> None:
+        """Pause, resume or close clients after a check.  O(clients that hold memory)."""
+        server, limit_bytes, held = self._server, self._limit_bytes, self._held
+        now_s = server.loop.time()
+        while self._left and self._left[0][0] <= now_s:
+            self._left_bytes -= self._left.popleft()[1]
+        waiting_sum = sum(each[1] for each in held)
+        held_bytes = self._left_bytes + waiting_sum + sum(each[2] for each in held)
+        server.state.held_bytes = held_bytes
+        was_crowded = self._is_crowded
+        self._is_crowded = held_bytes > (limit_bytes * 3 // 4 if was_crowded else limit_bytes)
+        if self._is_crowded:
+            if not was_crowded:
+                server.say("clients use too much memory", held_bytes=held_bytes)
+            held.sort(key=_most_first)
+            for _, waiting_bytes, _, connection in held:
+                if waiting_sum <= limit_bytes // 2:
+                    break
+                if not waiting_bytes:
+                    continue  # NO-EVICT clients may follow
+                waiting_sum -= waiting_bytes
+                connection.evict_for_memory()
+            share_bytes = max(0, limit_bytes - self._left_bytes) // (len(server.connections) or 1)
+            for _, waiting_bytes, working_bytes, connection in held:
+                connection.set_throttled(working_bytes + waiting_bytes > share_bytes)
+            self._timer = server.loop.call_later(CLIENTS_OVER_LIMIT_CHECK_SECONDS, self.look)
+        elif was_crowded:
+            server.say("client memory is below the limit again", held_bytes=held_bytes)
+            for *_, connection in held:
+                connection.set_throttled(False)
+        held.clear()
+
+    def stop(self) -> None:
+        """Cancel the current and the scheduled check."""
+        self._rest = None
+        self._stop_timer()
+
+    def _stop_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+
+def _most_first(held: tuple[bool, int, int, LimitedConnection]) -> tuple[bool, int]:
+    return not held[0], -held[1]
+
+
+def pop_for_turn(rest: deque[_T]) -> Iterator[_T]:
+    """Pop the connections to check in one turn."""
+    for _ in range(min(len(rest), CLIENTS_CHECKED_PER_TURN)):
+        yield rest.popleft()

@@ -1,0 +1,154 @@
+"""The output side of a Redis connection: orders its replies, and encodes them."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections import deque
+from collections.abc import Callable
+from typing import Any, Final
+
+from ringleader.limits import (
+    CLIENT_OUTPUT_TURN_BYTES,
+    CLIENT_READS_FIRST,
+    CLIENT_READS_MAX,
+    CLIENT_READS_MIN,
+)
+from ringleader.runtime.base.replies import OK, CommandError, Reply, encode
+from ringleader.runtime.base.streams import room_after
+from ringleader.runtime.groups.routing import PENDING
+from ringleader.services.store.redis.client_state import ClientState
+from ringleader.services.store.redis.state import ServerState
+from ringleader.services.store.redis.waiters import NO_REPLY, LongReply, ReplySlot
+
+#: A string below this size is a short reply, which does not count against the output limit.
+SHORT_BYTES: Final = 1025
+
+
+class ReplyQueue(ClientState, ABC):
+    """Encodes a connection's replies in the order of its commands, and limits its reads in flight.
+
+    `RedisSession` inherits from this class instead of holding one, so that its hot loop reaches
+    the queue without another attribute lookup.
+
+    Attributes:
+        wake: is called with the session when deferred replies are ready, once until `drain`.
+        is_awake: True if `wake` has been called, or need not be.
+        blocked_output: True while the socket's write buffer is full.
+        flow_bytes: the memory of the long reply that is partly sent.
+    """
+
+    __slots__ = (
+        "_answered_count",
+        "_out",
+        "_out_bytes",
+        "_pending",
+        "_reads_left",
+        "_reads_max",
+        "blocked_output",
+        "flow_bytes",
+        "is_awake",
+        "wake",
+    )
+
+    def __init__(
+        self, state: ServerState[Any], wake: Callable[[Any], None], address: str, local_address: str
+    ) -> None:
+        super().__init__(state, address, local_address)
+        self.wake = wake
+        self.is_awake = False
+        self.blocked_output = False
+        #: The slots of the commands in flight, oldest first.
+        self._pending: deque[ReplySlot] = deque()
+        #: The encoded replies that `take` will return, and the bytes of the long ones among them.
+        self._out: list[bytes] = []
+        self._out_bytes = self.flow_bytes = 0
+        self._answered_count = 0
+        #: The limit of reads in flight, and how many more may begin now.
+        self._reads_max = self._reads_left = CLIENT_READS_FIRST
+
+    @abstractmethod
+    def finish(self) -> None:
+        """Begin no more commands, answer those in flight, and then close the connection."""
+
+    def take(self) -> bytes:
+        """Remove and return the encoded replies."""
+        data = b"".join(self._out)
+        self._out.clear()
+        self._out_bytes = 0
+        return data
+
+    @property
+    def has_output(self) -> bool:
+        return bool(self._out)
+
+    def _answer(self) -> None:
+        """Encode the ready replies at the front of the queue, up to the output limit."""
+        pending = self._pending
+        if not pending:
+            return
+        out = self._out
+        protocol = self.protocol
+        count = len(pending)
+        bytes_before = self._out_bytes
+        while pending and not self.blocked_output:
+            reply = pending[0].reply
+            if reply is PENDING:
+                break
+            pending.popleft()
+            if reply is OK:
+                out.append(b"+OK\r\n")
+            elif reply is not NO_REPLY and not self._encode(reply, protocol):
+                break
+        answered = count - len(pending)
+        if answered:
+            self._answered_count += answered
+            self._pace(answered, self._out_bytes - bytes_before)
+
+    def _pace(self, answered: int, size: int) -> None:
+        """Adjust the limit of reads in flight, after `answered` replies of `size` bytes."""
+        if not size and self._reads_left == CLIENT_READS_MAX:
+            return  # the limit is at its highest, and stays there
+        if self.origin.is_paused and self._pending:
+            return
+        self.origin.is_paused = False
+        aim = CLIENT_READS_BYTES_TARGET * answered // (size + 1)
+        widest = min(self._reads_max + answered, aim, CLIENT_READS_MAX)
+        self._reads_max = max(widest, CLIENT_READS_MIN)
+        left = self._reads_left + answered if self._pending else self._reads_max
+        self._reads_left = min(left, self._reads_max)
+
+    def _put(self, reply: Reply) -> None:
+        """Queue a reply after those of all commands in flight."""
+        if self._pending:
+            waiter = ReplySlot(self)
+            waiter.reply = reply
+            self._pending.append(waiter)
+        else:
+            self._encode(reply, self.protocol)
+
+    def _encode(self, reply: Reply, protocol: int) -> bool:
+        """Append the next reply's bytes, counting long ones.  False: enough for this turn."""
+        out = self._out
+        kind = reply.__class__
+        if reply is None or kind is str or kind is int:
+            encode(reply, protocol, out)
+            return True
+        start = len(out)
+        if kind is bytes or (kind is not LongReply and room_after(reply) >= 0):
+            encode(reply, protocol, out)
+            size = len(reply) if kind is bytes else sum(map(len, out[start:]))
+            if size <= CLIENT_OUTPUT_TURN_BYTES:
+                self._out_bytes += size
+                is_over = len(out) - start > SHORT_BYTES and self.state.turn.is_over()
+                return self._out_bytes <= CLIENT_OUTPUT_TURN_BYTES and not is_over
+            del out[start:]
+        try:
+            if rest := (reply if kind is LongReply else LongReply(self, reply, protocol)).pour(out):
+                self._pending.appendleft(rest)
+                self._reads_left = 0
+        except CommandError:  # RESP cannot take back half a reply
+            self.state.failed_connections += 1
+            self._pending.clear()
+            self.finish()
+        self._out_bytes += sum(map(len, out[start:]))
+        return False
