@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from ringleader.limits import (
     CLIENT_OUTPUT_TURN_BYTES,
+    CLIENT_READS_BYTES_TARGET,
     CLIENT_READS_FIRST,
     CLIENT_READS_MAX,
     CLIENT_READS_MIN,
