@@ -222,7 +222,7 @@ def test_messages_do_not_grow_with_groups_or_reads(family: Any, groups: int) -> 
     for _ in range(20 * HEARTBEAT):
         world.run()
         assert world.leader().reads_now()
-    assert world.sent == {"Beat": 6 * 20, "Echo": 6 * 20}
+    assert world.sent == {"CoalescedHeartbeat": 6 * 20, "CoalescedResponse": 6 * 20}
 
 
 @both
@@ -331,7 +331,7 @@ def test_only_fresh_echoes_extend_a_lease(family: Any, module: Any) -> None:
     own = world.quiescers[leader.core.id]
     world.delay = 1000
     world.sent.clear()
-    while not world.sent["Beat"]:
+    while not world.sent["CoalescedHeartbeat"]:
         world.run()
     _, follower, _, beat = world.wire[world.now + 1000][0]
     own.tick(ELECTION)
@@ -393,7 +393,7 @@ MUTANTS = {
         "message.boot == self._boot and ", "", test_only_fresh_echoes_extend_a_lease
     ),
     "the term is not compared": _mutant(
-        "lull == own and ", "", test_a_follower_of_another_term_does_not_rest
+        "request == own and ", "", test_a_follower_of_another_term_does_not_rest
     ),
 }
 

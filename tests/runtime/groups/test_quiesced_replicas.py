@@ -66,9 +66,9 @@ def test_a_leader_reads_at_once_unless_it_was_stopped(group: Group) -> None:
 
 def test_a_follower_serves_readonly(group: Group) -> None:
     replica, answer = group["b"].shards[0], Answer()
-    assert replica.quiescers
+    assert replica.is_quiesced
     replica.read_stale([b"GET", b"k"], answer, 0.5)
-    assert not replica.quiescers
+    assert not replica.is_quiesced
     group.settle()
     assert answer.got == [b"v"]
 

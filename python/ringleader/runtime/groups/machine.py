@@ -1,36 +1,39 @@
-"""The interface of a shard's state machine, which executes batches of commands.
+"""The base class of replicated state machines, and the interface of their command tables.
 
-`store.Store` implements it.  Shards and routers know no commands: they ask the machine and its
-table of commands.
+A `Replica` and a `Router` know no particular command. They ask the service's `ReplicaMachine` to
+encode, apply and read, and its `CommandTable` whether a command writes.
 """
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence, Sized
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
-from ringleader.consensus import driver
+from ringleader.errors import MisuseError
+
+if TYPE_CHECKING:
+    from ringleader.consensus.driver import Entries, SnapshotSource
 
 
 class RoutedCommand(Protocol):
-    """The part of a command that routing needs.
-
-    is_write    whether it may change the machine: then it goes through the log.
-    """
+    """The definition of a command, such as SET, as far as the router needs to know it."""
 
     @property
-    def is_write(self) -> bool: ...
+    def is_write(self) -> bool:
+        """Return whether the command may change the machine, and so must go through the log."""
+        ...
 
 
 class CommandTable(Protocol):
-    """The table of a machine's commands; a module can be one."""
+    """Tells the router about the commands that a service accepts. A module can be such a table."""
 
     def find(self, name: bytes, /) -> Any:
-        """The `RoutedCommand` of this name, or None."""
+        """Return the `RoutedCommand` with this name, or None if there is none."""
         ...
 
     def may_grow(self, command: Any, args: list[bytes], /) -> bool:
-        """Whether the command may need more memory: it is refused when there is none left."""
+        """Return whether the command may add data. It is refused if memory or disk is full."""
         ...
 
     def divided(
@@ -41,51 +44,90 @@ class CommandTable(Protocol):
         children: Sequence[int],
         /,
     ) -> tuple[list[tuple[int, list[bytes]]], Callable[[list[Any]], Any]]:
-        """For a command whose shard was split into `children`: its parts with their shards, and how
-        their replies become one.  Raises `CommandError` if it cannot be divided."""
+        """Divide a command among the shards `children`, into which its shard has been split.
+
+        Returns:
+            The shard number and arguments of each part, and a function that merges their replies.
+
+        Raises:
+            CommandError: the command cannot be divided.
+        """
         ...
 
 
-class ReplicaMachine(driver.StateMachine, Protocol):
-    """A state machine with its own time.
+class ReplicaMachine(ABC):
+    """The base class of the state machines that a `Replica` replicates.
 
-    now         the latest time of any batch, in ms since 1970; it never goes back.
-    answering   whether `apply` has to return replies; the shard sets it.
-    expires     the items that have an expiry.  If empty, no read depends on the time.
-    generation  rises with each split.  A batch that was encoded before it does nothing, and its
-                result is None.
+    A subclass implements `encode`, `apply`, `snapshot` and `restore`, and `read` if clients read
+    through the replica. The defaults describe a machine in which nothing expires and whose shard is
+    never split. The machine must be deterministic, as every `consensus.driver.StateMachine`.
+
+    Attributes:
+        answering: whether a client on this node waits for the replies of `apply`. The replica sets
+            it. While it is False, the machine may save the work of making replies.
+        generation: a number that rises with each split of the shard. A batch that was encoded in
+            an earlier generation must do nothing, and its result must be None.
     """
 
-    answering: bool
-    generation: int
+    __slots__ = ()
+
+    answering: bool = False
+    generation: int = 0
+
+    @abstractmethod
+    def encode(self, time_ms: int, commands: list[list[bytes]], /) -> bytes:
+        """Return the log entry that executes a batch of commands at the leader's time `time_ms`.
+
+        The batch may be empty. It may also hold reads that must be ordered among the writes.
+        """
+
+    @abstractmethod
+    def apply(self, entries: Entries) -> Sequence[Any]:
+        """Execute committed log entries, and return for each the list of its commands' replies."""
+
+    @abstractmethod
+    def snapshot(self) -> bytes:
+        """Serialize the whole state."""
+
+    @abstractmethod
+    def restore(self, source: SnapshotSource) -> None:
+        """Replace the state with a snapshot."""
+
+    def read(self, args: list[bytes], *, hide_due_ms: int | None = None) -> Any:
+        """Return the reply to a read-only command, without the items that expire by `hide_due_ms`.
+
+        Raises:
+            MisuseError: the subclass serves no reads through its replica.
+        """
+        raise MisuseError(f"{type(self).__name__} serves no reads through its replica")
 
     @property
-    def now(self) -> int: ...
-    @property
-    def expires(self) -> Sized: ...
-    @property
     def count(self) -> int:
-        """The number of keys or other items."""
-        ...
+        """Return the number of keys or other items, for the node's status."""
+        return 0
 
     @property
     def size(self) -> int:
-        """Approximate memory of the items, in bytes."""
-        ...
+        """Return the approximate bytes of the state. A larger state is snapshotted less often."""
+        return 0
+
+    # --- expiry --------------------------------------------------------------------------------
+
+    @property
+    def now(self) -> int:
+        """Return the latest time of any applied batch, in ms since 1970. It never goes back."""
+        return 0
+
+    @property
+    def expires(self) -> Sized:
+        """Return the items that have an expiry time. Without any, no read depends on the time."""
+        return ()
 
     @property
     def next_due_ms(self) -> int | None:
-        """When the next item expires.  An empty batch is enough to remove it."""
-        ...
-
-    def encode(self, time_ms: int, commands: list[list[bytes]], /) -> bytes:
-        """The log entry that executes these commands at this time."""
-        ...
-
-    def read(self, args: list[bytes], *, hide_due_ms: int | None = None) -> Any:
-        """The reply to a read.  Items that expire by `hide_due_ms` are hidden."""
-        ...
+        """Return when the next item expires, or None. An empty batch after that removes it."""
+        return None
 
     def is_due(self, command: Any, args: list[bytes], wall_ms: int) -> bool:
-        """Whether the command reads an item that is due by `wall_ms`, but not yet removed."""
-        ...
+        """Return whether a command reads an item that expired by `wall_ms` but is not removed."""
+        return False

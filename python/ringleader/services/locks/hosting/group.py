@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from ringleader.errors import MisuseError
 from ringleader.limits import BATCH_BYTES
+from ringleader.runtime.groups.machine import ReplicaMachine
 from ringleader.runtime.groups.replica import Replica
 from ringleader.services.locks import commands as c
 from ringleader.services.locks.cell import Cell
@@ -15,14 +15,9 @@ from ringleader.services.locks.machine import CellStateMachine
 from ringleader.services.locks.throttler import RequestThrottler
 
 
-class CellMachine(CellStateMachine):
-    """The cell's machine as a `shards.machine.Machine`.  The shard only carries its writes: the
+class CellMachine(CellStateMachine, ReplicaMachine):
+    """The cell's machine as a `ReplicaMachine`.  The shard only carries its writes: the
     cell reads by itself, and nothing in it expires without a command."""
-
-    answering = False
-    generation = 0
-    expires = ()
-    next_due_ms = None
 
     @property
     def now(self) -> int:
@@ -35,12 +30,6 @@ class CellMachine(CellStateMachine):
     @property
     def size(self) -> int:
         return self.tree.size
-
-    def read(self, args: list[bytes], *, hide_due_ms: int | None = None) -> Any:
-        raise MisuseError("a cell is not read through its shard")
-
-    def is_due(self, command: Any, args: list[bytes], wall_ms: int) -> bool:
-        return False
 
 
 def ignore(*_: object) -> None:

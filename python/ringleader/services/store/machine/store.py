@@ -31,6 +31,7 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base.replies import INT64_MAX, OK, CommandError, Reply, ReplyError
 from ringleader.runtime.base.streams import ListingStream
+from ringleader.runtime.groups.machine import ReplicaMachine
 from ringleader.services.store.machine import long_reads, split_entries, stepwise
 from ringleader.services.store.machine.batches import (
     BAD_BATCH,
@@ -73,7 +74,7 @@ _known = KNOWN.get
 
 
 @final
-class Store(Keys):
+class Store(Keys, ReplicaMachine):
     """The keys of one shard as a state machine: log entries, reads and snapshots.
 
     applied     the index of the last entry applied.
